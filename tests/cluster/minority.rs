@@ -37,7 +37,9 @@ async fn fail_flush(name: &str, leads: bool) {
     let target = BrokerId::new(if leads { 1 } else { 2 });
     let partition = PartitionId::new(0);
     let admin = traffic.client.admin();
-    let _may_lead_already = admin.transfer("orders", partition, target).await;
+    within(admin.transfer("orders", partition, target))
+        .await
+        .unwrap();
     eventually("the broker has its role", async || {
         let leader = brokers.leader(&traffic.client, "orders", 0).await;
         (leader == target.get()).then_some(())
@@ -82,7 +84,9 @@ async fn new_subscription_waits_for_what_the_leader_has_not_flushed() {
     topic::create(&client, 1).await;
     brokers.wait_in_sync(&client, "orders").await;
     let (admin, partition) = (client.admin(), PartitionId::new(0));
-    let _may_lead_already = admin.transfer("orders", partition, BrokerId::new(1)).await;
+    within(admin.transfer("orders", partition, BrokerId::new(1)))
+        .await
+        .unwrap();
     eventually("broker 1 leads", async || {
         (brokers.leader(&client, "orders", 0).await == 1).then_some(())
     })

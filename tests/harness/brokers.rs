@@ -1,6 +1,7 @@
 //! The broker processes of a cluster, which a test can start, pause, kill and wipe one by one.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::path::PathBuf;
@@ -254,7 +255,26 @@ impl Brokers {
 
     /// Waits until every replica has all records. Requires that the load has ended.
     pub async fn wait_caught_up(&self, client: &Client, topic: &str) {
+        self.wait_for_new_reports(client).await;
         self.wait_replicated(client, topic, 0).await;
+    }
+
+    /// Waits until the cluster's status is newer than this call. Brokers report their uptime and the lag of their followers
+    /// together, once a second. The first report that arrives may have been made before the call, the second one not.
+    async fn wait_for_new_reports(&self, client: &Client) {
+        let mut uptimes: BTreeMap<u16, BTreeSet<_>> = BTreeMap::new();
+        eventually("two more reports of each broker", async || {
+            let status = within(client.admin().cluster_status()).await.ok()?;
+            let mut complete = true;
+            for broker in status.brokers {
+                let id = broker.id.get();
+                let seen = uptimes.entry(id).or_default();
+                seen.insert(broker.uptime);
+                complete &= seen.len() > 2 || !self.processes.contains_key(&id);
+            }
+            complete.then_some(())
+        })
+        .await;
     }
 
     async fn wait_replicated(&self, client: &Client, topic: &str, lag_max: u64) {
