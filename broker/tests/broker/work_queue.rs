@@ -48,23 +48,24 @@ async fn workers_share_the_records_of_one_partition() {
     let site = Site::new();
     let (_broker, client) = start(&site, 2_000).await;
     let (mut one, mut other) = (join(&client).await, join(&client).await);
-    let mut seen = BTreeSet::new();
-    let mut counts = [0, 0];
+    // Both have a record at the same time. How they share the rest depends on their speed.
+    let first = [next(&mut one).await, next(&mut other).await];
+    let mut seen: BTreeSet<_> = first.iter().map(|record| record.offset).collect();
+    assert_eq!(seen.len(), 2);
+    first.into_iter().for_each(GroupRecord::ack);
     while seen.len() < 2_000 {
-        let (at, record) = within(async {
+        let record = within(async {
             tokio::select! {
-                record = one.next() => (0, record),
-                record = other.next() => (1, record),
+                record = one.next() => record,
+                record = other.next() => record,
             }
         })
         .await;
         let record = record.unwrap().unwrap();
         assert!(seen.insert(record.offset), "{record} is delivered twice");
         assert_eq!(record.attempt(), 1);
-        counts[at] += 1;
         record.ack();
     }
-    assert!(counts.iter().all(|count| *count > 0), "{counts:?}");
     within(one.close()).await;
     within(other.close()).await;
     let described = within(client.admin().group("workers")).await.unwrap();
