@@ -34,7 +34,6 @@ pub fn payload_bytes_max(datagram_bytes_max: u16) -> u16 {
 #[derive(Debug)]
 pub struct CappedSocket {
     socket: Arc<dyn AsyncUdpSocket>,
-    transmit_segments: usize,
     receive_segments: usize,
 }
 
@@ -45,7 +44,6 @@ impl CappedSocket {
     pub fn new(socket: Arc<dyn AsyncUdpSocket>, datagram_bytes_max: u16) -> Self {
         Self {
             socket,
-            transmit_segments: transmit_segments(datagram_bytes_max),
             receive_segments: receive_segments(payload_bytes_max(datagram_bytes_max)),
         }
     }
@@ -57,7 +55,20 @@ impl AsyncUdpSocket for CappedSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.socket.try_send(transmit)
+        let Some(segment) = transmit.segment_size else {
+            return self.socket.try_send(transmit);
+        };
+        // If a later part would block, the engine sends all parts again; QUIC drops the duplicates.
+        for part in transmit.contents.chunks(part_bytes(segment)) {
+            self.socket.try_send(&Transmit {
+                destination: transmit.destination,
+                ecn: transmit.ecn,
+                contents: part,
+                segment_size: (part.len() > segment).then_some(segment),
+                src_ip: transmit.src_ip,
+            })?;
+        }
+        Ok(())
     }
 
     fn poll_recv(
@@ -74,8 +85,7 @@ impl AsyncUdpSocket for CappedSocket {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        let socket = self.socket.max_transmit_segments();
-        socket.min(self.transmit_segments)
+        self.socket.max_transmit_segments()
     }
 
     fn max_receive_segments(&self) -> usize {
@@ -88,8 +98,11 @@ impl AsyncUdpSocket for CappedSocket {
     }
 }
 
-fn transmit_segments(datagram_bytes_max: u16) -> usize {
-    (SEND_BYTES_MAX / usize::from(datagram_bytes_max.max(1))).clamp(1, SEGMENTS_MAX)
+/// The bytes of the most whole segments that fit into one send.
+const fn part_bytes(segment: usize) -> usize {
+    let segment = if segment == 0 { 1 } else { segment };
+    let whole = SEND_BYTES_MAX / segment;
+    segment * if whole == 0 { 1 } else { whole }
 }
 
 /// As many segments as the receive buffer needs to hold [`RECEIVE_BYTES_MAX`].
@@ -101,16 +114,73 @@ fn receive_segments(payload_bytes_max: u16) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
+
     use super::*;
 
+    #[derive(Debug, Default)]
+    struct Recorder(Mutex<Vec<(usize, Option<usize>)>>);
+
+    impl AsyncUdpSocket for Recorder {
+        fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+            unreachable!("nothing is sent through the engine here")
+        }
+
+        fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+            self.0
+                .lock()
+                .push((transmit.contents.len(), transmit.segment_size));
+            Ok(())
+        }
+
+        fn poll_recv(
+            &self,
+            _: &mut Context<'_>,
+            _: &mut [IoSliceMut<'_>],
+            _: &mut [RecvMeta],
+        ) -> Poll<io::Result<usize>> {
+            Poll::Pending
+        }
+
+        fn local_addr(&self) -> io::Result<SocketAddr> {
+            Ok(SocketAddr::from(([127, 0, 0, 1], 1)))
+        }
+    }
+
+    fn sent(total: usize, segment_size: Option<usize>) -> Vec<(usize, Option<usize>)> {
+        let recorder = Arc::new(Recorder::default());
+        let socket = CappedSocket::new(recorder.clone(), 16_384);
+        let transmit = Transmit {
+            destination: SocketAddr::from(([127, 0, 0, 1], 9)),
+            ecn: None,
+            contents: &vec![0; total],
+            segment_size,
+            src_ip: None,
+        };
+        socket.try_send(&transmit).unwrap();
+        let sent = recorder.0.lock();
+        sent.clone()
+    }
+
     #[test]
-    fn segments_fit_one_send_and_buffers_hold_one_receive() {
-        for datagram_bytes_max in [1_200, 1_452, 9_000, 16_384] {
-            let sent = transmit_segments(datagram_bytes_max) * usize::from(datagram_bytes_max);
-            assert!(sent <= 65_527, "{datagram_bytes_max}");
-            let payload = payload_bytes_max(datagram_bytes_max);
-            let held = receive_segments(payload) * usize::from(payload);
-            assert!(held >= RECEIVE_BYTES_MAX, "{datagram_bytes_max}");
+    fn large_send_is_split_between_segments() {
+        assert_eq!(
+            sent(10 * 16_384 - 7, Some(16_384)),
+            [
+                (3 * 16_384, Some(16_384)),
+                (3 * 16_384, Some(16_384)),
+                (3 * 16_384, Some(16_384)),
+                (16_384 - 7, None)
+            ]
+        );
+        assert_eq!(sent(10 * 1_452, Some(1_452)), [(10 * 1_452, Some(1_452))]);
+        assert_eq!(sent(1_200, None), [(1_200, None)]);
+    }
+
+    #[test]
+    fn receive_buffer_holds_the_largest_joined_receive() {
+        for payload_max in [1_200, 1_472, 9_000, 16_384, 65_527] {
+            assert!(receive_segments(payload_max) * usize::from(payload_max) >= RECEIVE_BYTES_MAX);
         }
     }
 }

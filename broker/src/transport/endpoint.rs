@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quinn::Endpoint;
 use quinn::ServerConfig;
+use quorate_net::CappedSocket;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -21,7 +22,6 @@ use crate::transport::plane::Plane;
 use crate::transport::quic;
 use crate::transport::quic::Path;
 use crate::transport::runtime::TrackedRuntime;
-use crate::transport::socket::SegmentedSocket;
 use crate::transport::socket::Socket;
 use crate::transport::stateless_reset;
 use crate::transport::tls::TlsConfigError;
@@ -145,10 +145,8 @@ pub(crate) fn bind(spec: &EndpointSpec<'_>, parts: EndpointParts) -> io::Result<
         tracker: parts.tracker,
         cancel: parts.cancel,
     });
-    let socket = SegmentedSocket::new(
-        parts.socket.open(runtime.as_ref())?,
-        endpoint_config.get_max_udp_payload_size(),
-    );
+    let socket = parts.socket.open(runtime.as_ref())?;
+    let socket = CappedSocket::new(socket, quic::payload_max(on_loopback));
     // This configuration stays for the tokens of address validation, whose key must not change.
     let network = ServerConfig::clone(&configs.network);
     let endpoint = Endpoint::new_with_abstract_socket(

@@ -33,6 +33,9 @@ const RETRY_TOKEN_LIFETIME: Duration = Duration::from_secs(15);
 /// The largest datagram payload that path MTU discovery tries on loopback, and on a network.
 const MTU_LOOPBACK: u16 = 16_384;
 const MTU_NETWORK: u16 = 1_452;
+/// The same for datagrams to clients on loopback. The QUIC engine keeps one send buffer per connection, which has 13,200 bytes
+/// after the handshake and doubles for a larger probe. Five such datagrams fill one segmented send.
+const MTU_LOOPBACK_CLIENT: u16 = 13_000;
 /// The datagram payload that every path carries, where path MTU discovery begins.
 const MTU_FLOOR: u16 = 1_200;
 /// The largest datagram payload that is received from a network.
@@ -54,6 +57,8 @@ pub(crate) struct ConnectionProfile {
     pub(crate) stream_window: u32,
     /// Bytes this side may have sent without an acknowledgement.
     send_window: u64,
+    /// The largest datagram that is sent on loopback.
+    mtu_loopback: u16,
     /// Whether the other side may change its address.
     migration: bool,
     keep_alive: Option<Duration>,
@@ -73,6 +78,7 @@ pub(crate) const CLIENT: ConnectionProfile = ConnectionProfile {
     streams: 1,
     stream_window: 256 * 1024,
     send_window: 8 * MIB as u64,
+    mtu_loopback: MTU_LOOPBACK_CLIENT,
     migration: true,
     keep_alive: None,
     initial_rtt: Duration::from_millis(333),
@@ -86,6 +92,7 @@ pub(crate) const PEER: ConnectionProfile = ConnectionProfile {
     streams: 1,
     stream_window: 2 * MIB,
     send_window: 20 * MIB as u64,
+    mtu_loopback: MTU_LOOPBACK,
     migration: false,
     keep_alive: Some(Duration::from_secs(3)),
     initial_rtt: Duration::from_millis(50),
@@ -141,16 +148,22 @@ pub(crate) fn receive_window(streams: u32, stream_window: u32) -> VarInt {
     VarInt::from_u64(window).unwrap_or(VarInt::MAX)
 }
 
+/// The largest datagram payload that an endpoint receives.
+pub(crate) const fn payload_max(on_loopback: bool) -> u16 {
+    if on_loopback {
+        MTU_LOOPBACK
+    } else {
+        PAYLOAD_NETWORK
+    }
+}
+
 /// The endpoint's configuration. Its receive buffers hold the largest datagram that any of its
 /// paths carries.
 pub(crate) fn endpoint_config(on_loopback: bool) -> EndpointConfig {
     let mut config = EndpointConfig::default();
-    let payload_max = if on_loopback {
-        MTU_LOOPBACK
-    } else {
-        PAYLOAD_NETWORK
-    };
-    let accepted = config.max_udp_payload_size(payload_max).is_ok();
+    let accepted = config
+        .max_udp_payload_size(payload_max(on_loopback))
+        .is_ok();
     assert!(accepted, "QUIC needs datagrams of at least 1,200 bytes");
     config
 }
@@ -198,7 +211,7 @@ fn transport_config(
     endpoint: EndpointClosing,
 ) -> TransportConfig {
     let carried = if path.loopback {
-        MTU_LOOPBACK
+        profile.mtu_loopback
     } else {
         MTU_NETWORK
     };
