@@ -319,3 +319,28 @@ async fn pattern_includes_topics_that_are_created_later() {
     }
     assert!(topics.contains("orders.eu"), "{topics:?}");
 }
+
+#[tokio::test]
+async fn group_from_latest_gets_what_came_before_its_first_read() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let creating = client.group("billing").topics(["other.*"]);
+    let _first = within(creating.from(Start::Latest)).await.unwrap();
+    publish(&client, 0, 0..3).await;
+    assert_eq!(offset(&next(&mut join(&client).await).await), 0);
+}
+
+/// The broker does not allow a new stream for each closed one at once.
+#[tokio::test]
+async fn client_has_many_members_after_it_has_closed_a_stream() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let joining = client.group("billing").topics(["other.*"]);
+    within(within(joining.clone()).await.unwrap().close()).await;
+    let mut members = Vec::new();
+    for _ in 0..70 {
+        members.push(within(joining.clone()).await.unwrap());
+    }
+    let described = within(client.admin().group("billing")).await.unwrap();
+    assert_eq!(described.members.len(), members.len());
+}

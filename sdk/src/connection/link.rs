@@ -150,7 +150,11 @@ impl Link {
             _ => Arc::from(format!("broker-{}", ack.broker)),
         };
         let streams = usize::try_from(ack.max_streams).unwrap_or(usize::MAX);
-        let streams = streams.saturating_sub(1).clamp(1, Semaphore::MAX_PERMITS);
+        // The broker's QUIC engine allows new streams for closed ones only when more than an eighth of all are closed. A stream
+        // that counted on one of these could wait for ever. One more is the control stream.
+        let streams = (streams - streams / 8)
+            .saturating_sub(1)
+            .clamp(1, Semaphore::MAX_PERMITS);
         Self {
             connection,
             address,
