@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::io::IoSlice;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,6 +141,10 @@ impl File for TimedFile {
 
     fn sync_all(&self) -> io::Result<()> {
         self.timer.time(|| self.inner.sync_all())
+    }
+
+    fn release_cache(&self, range: Range<u64>) {
+        self.inner.release_cache(range);
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

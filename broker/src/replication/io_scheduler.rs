@@ -357,6 +357,9 @@ impl<M: StateMachine> IoScheduler<M> {
                     epoch,
                     number,
                 });
+                if !job.leads {
+                    writer.release_cache();
+                }
                 Ok(())
             }
             Err(WriteError::Temporary { path, source }) => {

@@ -265,7 +265,6 @@ impl CompactionPass {
             };
             changed = changed.min(merged.replaced.unwrap_or(changed));
             let newest = merged.newest;
-            changed = changed.min(merged.replaced.unwrap_or(changed));
             if newest.deleted && newest.offset < self.order.drop_below {
                 changed = changed.min(newest.offset);
                 continue;

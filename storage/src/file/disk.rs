@@ -4,12 +4,15 @@ use std::fs;
 use std::io;
 use std::io::IoSlice;
 use std::io::IoSliceMut;
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
+use rustix::fs::Advice;
 use rustix::io::Errno;
 use rustix::io::ReadWriteFlags;
 
@@ -240,6 +243,17 @@ impl File for DiskFile {
 
     fn sync_all(&self) -> io::Result<()> {
         self.file.sync_all()
+    }
+
+    fn release_cache(&self, range: Range<u64>) {
+        let Some(len) = NonZeroU64::new(range.end.saturating_sub(range.start)) else {
+            return;
+        };
+        if let Err(error) =
+            rustix::fs::fadvise(&self.file, range.start, Some(len), Advice::DontNeed)
+        {
+            tracing::debug!(%error, "could not release the page cache of a file");
+        }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

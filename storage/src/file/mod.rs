@@ -17,6 +17,7 @@ mod thread_pool;
 use std::fmt::Debug;
 use std::io;
 use std::io::IoSlice;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -194,6 +195,9 @@ pub trait File: Debug + Send + Sync {
     /// # Errors
     /// The error of the operating system. The volume must not be used after it.
     fn sync_all(&self) -> io::Result<()>;
+
+    /// Says that these durable bytes will not be read soon, so that their memory can be used again. Changes no content.
+    fn release_cache(&self, _range: Range<u64>) {}
 
     /// Truncates the file, or extends it with zeros.
     ///

@@ -7,6 +7,7 @@
 use std::fmt;
 use std::io;
 use std::io::IoSlice;
+use std::ops::Range;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -248,6 +249,10 @@ impl File for ReservedFile {
 
     fn sync_all(&self) -> io::Result<()> {
         self.file.sync_all()
+    }
+
+    fn release_cache(&self, range: Range<u64>) {
+        self.file.release_cache(range);
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

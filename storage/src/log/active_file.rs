@@ -21,6 +21,10 @@ use crate::segment::SUCCESSOR_SECTOR;
 use crate::segment::encode_successor;
 
 const CHUNK: usize = 1 << 20;
+/// The page cache is released when so many more bytes are durable.
+const RELEASE_STEP: u64 = 512 << 10;
+/// The kernel caches a file in aligned pieces of up to this size, and keeps those that a range covers only in part.
+const FOLIO_MAX: u64 = 2 << 20;
 
 /// The file of the active segment, as its writer sees it.
 #[derive(Debug)]
@@ -43,6 +47,8 @@ pub(crate) struct ActiveFile {
     stale: u64,
     /// Before this position, all pages were written whole.
     whole: u64,
+    /// Before this position, the page cache was released.
+    released: u64,
 }
 
 impl ActiveFile {
@@ -68,6 +74,7 @@ impl ActiveFile {
             preallocation,
             stale: 0,
             whole: PAGE,
+            released: 0,
         }
     }
 
@@ -99,6 +106,16 @@ impl ActiveFile {
         self.sector = !self.sector;
         self.marked = mark;
         Ok(())
+    }
+
+    /// Releases the page cache of durable frames. Page 0 and the last page stay, because the next flush writes to them.
+    pub(crate) fn release_cache(&mut self) {
+        let until = self.durable.length / PAGE * PAGE;
+        if until >= self.released.saturating_add(RELEASE_STEP) {
+            let from = self.released / FOLIO_MAX * FOLIO_MAX;
+            self.file.release_cache(from.max(PAGE)..until);
+            self.released = until;
+        }
     }
 
     pub(crate) fn sync_data(&self) -> Result<(), Fault> {

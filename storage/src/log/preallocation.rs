@@ -31,6 +31,8 @@ const PIECE: usize = 256 << 10;
 const FREE_SHARE_MIN: u64 = 8;
 /// A log whose flushes are larger is not preallocated.
 const FLUSH_MAX: u64 = 128 << 10;
+/// Small flushes in a row before a log is preallocated. A log under full load has a small one now and then.
+const SMALL_FLUSHES_MIN: u32 = 8;
 /// Segments that end before this position are not preallocated: their logs are most likely idle.
 const BUSY_AFTER: u64 = PAGE + 4096;
 
@@ -40,6 +42,8 @@ pub(crate) struct Preallocation {
     frontier: Arc<Mutex<Frontier>>,
     chunk: u64,
     limit: u64,
+    /// How many flushes in a row were small.
+    small_flushes: u32,
 }
 
 #[derive(Debug)]
@@ -64,6 +68,7 @@ impl Preallocation {
             frontier: Arc::new(Mutex::new(frontier)),
             chunk: CHUNK_MIN,
             limit,
+            small_flushes: 0,
         }
     }
 
@@ -85,7 +90,11 @@ impl Preallocation {
     /// Starts preallocating the next chunk if the writer is close to the frontier. `written`: the range that the last flush covered.
     pub(crate) fn advance(&mut self, storage: &Arc<dyn Storage>, path: &Path, written: Range<u64>) {
         let (flushed, written) = (written.end.saturating_sub(written.start), written.end);
-        if flushed > FLUSH_MAX {
+        self.small_flushes = match flushed > FLUSH_MAX {
+            true => 0,
+            false => self.small_flushes.saturating_add(1),
+        };
+        if self.small_flushes < SMALL_FLUSHES_MIN {
             return;
         }
         let goal = {

@@ -95,6 +95,14 @@ impl LogWriter {
         Ok(())
     }
 
+    /// Says that no reader needs the durable entries soon, so that they can leave the page cache. Those of a compacted log stay,
+    /// because its keys are indexed next.
+    pub fn release_cache(&mut self) {
+        if !self.config.compacted {
+            self.active_file.release_cache();
+        }
+    }
+
     /// Removes the segments whose last entry is not above `up_to`. There must be a checkpoint of the state
     /// after the last removed entry.
     ///

@@ -62,6 +62,46 @@ fn preallocation_never_overwrites_entries() {
     assert!(same(&all_entries(&opened.reader), &written));
 }
 
+#[test]
+fn zeros_are_written_only_ahead_of_many_small_flushes() {
+    let (root, disk) = (tempfile::tempdir().unwrap(), Arc::new(DiskStorage::new()));
+    let storage: Arc<dyn Storage> = disk.clone();
+    let mut opened = start(&storage, root.path(), 64 << 20);
+    let has_zeros = || {
+        disk.wait_idle();
+        let folder = root.path().join(DIR);
+        let files = storage.list(&folder).unwrap();
+        let segment = files.iter().find(|file| file.name.ends_with(".seg"));
+        let bytes = std::fs::read(folder.join(&segment.unwrap().name)).unwrap();
+        bytes.ends_with(&[0; 16 << 10])
+    };
+    let written = entries(1_010, 3_000);
+    let (mixed, small) = written.split_at(1_000);
+    for part in mixed.chunks(100) {
+        opened.writer.write(&part[..99], true).unwrap();
+        opened.writer.write(&part[99..], true).unwrap();
+        assert!(!has_zeros());
+    }
+    for one in small.chunks(1) {
+        opened.writer.write(one, true).unwrap();
+    }
+    // A volume that is nearly full keeps its space for entries.
+    let space = storage.space(root.path()).unwrap();
+    assert!(has_zeros() || space.free < space.total / 7);
+}
+
+#[test]
+fn entries_can_be_read_after_their_cache_was_released() {
+    let (root, storage) = volume();
+    let mut opened = start(&storage, root.path(), 3 << 20);
+    let written = entries(3_000, 3_000);
+    for (number, part) in written.chunks(50).enumerate() {
+        opened.writer.write(part, number % 2 == 0).unwrap();
+        opened.writer.release_cache();
+    }
+    assert!(same(&all_entries(&opened.reader), &written));
+}
+
 fn read_from_memory_if_possible(
     reader: &LogReader,
     from: u64,

@@ -77,6 +77,8 @@ pub struct WriteJob {
     pub entries: Vec<Entry>,
     /// Term, vote and commit index. The commit index never exceeds what is durable already.
     pub hard: Option<HardState>,
+    /// Whether the replica leads. Only a leader reads its entries again, for subscribers and followers.
+    pub leads: bool,
 }
 
 impl WriteJob {
@@ -91,6 +93,7 @@ impl WriteJob {
         self.entries.extend(next.entries);
         self.hard = next.hard.or(self.hard);
         self.number = next.number;
+        self.leads = next.leads;
     }
 
     /// Number of records, control records included.

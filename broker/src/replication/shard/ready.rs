@@ -143,6 +143,7 @@ impl<M: StateMachine> Replica<M> {
             number,
             entries,
             hard,
+            leads: self.is_leader(),
         }));
     }
 
