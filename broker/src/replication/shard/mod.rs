@@ -6,6 +6,7 @@
 pub mod action;
 mod apply;
 mod applying;
+mod catch_up;
 mod dispatch;
 pub mod halt;
 pub mod input;

@@ -231,6 +231,7 @@ impl<M: StateMachine> Replica<M> {
         self.halt_if_due()?;
         self.step_down_if_stalled()?;
         self.repeat_offers()?;
+        self.pace_followers();
         if self.persistence.tick() {
             self.hint(out);
         }

@@ -1,0 +1,49 @@
+//! How much a leader sends at once to a follower that is far behind.
+//!
+//! Without a limit, that follower would fill the leader's network thread and the queue of its lane, and publishers would wait.
+
+use quorate_protocol::LogIndex;
+
+use crate::replication::machine::StateMachine;
+use crate::replication::shard::replica::Replica;
+
+/// One append is on its way while the follower flushes the other.
+const APPENDS_MIN: usize = 2;
+
+impl<M: StateMachine> Replica<M> {
+    /// Limits the unanswered appends of the followers whose next entries have to be read from disk.
+    pub(super) fn pace_followers(&mut self) {
+        if !self.is_leader() {
+            return;
+        }
+        let (raft, last) = (&self.raw.raft, self.last_index());
+        let paced = appends_max(raft.uncommitted_size(), self.limits.page).min(raft.max_inflight);
+        let limits = raft.prs().iter().map(|(id, progress)| {
+            let next = LogIndex::new(progress.next_idx);
+            let on_disk = next <= last && self.raw.store().tail().entry(next).is_none();
+            (*id, if on_disk { paced } else { raft.max_inflight })
+        });
+        for (id, appends) in limits.collect::<Vec<_>>() {
+            self.raw.raft.adjust_max_inflight_msgs(id, appends);
+        }
+    }
+}
+
+/// The follower gets more at once than the publishers have uncommitted, so that it gains on them under any load.
+fn appends_max(uncommitted_bytes: usize, page_bytes: usize) -> usize {
+    APPENDS_MIN + 2 * uncommitted_bytes / page_bytes.max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn follower_gets_more_at_once_than_publishers_send() {
+        let page = 1 << 20;
+        assert_eq!(appends_max(10_000, page), APPENDS_MIN);
+        for uncommitted in (0..16 * page).step_by(100_000) {
+            assert!(appends_max(uncommitted, page) * page > 2 * uncommitted);
+        }
+    }
+}
