@@ -126,6 +126,8 @@ impl Session {
     /// the task closes this connection and no other one.
     pub(super) fn spawn(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
         let session = Arc::clone(self);
+        // Without the box, the task would have the memory of `work` twice: as a capture and as an awaited future.
+        let work = Box::pin(work);
         self.streams.spawn(async move {
             let _guard = PanicGuard(&session);
             work.await;

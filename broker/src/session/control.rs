@@ -41,8 +41,9 @@ pub(super) struct Control {
     stream: Stream,
     /// Requests without a sent reply.
     running: usize,
-    replies: mpsc::Receiver<Reply>,
-    reply: mpsc::Sender<Reply>,
+    /// Boxed, because a channel allocates 32 places at once.
+    replies: mpsc::Receiver<Box<Reply>>,
+    reply: mpsc::Sender<Box<Reply>>,
     go_away: watch::Receiver<Option<GoAway>>,
     topology: watch::Receiver<Arc<Topology>>,
     leaders: watch::Receiver<Arc<LeaderChanges>>,
@@ -56,7 +57,7 @@ pub(super) struct Control {
 /// What the control stream handles next.
 enum ControlEvent {
     Frame(Option<ReceivedFrame>),
-    Reply(Reply),
+    Reply(Box<Reply>),
     Topology,
     Leaders,
     GoAway(GoAway),
@@ -86,7 +87,7 @@ impl Control {
     }
 
     /// Serves the stream until it ends. Returns why the connection has to end with it.
-    pub(super) async fn run(mut self) -> SessionEnd {
+    pub(super) async fn run(mut self: Box<Self>) -> SessionEnd {
         loop {
             match self.step().await {
                 Ok(None) => {}
@@ -118,7 +119,7 @@ impl Control {
             ControlEvent::Frame(None) => return Ok(Some(SessionEnd::ClosedByClient)),
             ControlEvent::Reply(reply) => {
                 self.running -= 1;
-                self.stream.send(&reply).await?;
+                self.stream.send(&*reply).await?;
             }
             ControlEvent::Topology => self.send_topology().await?,
             ControlEvent::Leaders => self.send_leaders().await?,
@@ -164,7 +165,7 @@ impl Control {
             let answer = requests::answer(&session, &request, None).await;
             // The queue holds a reply for each running request, so this fails only after a
             // disconnect.
-            drop(reply.send(answer).await);
+            drop(reply.send(Box::new(answer)).await);
         });
         Ok(())
     }

@@ -33,10 +33,9 @@ const ADMIN_PRIORITY: i32 = 3;
 const READ_PRIORITY: i32 = 2;
 
 impl Session {
-    /// Serves the connection until it ends. `control` is the stream that carried the Hello.
-    pub(super) async fn run(self: Arc<Self>, control: Stream) {
+    /// Serves the connection until it ends.
+    pub(super) async fn run(self: Arc<Self>, control: Box<Control>) {
         let _guard = self.panic_guard();
-        let control = Control::new(Arc::clone(&self), control);
         let end = tokio::select! {
             lost = self.accept_streams() => SessionEnd::Lost(lost),
             end = control.run() => end,
@@ -65,7 +64,7 @@ impl Session {
             Err(StreamError::Reject(refusal)) => {
                 tracing::debug!(%session, code = %refusal.code, detail = printable(&refusal.detail), "stream refused");
                 // Fails only if the client has disconnected.
-                drop(stream.reject(*refusal).await);
+                drop(Box::pin(stream.reject(*refusal)).await);
             }
             Err(StreamError::Fault { code, detail }) => {
                 self.service().metrics().handle_fault(code);
@@ -77,38 +76,40 @@ impl Session {
 
     /// Reads the first frame of a stream and serves the stream by its type.
     async fn dispatch(self: &Arc<Self>, stream: &mut Stream) -> Result<(), StreamError> {
-        let Some(frame) = stream.receiver.next().await? else {
+        let Some(frame) = Box::pin(stream.receiver.next()).await? else {
             return Ok(());
         };
         let open = StreamOpen::decode_frame(&frame.header, &frame.body)?;
+        drop(frame);
         if self.is_ending() {
             return Err(self.expiry_reason().into());
         }
         self.service().metrics().handle_stream(open.stream);
+        // With the boxes, a stream takes the memory of its own type and not that of the largest one.
         match open.stream {
             StreamType::PRODUCE => {
                 stream.sender.set_priority(PRODUCE_PRIORITY);
-                produce::serve(self, &open, stream).await
+                Box::pin(produce::serve(self, &open, stream)).await
             }
             StreamType::SUBSCRIBE => {
                 stream.sender.set_priority(SUBSCRIBE_PRIORITY);
-                subscribe::serve(self, &open, stream).await
+                Box::pin(subscribe::serve(self, &open, stream)).await
             }
             StreamType::READ => {
                 stream.sender.set_priority(READ_PRIORITY);
-                read::serve(self, &open, stream).await
+                Box::pin(read::serve(self, &open, stream)).await
             }
             StreamType::NEWEST => {
                 stream.sender.set_priority(READ_PRIORITY);
-                newest::serve(self, &open, stream).await
+                Box::pin(newest::serve(self, &open, stream)).await
             }
             StreamType::GROUP => {
                 stream.sender.set_priority(GROUP_PRIORITY);
-                group::serve(self, &open, stream).await
+                Box::pin(group::serve(self, &open, stream)).await
             }
             StreamType::ADMIN => {
                 stream.sender.set_priority(ADMIN_PRIORITY);
-                admin::serve(self, &open, stream).await
+                Box::pin(admin::serve(self, &open, stream)).await
             }
             other => {
                 let detail = format!("unknown stream type {other:?}");

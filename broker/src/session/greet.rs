@@ -20,6 +20,7 @@ use crate::metadata;
 use crate::session::connection::Session;
 use crate::session::connection::SessionParams;
 use crate::session::connection::printable;
+use crate::session::control::Control;
 use crate::session::hello;
 use crate::session::hello::Agreement;
 use crate::session::hello::BrokerOffer;
@@ -41,21 +42,45 @@ const KEEPALIVE_MS: u32 = 10_000;
 impl Service {
     /// Serves one connection until it ends. The caller gives it a task of its own.
     pub async fn serve(self: Arc<Self>, connection: Connection) {
+        // The box frees the memory of the greeting, which an idle client would keep.
+        let Some((session, control)) = Box::pin(self.greet(connection)).await else {
+            return;
+        };
+        session.run(control).await;
+    }
+
+    /// Returns the session and its control stream, unless the client is refused or gone.
+    async fn greet(
+        self: Arc<Self>,
+        connection: Connection,
+    ) -> Option<(Arc<Session>, Box<Control>)> {
         let received = tokio::time::timeout(HELLO_TIMEOUT, receive_hello(&connection)).await;
-        let (mut stream, hello) = match received {
-            Ok(Ok(received)) => received,
-            Ok(Err(StreamError::Fault { code, detail })) => {
-                return close(&self, &connection, code, &detail);
+        let late = |_| {
+            Err(StreamError::fault(
+                ErrorCode::FRAME_TIMEOUT,
+                "no Hello arrived within 5 s",
+            ))
+        };
+        let (mut stream, hello) = match received.unwrap_or_else(late) {
+            Ok(received) => received,
+            Err(StreamError::Fault { code, detail }) => {
+                close(&self, &connection, code, &detail);
+                return None;
             }
-            Ok(Err(_)) => return,
-            Err(_) => {
-                let detail = "no Hello arrived within 5 s";
-                return close(&self, &connection, ErrorCode::FRAME_TIMEOUT, detail);
-            }
+            Err(_) => return None,
         };
         match hello.and_then(|hello| Ok((negotiate(&self, &connection, &hello)?, hello))) {
-            Ok((agreement, hello)) => accept(self, connection, stream, &hello, agreement).await,
-            Err(reject) => refuse(&self, &connection, &mut stream, &reject).await,
+            Ok((agreement, hello)) => {
+                let session = accept(self, connection, &mut stream, &hello, agreement).await?;
+                Some((
+                    Arc::clone(&session),
+                    Box::new(Control::new(session, stream)),
+                ))
+            }
+            Err(reject) => {
+                refuse(&self, &connection, &mut stream, &reject).await;
+                None
+            }
         }
     }
 }
@@ -139,14 +164,14 @@ async fn refuse(
     close(service, connection, reject.code, reject.text.as_str());
 }
 
-/// Sends the HelloAck and runs the session.
+/// Sends the HelloAck and returns the session, unless the client is gone.
 async fn accept(
     service: Arc<Service>,
     connection: Connection,
-    mut stream: Stream,
+    stream: &mut Stream,
     hello: &Hello,
     agreement: Agreement,
-) {
+) -> Option<Arc<Session>> {
     let now = Duration::from_micros(service.clock().now_micros());
     let age_max = service.limits().session_age_max;
     let lifetime = Lifetime::new(now, connection.certificate_not_after(), age_max);
@@ -179,9 +204,8 @@ async fn accept(
         batch_bytes_max,
         established: true,
     });
-    if stream.send(&ack).await.is_ok() {
-        Session::new(service, connection, params).run(stream).await;
-    }
+    stream.send(&ack).await.ok()?;
+    Some(Session::new(service, connection, params))
 }
 
 fn hello_ack(

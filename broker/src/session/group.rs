@@ -67,6 +67,7 @@ pub(super) async fn serve(
         return Ok(());
     };
     let join = GroupJoin::decode_frame(&frame.header, &frame.body)?;
+    drop(frame);
     for topic in join.topics.iter() {
         if let Err(refusal) = session.check_stream(Operation::Subscribe, topic.as_str()) {
             return end(stream, &refusal).await;
@@ -74,10 +75,11 @@ pub(super) async fn serve(
     }
     let (frames, received) = mpsc::channel(FRAMES_MAX);
     let groups = session.service().consumer_groups();
-    match groups
-        .join(session.identity(), &params, &join, frames)
-        .await
-    {
+    // The box frees the memory for joining, which an idle member would keep.
+    let joining = Box::pin(groups.join(session.identity(), &params, &join, frames));
+    let joined = joining.await;
+    drop(join);
+    match joined {
         Ok(membership) => run(session, stream, membership, received).await,
         Err(GroupError { code, detail }) => end(stream, &Refusal::new(code, detail)).await,
     }

@@ -2,6 +2,7 @@
 //! detects a broker that does not answer.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use quorate_protocol::Request;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 
+use crate::clock::Clock;
 use crate::connection::failure::no_answer;
 use crate::connection::frames::Frame;
 use crate::connection::frames::FrameReceiver;
@@ -38,6 +40,8 @@ const PENDING_MAX: usize = 1024;
 /// After this many unanswered pings, the broker counts as gone.
 const PINGS_MISSED_MAX: u32 = 2;
 
+/// Pings leave at multiples of this time on the wall clock. A broker then wakes up once for the pings of many idle clients.
+const PING_SLOT: Duration = Duration::from_millis(100);
 /// The time between two checks for received datagrams.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -51,6 +55,7 @@ pub(super) struct Control {
     pub(super) topology: Arc<Topology>,
     pub(super) events: EventBus,
     pub(super) keepalive: Duration,
+    pub(super) clock: Clock,
 }
 
 #[derive(Debug, Default)]
@@ -64,9 +69,7 @@ impl Control {
     pub(super) async fn run(mut self) -> Error {
         let mut pending = Pending::default();
         let mut unanswered = 0;
-        let mut ping = tokio::time::interval(self.keepalive);
-        ping.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        ping.reset();
+        let mut ping = pin!(self.until_ping());
         let mut liveness = LivenessCheck::default();
         let mut check = tokio::time::interval(CHECK_INTERVAL);
         check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -82,7 +85,10 @@ impl Control {
                     Err(error) => Err(error),
                 },
                 Some(call) = self.calls.recv(), if open => self.ask(call, &mut pending).await,
-                _ = ping.tick() => self.ping(&mut unanswered, &mut pending).await,
+                () = &mut ping => {
+                    ping.set(self.until_ping());
+                    self.ping(&mut unanswered, &mut pending).await
+                }
                 _ = check.tick() => self.check_liveness(&mut liveness),
                 () = self.link.ended.cancelled() => Err(self.link.end_error()),
             };
@@ -97,6 +103,11 @@ impl Control {
             let _left = waiting.send(Err(unanswered)).is_err();
         }
         end
+    }
+
+    fn until_ping(&self) -> tokio::time::Sleep {
+        let now = Duration::from_micros(self.clock.wall_micros());
+        tokio::time::sleep(ping_wait(now, self.keepalive))
     }
 
     /// Checks whether anything was received since the last check.
@@ -181,6 +192,12 @@ impl Control {
     }
 }
 
+/// The time from `now`, since 1970, to the last slot within `keepalive`.
+fn ping_wait(now: Duration, keepalive: Duration) -> Duration {
+    let over = (now + keepalive).as_nanos() % PING_SLOT.as_nanos();
+    keepalive.saturating_sub(Duration::from_nanos_u128(over))
+}
+
 /// The body of a reply, or the error that it reports.
 pub(crate) fn answer(reply: Reply) -> Result<Bytes> {
     if reply.code.is_ok() {
@@ -193,4 +210,17 @@ pub(crate) fn answer(reply: Reply) -> Result<Bytes> {
         detail
     };
     Err(Error::new(reply.code, detail).with_retry_after_ms(reply.retry_after_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pings_of_neighbouring_times_leave_together() {
+        let ms = Duration::from_millis;
+        let due = |now| ms(now) + ping_wait(ms(now), ms(10_000));
+        assert_eq!([5_000, 5_001, 5_099].map(due), [ms(15_000); 3]);
+        assert_eq!(due(5_100), ms(15_100));
+    }
 }

@@ -318,6 +318,7 @@ impl Dialer {
             topology: Arc::clone(&self.topology),
             events: self.events.clone(),
             keepalive,
+            clock: self.clock,
         };
         Ok(Dialled { link, ack, control })
     }

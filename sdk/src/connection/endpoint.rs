@@ -40,7 +40,8 @@ const ALPN: &[u8] = b"quorate/1";
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
 const SEND_WINDOW_BYTES: u64 = 8 << 20;
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// Longer than the 10 s between two pings of the control stream, so that an idle client does not send both.
+const KEEP_ALIVE: Duration = Duration::from_secs(11);
 const IDLE_TIMEOUT_MS: u32 = 30_000;
 /// How long closed connections keep answering late packets. Without this limit, a slow path would make
 /// closing take longer. A broker that missed the close detects it by timeout.
