@@ -7,6 +7,7 @@ pub(crate) const VARINT_LEN_MAX: usize = 10;
 pub(crate) const SCRATCH_LEN: usize = 32;
 
 /// Length of the encoded `value`.
+#[inline]
 pub(crate) const fn varint_len(value: u64) -> usize {
     let bits = 64 - (value | 1).leading_zeros();
     bits.div_ceil(7) as usize

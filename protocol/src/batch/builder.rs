@@ -87,6 +87,7 @@ impl BatchBuilder {
     }
 
     /// Length of the batch in bytes if it were finished now.
+    #[inline]
     pub fn len(&self) -> usize {
         self.bytes.len() + self.ids.len() * MESSAGE_ID_LEN
     }

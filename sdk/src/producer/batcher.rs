@@ -217,6 +217,7 @@ impl BatchQueue {
         })
     }
 
+    #[inline]
     fn fits(&self, open: &PendingBatch, message: &MessageRef<'_>, options: PushOptions) -> bool {
         let records_max = if open.has_ids {
             RECORDS_WITH_IDS_MAX
