@@ -1,36 +1,140 @@
 //! Consumer groups while brokers fail.
 
-use std::future::IntoFuture;
+use std::pin::pin;
+use std::time::Duration;
 
+use quorate::Client;
+use quorate::Group;
+use quorate::GroupRecord;
+use quorate_tests::Brokers;
 use quorate_tests::ClusterPlan;
+use quorate_tests::SmallDisk;
+use quorate_tests::could_not_run;
+use quorate_tests::eventually;
 use quorate_tests::within;
+
+use crate::topic;
+
+const JOBS: usize = 20;
+/// A session that outlasts every restart of a test.
+const LONG_SESSION: Duration = Duration::from_secs(120);
+
+async fn publish_jobs(brokers: &Brokers) -> Client {
+    let client = brokers.client().await;
+    topic::create(&client, 1).await;
+    brokers.wait_in_sync(&client, "orders").await;
+    topic::publish(&client, 0, 0..JOBS, 0).await;
+    client
+}
+
+async fn join(client: &Client, session: Duration) -> Group {
+    let joining = client.group("workers").topics(["orders"]);
+    let joining = joining.set("group.order", "none").session_timeout(session);
+    within(joining).await.unwrap()
+}
+
+async fn take(group: &mut Group, count: usize) -> Vec<GroupRecord> {
+    let mut jobs = Vec::new();
+    for _ in 0..count {
+        jobs.push(within(group.next()).await.unwrap().unwrap());
+    }
+    jobs
+}
 
 /// Otherwise the records that it has acknowledged last would be delivered again.
 #[tokio::test]
 async fn leaving_member_waits_for_the_next_leader() {
     let mut brokers = ClusterPlan::of(3).start().await;
-    let client = brokers.client().await;
-    let created = client.admin().create_topic("jobs").replicas(3);
-    within(created.into_future()).await.unwrap();
-    brokers.wait_in_sync(&client, "jobs").await;
-    for number in 0..20 {
-        within(client.publish("jobs", number.to_string()).into_future())
-            .await
-            .unwrap();
-    }
-    let joining = client.group("workers").topics(["jobs"]);
-    let joining = joining.set("group.order", "none");
-    let mut group = within(joining.into_future()).await.unwrap();
-    let mut jobs = Vec::new();
-    for _ in 0..20 {
-        jobs.push(within(group.next()).await.unwrap().unwrap());
-    }
-    let leader = brokers.leader(&client, "jobs", 0).await;
+    let client = publish_jobs(&brokers).await;
+    let mut group = join(&client, LONG_SESSION).await;
+    let jobs = take(&mut group, JOBS).await;
+    let leader = brokers.leader(&client, "orders", 0).await;
     brokers.kill(leader).await;
-    for job in jobs {
-        job.ack();
-    }
+    jobs.into_iter().for_each(GroupRecord::ack);
     within(group.close()).await;
     let described = within(client.admin().group("workers")).await.unwrap();
     assert_eq!(described.partitions[0].lag, 0);
+}
+
+#[tokio::test]
+async fn member_keeps_its_jobs_when_all_brokers_restart() {
+    let mut brokers = ClusterPlan::of(3).start().await;
+    let client = publish_jobs(&brokers).await;
+    let mut group = join(&client, LONG_SESSION).await;
+    let mut jobs = take(&mut group, JOBS).await;
+    jobs.drain(..JOBS / 2).for_each(GroupRecord::ack);
+    within(group.commit()).await.unwrap();
+    brokers.kill_all().await;
+    brokers.restart_all().await;
+
+    let other = brokers.client().await;
+    let receipt = within(other.publish("orders", "later")).await.unwrap();
+    assert_eq!(Some(take(&mut group, 1).await[0].offset), receipt.offset);
+    for job in jobs {
+        within(job.ack_wait()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn ack_is_confirmed_only_when_a_majority_is_back() {
+    let mut brokers = ClusterPlan::of(3).start().await;
+    let client = publish_jobs(&brokers).await;
+    let mut group = join(&client, LONG_SESSION).await;
+    let job = take(&mut group, 1).await.remove(0);
+    let leader = brokers.leader(&client, "orders", 0).await;
+    for follower in brokers.ids().into_iter().filter(|id| *id != leader) {
+        brokers.kill(follower).await;
+    }
+    let mut confirmed = pin!(job.ack_wait());
+    // Long enough for a leader that does not wait for its followers.
+    let early = tokio::time::timeout(Duration::from_millis(500), &mut confirmed).await;
+    assert!(early.is_err(), "{early:?}");
+    brokers.restart_all().await;
+    within(confirmed).await.unwrap();
+}
+
+/// An earlier leader that is only cut off may confirm the member's session for two more election times.
+#[tokio::test]
+async fn jobs_wait_when_leader_and_member_end_together() {
+    let (session, election) = (Duration::from_secs(2), Duration::from_secs(1));
+    let mut brokers = ClusterPlan::of(3).start().await;
+    let client = publish_jobs(&brokers).await;
+    let leader = brokers.leader(&client, "orders", 0).await;
+    let mut lost = join(&client, session).await;
+    let _jobs = take(&mut lost, JOBS).await;
+    let safe_time = tokio::time::sleep(session + election * 2);
+    brokers.kill(leader).await;
+    within(client.close(Duration::ZERO)).await.unwrap();
+
+    let client = brokers.client_at(leader % 3 + 1, &[]).await;
+    let mut group = join(&client, LONG_SESSION).await;
+    tokio::select! {
+        biased;
+        () = safe_time => {}
+        job = group.next() => panic!("{} came too early", job.unwrap().unwrap()),
+    }
+    assert_eq!(take(&mut group, JOBS).await.len(), JOBS);
+}
+
+#[tokio::test]
+async fn acks_are_stored_while_a_full_disk_refuses_publishing() {
+    let disk = match SmallDisk::mount(256) {
+        Ok(disk) => disk,
+        Err(why) => {
+            return could_not_run("acks_are_stored_while_a_full_disk_refuses_publishing", &why);
+        }
+    };
+    let plan = ClusterPlan::of(1).with_data(1, disk.path().join("data"));
+    let brokers = plan.start().await;
+    let client = publish_jobs(&brokers).await;
+    let mut group = join(&client, LONG_SESSION).await;
+    disk.fill();
+    eventually("publishing is refused", async || {
+        brokers.stderr(1).contains("disk is full").then_some(())
+    })
+    .await;
+    for job in take(&mut group, JOBS).await {
+        within(job.ack_wait()).await.unwrap();
+    }
+    drop(brokers);
 }

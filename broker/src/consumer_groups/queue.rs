@@ -94,11 +94,10 @@ impl WorkQueue {
         });
     }
 
-    /// A member has no records any more. If it did not leave in order, those that it may have begun count as
-    /// failed.
-    fn forget(&mut self, id: MemberId, in_order: bool) {
+    /// A member has left in order, and has no records any more.
+    fn forget(&mut self, id: MemberId) {
         for (key, partition) in &mut self.partitions {
-            if partition.forget(id, in_order, self.attempts_max) {
+            if partition.forget(id, true, self.attempts_max) {
                 self.changed.insert(*key);
             }
         }
@@ -330,7 +329,7 @@ impl Sharing for WorkQueue {
         self.workers.remove(&stream);
         self.sessions_at = now;
         if let Some(id) = self.members.closed(stream, finished) {
-            self.forget(id, true);
+            self.forget(id);
         }
     }
 
@@ -504,8 +503,9 @@ impl Sharing for WorkQueue {
             self.closed(now, stream, false);
             self.actions.push(end);
         }
-        for id in self.members.take_silent(now) {
-            self.forget(id, false);
+        // Each partition decides when it takes the records back: an earlier leader may have heard the member later than this broker.
+        if !self.members.take_silent(now).is_empty() {
+            self.sessions_at = now;
         }
         while let Some((_, key)) = self.timers.first().filter(|(due, _)| *due <= now).copied() {
             self.timers.pop_first();
