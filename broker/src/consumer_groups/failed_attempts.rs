@@ -85,6 +85,14 @@ impl FailedAttempts {
         record.map_or(0, |record| record.attempts)
     }
 
+    /// How many records a loan may have. A member counts the attempts of a record from 1 again if its loan does not list them.
+    pub(super) fn loan_max(&self) -> u64 {
+        match self.records.len() > LISTED_MAX {
+            true => LISTED_MAX as u64,
+            false => u64::MAX,
+        }
+    }
+
     /// The failed attempts of the records in a range.
     pub(super) fn listed(&self, from: Offset, to: Offset) -> impl Iterator<Item = (Offset, u32)> {
         let failed = self.records.range(from..to).take(LISTED_MAX);

@@ -10,6 +10,8 @@ use crate::consumer_groups::workers::LoanLimits;
 
 /// With so many free records, new ones are not awaited.
 const ENOUGH: u64 = 65_536;
+/// Ranges of records in one loan.
+const RANGES_MAX: usize = 1_024;
 
 /// Records that no member has and that do not wait.
 #[derive(Debug, Default)]
@@ -125,29 +127,94 @@ impl FreeRecords {
         failed: &FailedAttempts,
         limits: LoanLimits,
     ) -> Option<(RangeSet, bool)> {
-        if let Some(keys) = &mut self.keys {
-            let (lent, alone) = keys.next_loan(from, &self.records, failed, limits);
-            return (!lent.is_empty()).then_some((lent, alone));
-        }
+        let limits = LoanLimits {
+            room: limits.room.min(failed.loan_max()),
+            ..limits
+        };
+        let (lent, alone) = match &mut self.keys {
+            Some(keys) => keys.next_loan(from, &self.records, failed, limits),
+            None => self.oldest(from, failed, limits),
+        };
+        (!lent.is_empty()).then_some((lent, alone))
+    }
+
+    /// A loan without regard to keys.
+    fn oldest(
+        &self,
+        mut at: Offset,
+        failed: &FailedAttempts,
+        limits: LoanLimits,
+    ) -> (RangeSet, bool) {
         let most = limits.room.min(limits.share);
-        let mut at = from;
-        loop {
-            let (from, to) = self.records.next_range(at)?;
-            let deadly = failed.first_deadly(from, to);
-            let (to, alone) = match deadly {
-                Some(offset) if offset == from && !limits.has_none => {
-                    at = from.next();
-                    continue;
-                }
-                Some(offset) if offset == from => (from.next(), true),
-                deadly => {
-                    let most = from.checked_add(most).unwrap_or(to);
-                    (to.min(most).min(deadly.unwrap_or(to)), false)
-                }
-            };
-            let mut lent = RangeSet::default();
-            lent.insert(from, to);
-            return Some((lent, alone));
+        let (mut lent, mut ranges) = (RangeSet::default(), 0);
+        while lent.len() < most
+            && ranges < RANGES_MAX
+            && let Some((from, to)) = self.records.next_range(at)
+        {
+            let to = to.min(from.checked_add(most - lent.len()).unwrap_or(to));
+            at = failed.first_deadly(from, to).unwrap_or(to);
+            if at > from {
+                lent.insert(from, at);
+                ranges += 1;
+            } else if limits.has_none && lent.is_empty() {
+                lent.insert(from, from.next());
+                return (lent, true);
+            } else {
+                at = from.next();
+            }
         }
+        (lent, false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMITS: LoanLimits = LoanLimits {
+        room: 5_000,
+        share: 5_000,
+        has_none: true,
+    };
+
+    fn free(offsets: impl Iterator<Item = u64>) -> FreeRecords {
+        let mut free = FreeRecords::default();
+        for offset in offsets.map(Offset::new) {
+            free.insert(offset, offset.next());
+        }
+        free
+    }
+
+    #[test]
+    fn scattered_records_share_a_loan() {
+        let mut free = free((0..200).step_by(2));
+        let loan = free.next_loan(Offset::ZERO, &FailedAttempts::default(), LIMITS);
+        assert_eq!(loan, Some((free.all().clone(), false)));
+    }
+
+    #[test]
+    fn loan_names_the_attempts_of_all_its_records() {
+        let mut failed = FailedAttempts::default();
+        (0..3_000).for_each(|offset| failed.add(Offset::new(offset), 3, None));
+        let (lent, _) = free(0..3_000)
+            .next_loan(Offset::ZERO, &failed, LIMITS)
+            .unwrap();
+        let listed = lent.iter().flat_map(|(from, to)| failed.listed(from, to));
+        assert_eq!(u64::try_from(listed.count()), Ok(lent.len()));
+    }
+
+    #[test]
+    fn record_that_kills_members_is_lent_alone() {
+        let (mut failed, deadly) = (FailedAttempts::default(), Offset::new(4));
+        failed.add_death(deadly);
+        failed.add_death(deadly);
+        let mut free = free(0..10);
+        let (others, alone) = free.next_loan(Offset::ZERO, &failed, LIMITS).unwrap();
+        assert_eq!(
+            (others.len(), others.contains(deadly), alone),
+            (9, false, false)
+        );
+        let (one, alone) = free.next_loan(deadly, &failed, LIMITS).unwrap();
+        assert_eq!((one.len(), one.contains(deadly), alone), (1, true, true));
     }
 }
