@@ -32,6 +32,11 @@ impl Member {
     fn quiet_at(&self) -> Duration {
         self.heard + self.joining.session / 2
     }
+
+    /// When its session ends if it stays silent.
+    fn silent_at(&self) -> Duration {
+        self.heard + self.joining.session
+    }
 }
 
 /// A partition that a member knows by number.
@@ -47,6 +52,8 @@ pub(super) struct Members {
     by_id: BTreeMap<MemberId, Member>,
     streams: BTreeMap<StreamNumber, MemberId>,
     last_stream: StreamNumber,
+    /// No stream or session ends before this time, so that not every event has to look at all members.
+    check_at: Option<Duration>,
 }
 
 /// A member that has joined.
@@ -102,6 +109,8 @@ impl Members {
             assignments: BTreeMap::new(),
             last_assignment: 0,
         };
+        let quiet_at = member.quiet_at();
+        self.check_at = Some(self.check_at.map_or(quiet_at, |at| at.min(quiet_at)));
         self.by_id.insert(id, member);
         Ok(Joined {
             stream,
@@ -133,6 +142,9 @@ impl Members {
     /// The streams to end because their members were silent for half their session time. Such a member may have been killed,
     /// which QUIC notices late, so it counts as away. If it is only slow, it opens another stream.
     pub(super) fn quiet(&self, now: Duration) -> Vec<(StreamNumber, Action)> {
+        if !self.is_check_due(now) {
+            return Vec::new();
+        }
         let quiet = self.all().filter(|member| now >= member.quiet_at());
         let end = |stream| Action::End {
             stream,
@@ -145,18 +157,28 @@ impl Members {
 
     /// Removes the members that were silent for their session time. Their streams have ended before.
     pub(super) fn take_silent(&mut self, now: Duration) -> Vec<MemberId> {
-        let silent = |member: &Member| now >= member.heard + member.joining.session;
-        let silent = self.by_id.extract_if(.., |_, member| silent(member));
-        silent.map(|(id, _)| id).collect()
-    }
-
-    /// When the next stream or session ends if its member stays silent.
-    pub(super) fn next_silence(&self) -> Option<Duration> {
+        if !self.is_check_due(now) {
+            return Vec::new();
+        }
+        let silent = self
+            .by_id
+            .extract_if(.., |_, member| now >= member.silent_at());
+        let silent = silent.map(|(id, _)| id).collect();
         let end = |member: &Member| match member.stream {
             Some(_) => member.quiet_at(),
-            None => member.heard + member.joining.session,
+            None => member.silent_at(),
         };
-        self.all().map(end).min()
+        self.check_at = self.all().map(end).min();
+        silent
+    }
+
+    fn is_check_due(&self, now: Duration) -> bool {
+        self.check_at.is_some_and(|at| now >= at)
+    }
+
+    /// The earliest time at which a stream or session may end because its member is silent.
+    pub(super) const fn next_silence(&self) -> Option<Duration> {
+        self.check_at
     }
 
     /// Removes all members, and returns what ends their streams.
