@@ -241,6 +241,7 @@ impl Assigned {
             }
             let confirmed = owned.progress.wait_for(offset);
             let broker = owned.broker;
+            state.pace.add(now);
             state.in_flight = state.in_flight.saturating_sub(usize::from(had));
             state.add_work(broker);
             confirmed
@@ -292,9 +293,7 @@ impl Assigned {
     pub(super) fn confirm_session(&self, broker: BrokerId, sent: Duration) {
         let mut state = self.state.lock();
         let session = state.brokers.entry(broker).or_default();
-        // The broker counts from when it received the sign; the rest is a margin for slow clocks.
-        let valid_until = sent + self.options.session_timeout * 5 / 6;
-        session.valid_until = session.valid_until.max(valid_until);
+        session.confirm(sent, self.options.session_timeout);
     }
 
     /// Counts up when there is something to send to a broker.

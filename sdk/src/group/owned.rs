@@ -95,6 +95,12 @@ impl Default for BrokerSession {
 }
 
 impl BrokerSession {
+    /// The broker has answered a sign of life that was sent at `sent`.
+    pub(super) fn confirm(&mut self, sent: Duration, session_time: Duration) {
+        // The broker counts from when it received the sign; the rest is a margin for slow clocks.
+        self.valid_until = self.valid_until.max(sent + session_time * 5 / 6);
+    }
+
     pub(super) fn add_work(&mut self) {
         if !std::mem::replace(&mut self.has_work, true) {
             self.work.send_modify(|number| *number += 1);

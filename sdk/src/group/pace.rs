@@ -4,7 +4,7 @@ use std::time::Duration;
 
 const WINDOW: Duration = Duration::from_millis(100);
 
-/// Counts answers in windows of a tenth of a second.
+/// Counts records in windows of a tenth of a second.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     /// When the current window began.
@@ -14,7 +14,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// The program has answered a record.
+    /// Counts a record.
     pub(super) fn add(&mut self, now: Duration) {
         self.turn(now);
         self.current += 1;

@@ -19,6 +19,9 @@ use crate::group::progress::Answer;
 
 /// How long answers to records of a work queue wait for others.
 const WAIT_MAX: Duration = Duration::from_millis(5);
+/// A program that has more records than this probably collects them before it answers, as for one insert into a database. By its
+/// answers alone it would count as slow, and get one record per round trip.
+const COLLECTING_ABOVE: usize = 64;
 /// Limits for the time between two searches for records that the program has had for too long.
 const CHECK_MIN: Duration = Duration::from_millis(50);
 const CHECK_MAX: Duration = Duration::from_secs(5);
@@ -39,10 +42,18 @@ impl AssignedState {
     pub(super) fn begin_lent(&mut self, now: Duration) {
         if self.is_work_queue() {
             self.starving = false;
-            if self.pace.recent(now) == 0 {
+            if self.in_flight > COLLECTING_ABOVE {
+                self.collecting.add(now);
+            }
+            if self.speed(now) == 0 {
                 self.add_work_for_all();
             }
         }
+    }
+
+    /// About how many records the program needs in a tenth of a second.
+    pub(super) fn speed(&mut self, now: Duration) -> usize {
+        self.pace.recent(now).max(self.collecting.recent(now))
     }
 
     fn add_work_for_all(&mut self) {
@@ -80,7 +91,7 @@ impl Assigned {
         }
         let ahead = match state.outage.next_trial() {
             Some(_) => 0,
-            None => state.pace.recent(now) * 2,
+            None => state.speed(now) * 2,
         };
         let ahead = ahead.max(usize::from(state.starving));
         let room = self.options.lent_max().saturating_sub(state.in_flight);
@@ -89,7 +100,7 @@ impl Assigned {
         for owned in state.partitions.values_mut() {
             if owned.broker == broker {
                 records += owned.progress.delivered();
-                if ahead == 0 {
+                if ahead == 0 && owned.progress.unbegun() > 0 {
                     owned.progress.return_unbegun();
                 }
             }
@@ -155,9 +166,8 @@ impl Assigned {
             && let PartitionSource::Lent(records) = &owned.source
         {
             owned.progress.add_lent(&ranges, &lend.failed);
-            let place = format!("{}/{}", owned.topic, lend.from);
             let added = records.add(body, &ranges, name);
-            added.map_err(|error| error.at(place))?;
+            added.map_err(|error| error.at(format_args!("{}/{}", owned.topic, lend.from)))?;
         }
         Ok(())
     }

@@ -31,6 +31,8 @@ pub(super) struct AssignedState {
     pub(super) rules: RetryRules,
     /// How fast the program handles records.
     pub(super) pace: Pace,
+    /// How fast it takes records while it has many without an answer.
+    pub(super) collecting: Pace,
     /// Whether the program waits for a record of a work queue.
     pub(super) starving: bool,
     pub(super) outage: Outage,
@@ -65,6 +67,7 @@ impl AssignedState {
                 has_dead_letter: false,
             },
             pace: Pace::default(),
+            collecting: Pace::default(),
             starving: false,
             outage: Outage::default(),
             in_flight: 0,

@@ -7,6 +7,7 @@ use quorate_protocol::TopicId;
 
 use super::*;
 use crate::group::outage::FAILURES_MAX;
+use crate::group::owned::BrokerSession;
 use crate::record::Record;
 
 #[test]
@@ -75,4 +76,30 @@ fn failures_in_a_row_end_with_one_record_at_a_time() {
     let reason = String::new();
     state.note_outcome(&Answer::Reject { reason }, now, "g");
     assert_eq!(state.outage.next_trial(), None);
+}
+
+#[test]
+fn member_with_a_slow_clock_gives_up_before_its_broker() {
+    let session_time = Duration::from_secs(10);
+    let mut session = BrokerSession::default();
+    session.confirm(Duration::ZERO, session_time);
+    assert!(session.valid_until > session_time / 2);
+    assert!(session.valid_until.mul_f64(1.1) < session_time);
+}
+
+#[test]
+fn program_that_collects_records_gets_some_in_advance() {
+    let now = Duration::from_secs(1);
+    let mut state = AssignedState::new();
+    state.rules.order = GroupOrder::None;
+    let mut take = |records| {
+        for _ in 0..records {
+            state.in_flight += 1;
+            state.begin_lent(now);
+        }
+        state.speed(now)
+    };
+    assert_eq!(take(16), 0, "these may be slow jobs that run in parallel");
+    assert!(take(500) > 400);
+    assert_eq!(state.speed(now * 2), 0);
 }
