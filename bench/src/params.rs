@@ -36,9 +36,25 @@ pub enum Mode {
     Mixed,
     /// Steady load for a long time; reports whether memory, files, disk space or latency grow.
     Soak,
+    /// Latency and memory of the members of consumer groups.
+    Members,
+    /// Steady publishing while a follower catches up.
+    Recovery,
 }
 
 impl Mode {
+    /// Whether the workload fills its topic before it measures.
+    const fn fills(self) -> bool {
+        matches!(
+            self,
+            Self::Sub | Self::Queue | Self::Group | Self::Members | Self::Recovery
+        )
+    }
+
+    const fn needs_new_topic(self) -> bool {
+        matches!(self, Self::Keys | Self::Members | Self::Recovery)
+    }
+
     /// The name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -54,6 +70,8 @@ impl Mode {
             Self::Connections => "connections",
             Self::Mixed => "mixed",
             Self::Soak => "soak",
+            Self::Members => "members",
+            Self::Recovery => "recovery",
         }
     }
 }
@@ -83,7 +101,7 @@ pub struct Params {
     pub duration: Duration,
     /// Time before the measured time.
     pub warmup: Duration,
-    /// For `sub`, `queue` and `group`: fill the topic with this many messages, rounded up to a multiple of the producers;
+    /// For workloads that fill the topic: fill it with this many messages, rounded up to a multiple of the producers;
     /// 0 = as many as are published in `duration`.
     pub messages: u64,
     /// Ack level; `None` = the topic's setting.
@@ -106,6 +124,8 @@ impl Params {
             Mode::E2e | Mode::Sub | Mode::Soak => (1, 1, 10_000.0),
             Mode::Queue | Mode::Group => (1, 1, 0.0),
             Mode::Keys => (1, 0, 10_000.0),
+            Mode::Members => (1, 1_000, 0.0),
+            Mode::Recovery => (1, 0, 5_000.0),
             Mode::Fanout => (1, 100, 0.0),
             Mode::Failover => (1, 1, 1_000.0),
             Mode::Connections => (0, 1_000, 0.0),
@@ -147,7 +167,7 @@ impl Params {
     pub fn validate(&self) -> Result<(), BenchError> {
         let refuse = |name, problem| Err(BenchError::Parameter { name, problem });
         let publishes = self.mode != Mode::Connections;
-        let consumes = !matches!(self.mode, Mode::Pub | Mode::Keys);
+        let consumes = !matches!(self.mode, Mode::Pub | Mode::Keys | Mode::Recovery);
         match self {
             p if p.size_bytes < STAMP_BYTES || p.size_bytes > 8 << 20 => {
                 refuse("--size", "must be 24B to 8MiB")
@@ -166,12 +186,13 @@ impl Params {
             p if !(0.0..=50e6).contains(&p.rate) => {
                 refuse("--rate", "must be 0 to 50,000,000 messages per second")
             }
-            p if matches!(p.mode, Mode::Queue | Mode::Group) && p.rate > 0.0 => {
-                refuse("--rate", "must be 0 for `queue` and `group`")
+            p if matches!(p.mode, Mode::Queue | Mode::Group | Mode::Members) && p.rate > 0.0 => {
+                refuse("--rate", "must be 0 for `queue`, `group` and `members`")
             }
-            p if p.messages > 0 && !matches!(p.mode, Mode::Sub | Mode::Queue | Mode::Group) => {
-                refuse("--messages", "needs `sub`, `queue` or `group`")
-            }
+            p if p.messages > 0 && !p.mode.fills() => refuse(
+                "--messages",
+                "needs `sub`, `queue`, `group`, `members` or `recovery`",
+            ),
             p if p.messages > 0 && p.topic.is_some() => refuse(
                 "--messages",
                 "cannot be used with --topic, which is read as it is",
@@ -180,12 +201,12 @@ impl Params {
                 refuse("--keys", "needs `queue` or `keys`")
             }
             p if p.keys == 0 && p.mode == Mode::Keys => refuse("--keys", "must be above 0"),
-            p if p.mode == Mode::Keys && p.topic.is_some() => refuse(
+            p if p.mode.needs_new_topic() && p.topic.is_some() => refuse(
                 "--topic",
-                "cannot be used with `keys`, which needs a new compacted topic",
+                "cannot be used with `keys`, `members` and `recovery`, which need a new topic",
             ),
-            p if p.mode == Mode::Soak && p.rate == 0.0 => {
-                refuse("--rate", "must be above 0 for `soak`")
+            p if matches!(p.mode, Mode::Soak | Mode::Recovery) && p.rate == 0.0 => {
+                refuse("--rate", "must be above 0 for `soak` and `recovery`")
             }
             p if !(1..=10_000_000).contains(&p.in_flight) => {
                 refuse("--in-flight", "must be 1 to 10,000,000")
@@ -218,6 +239,8 @@ mod tests {
             Mode::Queue,
             Mode::Group,
             Mode::Keys,
+            Mode::Members,
+            Mode::Recovery,
             Mode::Fanout,
             Mode::Failover,
             Mode::Connections,

@@ -116,9 +116,30 @@ fn parse(stat: &str) -> Option<(u64, u64)> {
 
 /// Sends SIGKILL to a process.
 pub(crate) fn kill(pid: u32) -> std::io::Result<()> {
+    send(pid, Signal::KILL)
+}
+
+/// A process that is suspended until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Suspended(u32);
+
+impl Suspended {
+    pub(crate) fn new(pid: u32) -> std::io::Result<Self> {
+        send(pid, Signal::STOP).map(|()| Self(pid))
+    }
+}
+
+impl Drop for Suspended {
+    fn drop(&mut self) {
+        // Fails only if the process has ended.
+        let _ended = send(self.0, Signal::CONT).is_err();
+    }
+}
+
+fn send(pid: u32, signal: Signal) -> std::io::Result<()> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or(std::io::ErrorKind::InvalidInput)?;
-    Ok(rustix::process::kill_process(pid, Signal::KILL)?)
+    Ok(rustix::process::kill_process(pid, signal)?)
 }
 
 /// Raises the limit of open files to the maximum: each client has its own socket.

@@ -203,6 +203,12 @@ pub struct Results {
     /// Lookups of keys, for `keys`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lookups: Option<Lookups>,
+    /// Latency and memory of consumer groups, for `members`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members: Option<MemberCosts>,
+    /// A follower that catches up, for `recovery`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<FollowerRecovery>,
     /// Change of memory, files, disk space and latency, for `soak`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub growth: Vec<Growth>,
@@ -253,6 +259,44 @@ pub struct Lookups {
     pub latency_us: Option<Latency>,
     /// Bytes that a replica stores, divided by those of the newest messages.
     pub stored_per_newest: f64,
+    /// The same lookups a second time, when the page cache has their pages.
+    #[serde(default)]
+    pub repeated_latency_us: Option<Latency>,
+    /// Publish to ack with the same load on a topic that is not compacted.
+    #[serde(default)]
+    pub plain_ack_latency_us: Option<Latency>,
+}
+
+/// Latency and memory of consumer groups.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct MemberCosts {
+    /// Publish to delivery in a work queue; `e2e_latency_us` is that of a subscription.
+    pub queue_delivery_us: Option<Latency>,
+    /// The time until a work queue confirms an acknowledgement.
+    pub queue_confirmation_us: Option<Latency>,
+    /// Publish to delivery in a group that keeps the order of partitions.
+    pub group_delivery_us: Option<Latency>,
+    /// The time until such a group confirms an acknowledgement.
+    pub group_confirmation_us: Option<Latency>,
+    /// Members of one client that waited for records.
+    pub idle: u32,
+    /// Memory of one broker per idle member; null if the brokers run on other machines.
+    pub broker_bytes_per_idle: Option<f64>,
+    /// Records that members had at the same time.
+    pub in_flight: u64,
+    /// Memory that one broker needed at most for these records, with a random half of them acknowledged.
+    pub broker_bytes_in_flight: Option<u64>,
+}
+
+/// A follower that catches up during steady publishing.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FollowerRecovery {
+    /// Payload bytes that the follower had missed.
+    pub missed_bytes: u64,
+    /// The time until its leader reported it as in sync, which may be a second late.
+    pub duration_s: f64,
+    /// Publish to ack with all replicas in sync; `ack_latency_us` is that while the follower caught up.
+    pub ack_latency_before_us: Option<Latency>,
 }
 
 /// Change of one value over a long run.

@@ -62,9 +62,13 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let started = MonotonicTime::now();
     let mut held = context.server_monitor();
     held.sample();
-    let (idle, slow) = tokio::try_join!(idle.finish(), slow.finish())?;
-    held.sample();
-    let seconds = MonotonicTime::now().since(started).as_secs_f64();
+    // The clients leave after this time, which is not part of what they cost while they are connected.
+    let connected = async {
+        tokio::time::sleep(params.warmup + params.duration).await;
+        held.sample();
+        Ok(MonotonicTime::now().since(started).as_secs_f64())
+    };
+    let (seconds, idle, slow) = tokio::try_join!(connected, idle.finish(), slow.finish())?;
     let each = |more: u64, less: u64| {
         let bytes = more.saturating_sub(less) as f64 / f64::from(params.consumers);
         context.has_local_servers().then_some(bytes)
@@ -72,7 +76,8 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let usage = held.usage(started);
     let cpu: f64 = usage.iter().map(|one| one.cpu_s).sum();
     drop((idle, slow));
-    let results = results::of_connections(Connections {
+    let mut results = results::without_load();
+    results.connections = Some(Connections {
         idle: params.consumers,
         slow: params.consumers,
         handshakes_per_s,

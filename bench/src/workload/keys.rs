@@ -8,6 +8,9 @@ use quorate::Client;
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::histogram::Latencies;
+use crate::params::Mode;
+use crate::params::Params;
+use crate::report::Latency;
 use crate::report::Lookups;
 use crate::workload::context::RunContext;
 use crate::workload::context::RunProgress;
@@ -15,7 +18,10 @@ use crate::workload::phase;
 use crate::workload::phase::LoadPlan;
 use crate::workload::results;
 use crate::workload::results::WorkloadResult;
+use crate::workload::topic::Topic;
 
+/// The longest time for the topic that is not compacted.
+const PLAIN_TIME_MAX: Duration = Duration::from_secs(10);
 /// Compaction has ended if the topic keeps its size for so long.
 const SETTLED: Duration = Duration::from_secs(10);
 /// The longest wait for that.
@@ -28,6 +34,9 @@ const WARMUP_LOOKUPS: u64 = 100;
 const STRIDE: u64 = 1_000_003;
 
 pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, BenchError> {
+    (context.environment.on_progress)(RunProgress::Started("publishing to a plain topic"));
+    let plain_ack_latency_us = plain_acks(context).await?;
+    (context.environment.on_progress)(RunProgress::Started("publishing to a compacted topic"));
     let measured = phase::run(context, &LoadPlan::for_workload(context)).await?;
     let published: u64 = {
         let published = measured.outcome.published.iter();
@@ -39,14 +48,32 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let stored = settled_bytes(client, &context.topic).await?;
     (context.environment.on_progress)(RunProgress::Started("looking keys up"));
     let keys = u64::from(context.params.keys).min(published).max(1);
-    let latencies = look_up(client, &context.topic, keys).await?;
+    let latencies = look_up(client, &context.topic, keys, u64::MAX).await?;
+    let count = latencies.histogram().len();
+    let repeated = look_up(client, &context.topic, keys, count).await?;
     let newest = keys as f64 * context.params.size_bytes as f64;
     found.results.lookups = Some(Lookups {
         keys,
         latency_us: latencies.summary()?,
         stored_per_newest: stored as f64 / newest,
+        repeated_latency_us: repeated.summary()?,
+        plain_ack_latency_us,
     });
     Ok(found)
+}
+
+/// The latency of the same load on a topic that is not compacted.
+async fn plain_acks(context: &RunContext<'_>) -> Result<Option<Latency>, BenchError> {
+    let params = Params {
+        mode: Mode::Pub,
+        duration: context.params.duration.min(PLAIN_TIME_MAX),
+        ..context.params.clone()
+    };
+    let topic = Topic::prepare(context.environment.client, &params).await?;
+    let context = topic.context(context.environment, &params);
+    let measured = phase::run(&context, &LoadPlan::for_workload(&context)).await;
+    topic.delete_if_created().await?;
+    measured?.total.acks.summary()
 }
 
 /// The bytes that a replica stores after compaction.
@@ -66,11 +93,19 @@ async fn settled_bytes(client: &Client, topic: &str) -> Result<u64, BenchError> 
     }
 }
 
-async fn look_up(client: &Client, topic: &str, keys: u64) -> Result<Latencies, BenchError> {
+/// Measures at most `most` lookups. Each call asks for the same keys in the same order.
+async fn look_up(
+    client: &Client,
+    topic: &str,
+    keys: u64,
+    most: u64,
+) -> Result<Latencies, BenchError> {
     let mut latencies = Latencies::new()?;
     let began = MonotonicTime::now();
     let mut number = 0;
-    while number < WARMUP_LOOKUPS || MonotonicTime::now().since(began) < LOOKUP_TIME {
+    while number < WARMUP_LOOKUPS
+        || (number - WARMUP_LOOKUPS < most && MonotonicTime::now().since(began) < LOOKUP_TIME)
+    {
         let key = (number * STRIDE % keys).to_le_bytes().to_vec();
         let asked = MonotonicTime::now();
         let record = client.get(topic, key).await?;

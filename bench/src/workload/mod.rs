@@ -7,7 +7,10 @@ mod failover;
 mod group;
 mod growth;
 mod keys;
+mod member_latency;
+mod members;
 mod phase;
+mod recovery;
 mod results;
 mod topic;
 
@@ -70,6 +73,7 @@ pub async fn run(environment: &RunEnvironment<'_>, params: &Params) -> Result<Ru
     let host = machine::describe(context.servers.first().map(|server| server.pid));
     let found = match params.mode {
         Mode::Failover => failover::run(&context, &topic).await,
+        Mode::Recovery => Box::pin(recovery::run(&context, &topic)).await,
         Mode::Queue | Mode::Group => group::run_and_delete(&context).await,
         _ => perform(&context).await,
     };
@@ -105,8 +109,9 @@ pub(crate) async fn perform(context: &RunContext<'_>) -> Result<WorkloadResult, 
         Mode::Sub => catch_up::run(context).await,
         Mode::Queue | Mode::Group => group::run(context).await,
         Mode::Keys => keys::run(context).await,
+        Mode::Members => members::run(context).await,
         Mode::Connections => connections::run(context).await,
-        Mode::Pub | Mode::E2e | Mode::Fanout | Mode::Mixed | Mode::Failover => {
+        Mode::Pub | Mode::E2e | Mode::Fanout | Mode::Mixed | Mode::Failover | Mode::Recovery => {
             let measured = phase::run(context, &LoadPlan::for_workload(context)).await?;
             results::found(context.params, measured)
         }

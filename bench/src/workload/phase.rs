@@ -1,6 +1,7 @@
 //! One phase of a run: assigns the load to processes, starts them, samples them and the brokers, and adds up their
 //! results. Most workloads have one phase.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use crate::clock::MonotonicTime;
@@ -61,7 +62,7 @@ pub(super) struct Measurement {
     pub(super) total: Total,
     pub(super) outcome: Outcome,
     pub(super) processes: ProcessMonitor,
-    /// When the last consumer that read the topic once reached its end.
+    /// When the last consumer that read the topic once reached its end, or the work beside the load ended.
     pub(super) caught_up: Option<MonotonicTime>,
 }
 
@@ -94,7 +95,7 @@ impl LoadPlan {
     pub(super) fn for_workload(context: &RunContext<'_>) -> Self {
         let params = context.params;
         let consumers = match params.mode {
-            Mode::Pub | Mode::Keys => Consumers::default(),
+            Mode::Pub | Mode::Keys | Mode::Recovery => Consumers::default(),
             Mode::Mixed => {
                 let reading = (params.consumers / 5).max(1);
                 Consumers {
@@ -147,6 +148,15 @@ pub(super) async fn run(
     context: &RunContext<'_>,
     plan: &LoadPlan,
 ) -> Result<Measurement, BenchError> {
+    run_during(context, plan, std::future::pending()).await
+}
+
+/// Like [`run`]. `work` begins with the measured time, and publishing ends with it.
+pub(super) async fn run_during(
+    context: &RunContext<'_>,
+    plan: &LoadPlan,
+    work: impl Future<Output = Result<(), BenchError>>,
+) -> Result<Measurement, BenchError> {
     let assignments = plan.assignments(context);
     let workers = Workers::start(context.environment.worker_program, &assignments).await?;
     let mut processes = context.server_monitor();
@@ -165,7 +175,11 @@ pub(super) async fn run(
         kill: plan.kill.clone().map(|kill| (from.after(kill.after), kill)),
         caught_up: None,
     };
-    let (runner, outcome) = runner.run().await?;
+    let work = async {
+        sleep_until(from).await;
+        work.await
+    };
+    let (runner, outcome) = runner.run(work).await?;
     Ok(Measurement {
         start,
         from,
@@ -189,7 +203,11 @@ struct PhaseRunner<'a> {
 }
 
 impl PhaseRunner<'_> {
-    async fn run(mut self) -> Result<(Self, Outcome), BenchError> {
+    async fn run(
+        mut self,
+        work: impl Future<Output = Result<(), BenchError>>,
+    ) -> Result<(Self, Outcome), BenchError> {
+        let mut work = pin!(work);
         loop {
             let kill_at = self.kill.as_ref().map_or(NEVER, |(at, _)| *at);
             tokio::select! {
@@ -197,6 +215,10 @@ impl PhaseRunner<'_> {
                     if let Some(outcome) = self.handle(event?).await? {
                         return Ok((self, outcome));
                     }
+                }
+                done = &mut work, if self.caught_up.is_none() => {
+                    done?;
+                    self.handle(RunEvent::CaughtUp(MonotonicTime::now())).await?;
                 }
                 () = sleep_until(kill_at) => self.kill()?,
                 () = sleep_until(self.next_sample) => {

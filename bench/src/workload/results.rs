@@ -3,7 +3,6 @@
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::params::Params;
-use crate::report::Connections;
 use crate::report::Interval;
 use crate::report::Results;
 use crate::report::Usage;
@@ -63,6 +62,8 @@ pub(super) fn found(params: &Params, measured: Measurement) -> Result<WorkloadRe
         failover: None,
         connections: None,
         lookups: None,
+        members: None,
+        recovery: None,
         growth: Vec::new(),
         series: measured.total.series,
     };
@@ -74,8 +75,8 @@ pub(super) fn found(params: &Params, measured: Measurement) -> Result<WorkloadRe
     })
 }
 
-/// The results of the `connections` workload, which publishes no measured messages.
-pub(super) const fn of_connections(connections: Connections) -> Results {
+/// The results of a workload without a measured load.
+pub(super) const fn without_load() -> Results {
     Results {
         open_loop: false,
         saturated: false,
@@ -96,8 +97,10 @@ pub(super) const fn of_connections(connections: Connections) -> Results {
         ack_latency_us: None,
         e2e_latency_us: None,
         failover: None,
-        connections: Some(connections),
+        connections: None,
         lookups: None,
+        members: None,
+        recovery: None,
         growth: Vec::new(),
         series: Vec::new(),
     }

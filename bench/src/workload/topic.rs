@@ -156,6 +156,26 @@ impl<'a> Topic<'a> {
         })
     }
 
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The process of a follower of the first partition, if it runs on this machine and the others are a majority.
+    pub(super) async fn spare_follower(&self) -> Result<Option<u32>, BenchError> {
+        let first = self.wait_for(is_in_sync).await?;
+        let follows = |broker: &&BrokerProcess| {
+            first.replicas.contains(&broker.id) && first.leader != Some(broker.id)
+        };
+        let pid = self.brokers.iter().rfind(follows).and_then(|one| one.pid);
+        Ok(pid.filter(|_| first.replicas.len() >= 3))
+    }
+
+    /// Waits until the leaders report that all replicas are in sync, or that not all are.
+    pub(super) async fn wait_for_sync(&self, wanted: bool) -> Result<(), BenchError> {
+        let found = self.wait_for(|one| (one.in_sync.len() == one.replicas.len()) == wanted);
+        found.await.map(drop)
+    }
+
     /// Waits until the first partition has a leader, and returns it.
     pub(super) async fn leader(&self) -> Result<PartitionLeader, BenchError> {
         let first = self.wait_for(|one| one.leader.is_some()).await?;

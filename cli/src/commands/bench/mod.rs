@@ -69,21 +69,21 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", value_parser = values::number::<u32>)]
     producers: Option<u32>,
     /// Number of consumers, each with its own connection [default: 1; fanout 100, mixed 5]. For `connections`: the
-    /// number of idle clients and of slow clients [default: 1000]
+    /// number of idle clients and of slow clients; for `members`: of idle members [default: 1000]
     #[arg(long, value_name = "N", value_parser = values::number::<u32>)]
     consumers: Option<u32>,
     /// Payload size of a message, such as 128B or 1KiB; at least 24B
     #[arg(long, value_name = "BYTES", default_value = "1KiB", value_parser = values::bytes::<usize>)]
     size: usize,
     /// Messages per second of all producers together, on a fixed schedule; 0 = as fast as `--in-flight` allows
-    /// [default: pub and fanout 0, failover 1000, others 10000]
+    /// [default: pub and fanout 0, failover 1000, recovery 5000, others 10000]
     #[arg(long, value_name = "R", value_parser = values::decimal)]
     rate: Option<f64>,
     /// Measured time, such as 30s or 10m [default: 30s; soak 30m]
     #[arg(long, value_name = "D", value_parser = values::duration)]
     duration: Option<Duration>,
-    /// Fill the topic with this many messages instead of for the measured time, for `sub`, `queue` and `group` [default with
-    /// `--against`: queue and group 1000000]
+    /// Fill the topic with this many messages instead of for the measured time, for `sub`, `queue`, `group` and `recovery`
+    /// [default with `--against`: queue and group 1000000]. For `members`: the records in flight [default: none]
     #[arg(long, value_name = "N", value_parser = values::number::<u64>)]
     messages: Option<u64>,
     /// Time under load before measuring starts
@@ -157,6 +157,10 @@ enum Workload {
     Mixed,
     /// Steady load for a long time; finds growing memory, files, disk space and latency
     Soak,
+    /// Consumer groups: latency beside a subscription, and the brokers' memory for idle members and records in flight
+    Members,
+    /// Suspend a follower and fill the topic; measures latency while the follower catches up
+    Recovery,
 }
 
 impl Workload {
@@ -173,6 +177,8 @@ impl Workload {
             Self::Connections => Mode::Connections,
             Self::Mixed => Mode::Mixed,
             Self::Soak => Mode::Soak,
+            Self::Members => Mode::Members,
+            Self::Recovery => Mode::Recovery,
         }
     }
 }

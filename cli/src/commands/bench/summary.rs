@@ -5,6 +5,7 @@ use quorate_bench::Connections;
 use quorate_bench::Failover;
 use quorate_bench::Growth;
 use quorate_bench::Latency;
+use quorate_bench::MemberCosts;
 use quorate_bench::MetricChange;
 use quorate_bench::Report;
 use quorate_bench::Results;
@@ -30,11 +31,20 @@ pub(super) fn print(report: &Report, output: &Output) -> Result<(), Failure> {
     print_build(&report.tool, output)?;
     if let Some(connections) = &results.connections {
         print_connections(connections, output)?;
+    } else if let Some(members) = &results.members {
+        print_members(members, output)?;
     } else {
         print_rates(results, output)?;
     }
     if let Some(failover) = &results.failover {
         print_failover(failover, output)?;
+    }
+    if let Some(recovery) = &results.recovery {
+        let (missed, seconds) = (recovery.missed_bytes as f64 / 1e6, recovery.duration_s);
+        let speed = missed / seconds;
+        output.line(format_args!(
+            "the follower caught up {missed:.0} MB in {seconds:.1} s: {speed:.0} MB/s"
+        ))?;
     }
     print_latencies(results, output)?;
     if let Some(lookups) = &results.lookups {
@@ -130,6 +140,20 @@ fn print_connections(found: &Connections, output: &Output) -> Result<(), Failure
     }
 }
 
+fn print_members(found: &MemberCosts, output: &Output) -> Result<(), Failure> {
+    if let Some(bytes) = found.broker_bytes_per_idle {
+        let (members, each) = (grouped(f64::from(found.idle)), bytes / 1024.0);
+        output.line(format_args!(
+            "{members} idle members: {each:.1} KiB of a broker's memory each"
+        ))?;
+    }
+    if let Some(bytes) = found.broker_bytes_in_flight {
+        let (records, all) = (grouped(found.in_flight as f64), bytes as f64 / MIB);
+        output.line(format_args!("{records} records in flight, half of them acknowledged: {all:.1} MiB of a broker's memory"))?;
+    }
+    Ok(())
+}
+
 fn print_failover(found: &Failover, output: &Output) -> Result<(), Failure> {
     let leader = found.new_leader.as_deref().unwrap_or("no broker");
     let kill = match found.by_us {
@@ -144,13 +168,26 @@ fn print_failover(found: &Failover, output: &Output) -> Result<(), Failure> {
 }
 
 fn print_latencies(results: &Results, output: &Output) -> Result<(), Failure> {
-    let lookups = results.lookups.as_ref();
-    let lookup = lookups.map_or(&None, |lookups| &lookups.latency_us);
-    let latencies = [
+    let mut latencies = vec![
         ("publish to ack", &results.ack_latency_us),
         ("publish to delivery", &results.e2e_latency_us),
-        ("lookup of a key", lookup),
     ];
+    if let Some(lookups) = &results.lookups {
+        latencies.push(("publish to ack, plain topic", &lookups.plain_ack_latency_us));
+        latencies.push(("lookup of a key", &lookups.latency_us));
+        latencies.push(("second lookup of a key", &lookups.repeated_latency_us));
+    }
+    if let Some(recovery) = &results.recovery {
+        latencies.push(("publish to ack, before", &recovery.ack_latency_before_us));
+    }
+    if let Some(members) = &results.members {
+        latencies.extend([
+            ("publish to delivery, queue", &members.queue_delivery_us),
+            ("publish to delivery, group", &members.group_delivery_us),
+            ("ack to confirmation, queue", &members.queue_confirmation_us),
+            ("ack to confirmation, group", &members.group_confirmation_us),
+        ]);
+    }
     let rows: Vec<_> = latencies
         .into_iter()
         .filter_map(|(name, latency)| latency.as_ref().map(|latency| row(name, latency)))
