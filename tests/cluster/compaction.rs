@@ -250,3 +250,37 @@ async fn replica_without_its_compacted_files_is_rebuilt() {
         check(&client, &values).await;
     }
 }
+
+#[tokio::test]
+async fn messages_need_a_key_and_are_sent_without_compression() {
+    let brokers = ClusterPlan::of(1).start().await;
+    let client = brokers
+        .client_at(1, &[("producer.compression", "lz4")])
+        .await;
+    create(&client, 1).await;
+    let message = || Message::new("x".repeat(10_000));
+    let long = message().key("k".repeat(1_001));
+    for (unfit, why) in [(message(), "has no key"), (long, "key of 1001 bytes")] {
+        let refused = within(client.publish("users", unfit)).await.unwrap_err();
+        assert!(refused.to_string().contains(why), "{refused}");
+    }
+    within(client.publish("users", message().key("ann")))
+        .await
+        .unwrap();
+    let found = within(client.get("users", "ann")).await.unwrap().unwrap();
+    assert_eq!(found.value_bytes().len(), 10_000);
+}
+
+/// Its producers may send messages without a key, or compressed ones.
+#[tokio::test]
+async fn existing_topic_does_not_become_compacted() {
+    let brokers = ClusterPlan::of(1).start().await;
+    let client = brokers.client().await;
+    within(client.admin().create_topic("orders")).await.unwrap();
+    let alter = client.admin().alter_topic("orders");
+    let refused = within(alter.set("topic.storage", "compacted"))
+        .await
+        .unwrap_err();
+    assert!(refused.to_string().contains("cannot change"), "{refused}");
+    within(client.publish("orders", "no key")).await.unwrap();
+}

@@ -186,3 +186,27 @@ async fn messages_that_all_groups_have_handled_are_released() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn reader_gets_a_gap_when_all_records_are_deleted() {
+    let brokers = ClusterPlan::of(1).start().await;
+    let client = brokers.client().await;
+    topic::create(&client, 1).await;
+    topic::publish(&client, 0, 0..60, 100_000).await;
+    let subscribe = client.subscribe("orders").from(Start::Earliest);
+    let mut reader = within(subscribe.prefetch_bytes(1 << 16)).await.unwrap();
+    let mut last = within(reader.next()).await.unwrap().unwrap().offset;
+    within(client.admin().delete_records("orders", Start::Latest))
+        .await
+        .unwrap();
+    topic::publish(&client, 0, 60..61, 0).await;
+    let error = loop {
+        match within(reader.next()).await.unwrap() {
+            Ok(record) => last = record.offset,
+            Err(error) => break error,
+        }
+    };
+    let gap = error.gap().unwrap();
+    assert_eq!((gap.from, gap.to.get()), (last.next(), 60));
+    assert_eq!(within(reader.next()).await.unwrap().unwrap().offset, gap.to);
+}

@@ -297,4 +297,22 @@ mod tests {
         let last = draft(TOPIC, &[1, 1], u64::MAX - 1, Codec::NONE);
         assert_eq!(refused(&last), Some(ErrorCode::MALFORMED));
     }
+
+    #[test]
+    fn compressed_batch_is_refused_by_a_compacted_topic() {
+        let mut builder = BatchBuilder::new(1_024);
+        let record = RecordDraft {
+            key: Some(b"ann"),
+            value: Some(&[b'x'; 100]),
+            headers: &[],
+            timestamp_us: 5,
+            id: None,
+        };
+        builder.push(&record).unwrap();
+        let draft = builder.finish_with(BatchIdentity::default(), Codec::LZ4, |_| vec![0; 50]);
+        assert_eq!(
+            check_keys(&draft).unwrap_err().code,
+            ErrorCode::UNSUPPORTED_CODEC
+        );
+    }
 }
