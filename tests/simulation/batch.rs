@@ -161,7 +161,13 @@ fn run_planted(seed: u64, batch: &Batch, planted: &str, more: &[&str]) -> Ended 
 pub(crate) fn hunt(batch: &Batch, names: &[String]) -> bool {
     let wanted = |name: &str| names.is_empty() || names.iter().any(|one| one == name);
     let mut all = true;
-    for one in planted::all().filter(|one| wanted(one.name)) {
+    for one in planted::TESTED.iter().filter(|one| wanted(one.bug.name)) {
+        let noticed = one.is_noticed();
+        all &= noticed;
+        let by = if noticed { one.test } else { "not detected" };
+        println!("| `{}` | {by} | |", one.bug.name);
+    }
+    for one in planted::simulated().filter(|one| wanted(one.name)) {
         let mut found = BTreeMap::new();
         for_each_seed(batch, one.name, |seed, ended| {
             // A seed that fails without the bug does not prove that the bug was detected.

@@ -4,10 +4,13 @@
 //! them; the environment variable `PLANTED` activates one.
 
 mod groups;
+mod tested;
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+
+pub(crate) use tested::TESTED;
 
 /// One bug.
 #[derive(Clone, Copy, Debug)]
@@ -265,8 +268,12 @@ const CORE: &[Planted] = &[
     },
 ];
 
-/// All bugs.
-pub(crate) fn all() -> impl Iterator<Item = &'static Planted> {
+fn all() -> impl Iterator<Item = &'static Planted> {
+    simulated().chain(TESTED.iter().map(|tested| &tested.bug))
+}
+
+/// The bugs that simulated histories notice.
+pub(crate) fn simulated() -> impl Iterator<Item = &'static Planted> {
     CORE.iter().chain(groups::ALL)
 }
 

@@ -553,3 +553,6 @@ impl QueuePartition {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -252,4 +252,14 @@ mod tests {
             .unwrap();
         assert_eq!(cursors, Cursors::default());
     }
+
+    #[test]
+    fn records_at_the_offsets_of_lost_ones_are_not_settled() {
+        let mut cursors = Cursors::default();
+        let next = Offset::new(10);
+        let begin = encode_changes(&[(group(1), CursorChange::Begin { next })]);
+        cursors.apply(&begin).unwrap();
+        cursors.truncate(Offset::new(4));
+        assert_eq!(cursors.get(group(1)).unwrap().lag(next), 6);
+    }
 }

@@ -1,0 +1,106 @@
+//! Single rules of a partition of a work queue, beside the positions that its log has.
+
+use std::num::NonZeroU64;
+
+use quorate_protocol::Bounded;
+use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::Text;
+
+use super::*;
+use crate::consumer_groups::events::Ownership;
+use crate::partition::cursors::Cursors;
+use crate::partition::cursors::encode_changes;
+
+const GROUP: ConsumerGroupId = ConsumerGroupId::new(1);
+const MEMBER: MemberId = MemberId::new(7);
+const START: Duration = Duration::ZERO;
+
+fn log() -> Cursors {
+    let mut log = Cursors::default();
+    let begin = CursorChange::Begin { next: Offset::ZERO };
+    log.apply(&encode_changes(&[(GROUP, begin)])).unwrap();
+    log
+}
+
+/// A new leader of three records, with one member.
+fn lead(log: &mut Cursors, now: Duration) -> QueuePartition {
+    let led = Led {
+        term: 1,
+        since: now,
+        ownership: Ownership::of(log.get(GROUP)),
+        high_watermark: Offset::new(3),
+    };
+    let mut partition = QueuePartition::new(&led, log.get(GROUP), now, START);
+    partition.add_holder(MEMBER, Duration::from_secs(10));
+    write(&mut partition, log);
+    partition.claim(MEMBER, &[]);
+    partition
+}
+
+fn write(partition: &mut QueuePartition, log: &mut Cursors) {
+    for change in partition.take_changes().unwrap_or_default() {
+        log.apply(&encode_changes(&[(GROUP, change)])).unwrap();
+    }
+    partition.written();
+}
+
+/// Lends up to `room` records. Returns their offsets, and those that have failed before.
+fn lend(partition: &mut QueuePartition, room: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
+    let limits = LoanLimits {
+        room,
+        share: room,
+        has_none: true,
+    };
+    let (records, _) = partition.next_loan(limits).unwrap_or_default();
+    let offsets = records.iter().flat_map(|(from, to)| from.get()..to.get());
+    (offsets.collect(), partition.lend(MEMBER, &records))
+}
+
+#[test]
+fn next_record_of_a_key_waits_until_the_log_has_the_ack() {
+    let mut log = log();
+    let mut partition = lead(&mut log, START).in_key_order();
+    let from = partition.take_key_read(START).unwrap();
+    partition.keys_read(START, from, &KeysRead::Keys(vec![NonZeroU64::new(9); 3]));
+    assert_eq!(lend(&mut partition, 1).0, [0]);
+    let ack = Settle {
+        request: 1,
+        assignment: 1,
+        from,
+        settled: Bounded::clipped([(0, 1)]),
+        failed: Bounded::empty(),
+        returned: Bounded::empty(),
+        release: false,
+    };
+    partition.settle(MEMBER, &ack);
+    assert!(lend(&mut partition, 1).0.is_empty());
+    write(&mut partition, &mut log);
+    assert_eq!(lend(&mut partition, 1).0, [1]);
+}
+
+#[test]
+fn next_leader_knows_which_record_failed_and_when_it_is_due() {
+    let (mut log, offset, due) = (log(), Offset::new(1), Duration::from_secs(60));
+    let mut partition = lead(&mut log, START);
+    assert_eq!(lend(&mut partition, 3).0, [0, 1, 2]);
+    let failed = FailedRecord {
+        offset,
+        attempts: 1,
+        aside: false,
+        delay_ms: 60_000,
+        reason: Text::default(),
+    };
+    let delay = RetryDelay {
+        since_us: 0,
+        delay_ms: failed.delay_ms,
+    };
+    partition.fail(MEMBER, &failed, due, delay);
+    partition.forget(MEMBER, true, 0);
+    write(&mut partition, &mut log);
+
+    let mut partition = lead(&mut log, due / 2);
+    assert_eq!(lend(&mut partition, 3), (vec![0, 2], vec![]));
+    assert_eq!(partition.next_change(due / 2), Some(due));
+    partition.end_waits(due);
+    assert_eq!(lend(&mut partition, 3), (vec![1], vec![(offset, 1)]));
+}

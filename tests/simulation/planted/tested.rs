@@ -1,0 +1,166 @@
+//! Bugs that need a coincidence or a setting that simulated histories seldom have. One test notices each of them.
+
+use std::process::Command;
+
+use crate::planted::Planted;
+
+/// A bug, and the test that fails with it.
+#[derive(Debug)]
+pub(crate) struct TestedBug {
+    pub(crate) test: &'static str,
+    pub(crate) bug: Planted,
+}
+
+impl TestedBug {
+    /// Whether the test passes without the bug and fails with it.
+    pub(crate) fn is_noticed(&self) -> bool {
+        let passes = |planted| {
+            let mut cargo = Command::new(env!("CARGO"));
+            cargo.args([
+                "test",
+                "--workspace",
+                "--lib",
+                "--test=broker",
+                "--test=cluster",
+            ]);
+            let output = cargo.arg(self.test).env("PLANTED", planted).output();
+            output.unwrap().status.success()
+        };
+        passes("nothing") && !passes(self.bug.name)
+    }
+}
+
+pub(crate) const TESTED: &[TestedBug] = &[
+    TestedBug {
+        test: "member_with_a_slow_clock_gives_up_before_its_broker",
+        bug: Planted {
+            name: "session-without-margin",
+            file: "sdk/src/group/owned.rs",
+            right: "session_time * 5 / 6",
+            wrong: "session_time * (5 + u32::from(PLANTED)) / 6",
+        },
+    },
+    TestedBug {
+        test: "jobs_wait_when_leader_and_member_end_together",
+        bug: Planted {
+            name: "earlier-leader-not-awaited",
+            file: "broker/src/consumer_groups/dispatcher.rs",
+            right: "parts.election_max * 2",
+            wrong: "parts.election_max * 2 * u32::from(!PLANTED)",
+        },
+    },
+    TestedBug {
+        test: "records_of_a_key_are_handled_in_order",
+        bug: Planted {
+            name: "receipt-out-of-turn",
+            file: "broker/src/consumer_groups/queue/answers.rs",
+            right: "partition.has_turn(offset)",
+            wrong: "PLANTED || partition.has_turn(offset)",
+        },
+    },
+    TestedBug {
+        test: "next_record_of_a_key_waits_until_the_log_has_the_ack",
+        bug: Planted {
+            name: "key-free-before-the-log",
+            file: "broker/src/consumer_groups/queue_partition.rs",
+            right: "self.settling.insert(start, end);",
+            wrong: "if PLANTED { self.free.finish(start, end) } else { self.settling.insert(start, end) }",
+        },
+    },
+    TestedBug {
+        test: "cursors_continue_from_a_checkpoint",
+        bug: Planted {
+            name: "attempts-lost-in-checkpoint",
+            file: "broker/src/partition/cursors/cursor.rs",
+            right: "writer.varint(u64::from(*attempts));",
+            wrong: "writer.varint(if PLANTED { 0 } else { u64::from(*attempts) });",
+        },
+    },
+    TestedBug {
+        test: "next_leader_knows_which_record_failed_and_when_it_is_due",
+        bug: Planted {
+            name: "neighbours-counted",
+            file: "broker/src/consumer_groups/queue_partition.rs",
+            right: "if in_order { 0 }",
+            wrong: "if in_order && !PLANTED { 0 }",
+        },
+    },
+    TestedBug {
+        test: "next_leader_knows_which_record_failed_and_when_it_is_due",
+        bug: Planted {
+            name: "delay-lost-with-the-leader",
+            file: "broker/src/consumer_groups/queue_partition.rs",
+            right: "failure.delay.left(wall_start + now)",
+            wrong: "failure.delay.left(wall_start + now) * u32::from(!PLANTED)",
+        },
+    },
+    TestedBug {
+        test: "recalled_partition_is_released_after_the_last_answer",
+        bug: Planted {
+            name: "released-while-handled",
+            file: "sdk/src/group/progress.rs",
+            right: "(release || self.recalled) && self.delivered.is_empty()",
+            wrong: "(release || self.recalled) && (PLANTED || self.delivered.is_empty())",
+        },
+    },
+    TestedBug {
+        test: "missing_dead_letter_topic_leaves_the_job_aside",
+        bug: Planted {
+            name: "dead-letter-without-receipt",
+            file: "sdk/src/group/assigned/dead_letter.rs",
+            right: "Ok(()) => Answer::Done,",
+            wrong: "_ if PLANTED => Answer::Done, Ok(()) => Answer::Done,",
+        },
+    },
+    TestedBug {
+        test: "owner_changes_only_with_a_higher_generation",
+        bug: Planted {
+            name: "owner-with-equal-generation",
+            file: "broker/src/partition/cursors/cursor.rs",
+            right: "} else if generation == self.generation &&",
+            wrong: "} else if PLANTED && generation == self.generation {
+                self.owner = member;
+            } else if generation == self.generation &&",
+        },
+    },
+    TestedBug {
+        test: "group_from_latest_gets_what_came_before_its_first_read",
+        bug: Planted {
+            name: "latest-at-first-read",
+            file: "broker/src/consumer_groups/positions.rs",
+            right: "GroupStart::Latest => {",
+            wrong: "GroupStart::Latest if PLANTED => Start::Latest, GroupStart::Latest => {",
+        },
+    },
+    TestedBug {
+        test: "records_at_the_offsets_of_lost_ones_are_not_settled",
+        bug: Planted {
+            name: "positions-outlive-lost-records",
+            file: "broker/src/partition/cursors/mod.rs",
+            right: "cursor.truncate(from);",
+            wrong: "if !PLANTED { cursor.truncate(from); }",
+        },
+    },
+    TestedBug {
+        test: "record_is_at_one_member_and_none_is_forgotten",
+        bug: Planted {
+            name: "lent-before-holder-is-stored",
+            file: "broker/src/consumer_groups/queue.rs",
+            right: "if partition.add_holder(id, member.joining.session) {",
+            wrong: "if partition.add_holder(id, member.joining.session) {
+                if let Some(holder) = partition.holders.get_mut(&id).filter(|_| PLANTED) {
+                    holder.stored = true;
+                    self.assign(id, key);
+                }",
+        },
+    },
+    TestedBug {
+        test: "client_has_many_members_after_it_has_closed_a_stream",
+        bug: Planted {
+            name: "closed-streams-counted",
+            file: "sdk/src/connection/link.rs",
+            right: "streams - streams / 8",
+            wrong: "streams - streams / 8 * usize::from(!PLANTED)",
+        },
+    },
+];
