@@ -503,9 +503,11 @@ fn retention_continues_when_one_partition_lacks_space() {
                 .await
                 .unwrap();
         }
-        // Space is reserved after a small flush.
-        let small = draft(topic, 30, &["small".into()], false);
-        publish(&partition, small).await.unwrap();
+        // Space is reserved after eight small flushes in a row.
+        for sequence in 30..38 {
+            let small = draft(topic, sequence, &["small".into()], false);
+            publish(&partition, small).await.unwrap();
+        }
         assert!(stuck < topic, "retention checks it first");
         broker.clock.advance(Duration::from_secs(61));
         // The full partition has to begin a segment; the other one has space reserved.
