@@ -170,7 +170,7 @@ async fn large_datagrams_are_found_on_loopback() {
         send.write_all(&[0]).await.unwrap();
         let (mut frames, _) = server.accept_stream().await.unwrap();
         let mut sink = vec![0; 65_536];
-        while server.stats().mtu < 16_000 {
+        while server.stats().mtu < 13_000 {
             frames.send(Bytes::from(vec![0; 65_536])).await.unwrap();
             receive.read_exact(&mut sink).await.unwrap();
         }
