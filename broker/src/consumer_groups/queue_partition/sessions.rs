@@ -65,8 +65,9 @@ impl QueuePartition {
             if member.is_none() && end <= now {
                 sessions.over.push(*id);
             }
-            let next = next_note(end, holder.session).unwrap_or(end);
-            let next = Some(next).filter(|next| *next > now);
+            // The time for a note may have passed without one, because too little was left.
+            let times = next_note(end, holder.session).into_iter().chain([end]);
+            let next = times.filter(|next| *next > now).min();
             sessions.next = [sessions.next, next].into_iter().flatten().min();
         }
         sessions

@@ -8,6 +8,7 @@ use quorate_protocol::Text;
 
 use super::*;
 use crate::consumer_groups::events::Ownership;
+use crate::consumer_groups::members::Members;
 use crate::partition::cursors::Cursors;
 use crate::partition::cursors::encode_changes;
 
@@ -103,4 +104,13 @@ fn next_leader_knows_which_record_failed_and_when_it_is_due() {
     assert_eq!(partition.next_change(due / 2), Some(due));
     partition.end_waits(due);
     assert_eq!(lend(&mut partition, 3), (vec![1], vec![(offset, 1)]));
+}
+
+#[test]
+fn session_ends_in_time_when_it_was_too_late_for_a_note() {
+    let mut partition = lead(&mut log(), START);
+    let (end, none) = (Duration::from_secs(10), Members::default());
+    let late = end - Duration::from_millis(500);
+    assert_eq!(partition.look_at_sessions(late, &none).next, Some(end));
+    assert_eq!(partition.look_at_sessions(end, &none).over, [MEMBER]);
 }
