@@ -67,6 +67,7 @@ pub(super) async fn serve(
         return Ok(());
     };
     let join = GroupJoin::decode_frame(&frame.header, &frame.body)?;
+    // The stream would keep this memory until it ends.
     drop(frame);
     for topic in join.topics.iter() {
         if let Err(refusal) = session.check_stream(Operation::Subscribe, topic.as_str()) {

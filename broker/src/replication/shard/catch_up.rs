@@ -29,7 +29,7 @@ impl<M: StateMachine> Replica<M> {
     }
 }
 
-/// The follower gets more at once than the publishers have uncommitted, so that it gains on them under any load.
+/// The follower gets more at once than the publishers have uncommitted, so that it can gain on them.
 fn appends_max(uncommitted_bytes: usize, page_bytes: usize) -> usize {
     APPENDS_MIN + 2 * uncommitted_bytes / page_bytes.max(1)
 }
