@@ -26,7 +26,8 @@ struct WithProducerTime<'a> {
     producer_timestamp: String,
 }
 
-/// Prints a record: as JSON, as a line with its position on a terminal, or only its value otherwise.
+/// Prints a record: as JSON, as a line with its position on a terminal, or only its value otherwise. In the last case,
+/// standard error tells that a record is late.
 pub(crate) fn print(output: &Output, record: &Record, details: Details) -> Result<(), Failure> {
     if output.is_json() {
         return match details.clock {
@@ -45,6 +46,12 @@ pub(crate) fn print(output: &Output, record: &Record, details: Details) -> Resul
     }
     let value = record.value.as_deref().unwrap_or_default();
     if !output.is_terminal() {
+        if record.late {
+            let (topic, partition, offset) = (&record.topic, record.partition, record.offset);
+            output.note(format_args!(
+                "{topic}/{partition}@{offset} is late: a later record was printed before it"
+            ));
+        }
         output.bytes(value)?;
         return output.bytes(b"\n");
     }

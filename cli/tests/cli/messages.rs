@@ -30,7 +30,8 @@ const RECORD: [&str; 9] = [
     "broker",
 ];
 
-fn cluster(home: &Home) -> JsonProcess {
+/// Starts a development cluster of one broker, which commands in this home folder use.
+pub(crate) fn cluster(home: &Home) -> JsonProcess {
     let mut dev = JsonProcess::start(&mut home.command(&[
         "dev",
         "--nodes",

@@ -1,0 +1,67 @@
+//! `get`, and `pub` with conditions and deletions, with a real broker.
+
+use crate::messages::cluster;
+use crate::process::Home;
+
+#[track_caller]
+fn assert_unmet(home: &Home, arguments: &[&str]) {
+    let refused = home.run(&[arguments, &["--json"]].concat());
+    assert_eq!(refused.code, 1, "{refused:?}");
+    let printed = format!("{}{}", refused.stdout, refused.stderr);
+    assert!(printed.contains("QRT-040E"), "{printed}");
+}
+
+#[test]
+fn get_prints_the_newest_value_until_the_key_is_deleted() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    home.json(&["topic", "create", "users", "--storage", "compacted"]);
+    for (key, value) in [("ann", "6"), ("ann", "7"), ("bob", "9")] {
+        home.json(&["pub", "users", value, "--key", key]);
+    }
+    assert_eq!(home.run(&["get", "users", "ann"]).stdout, "7\n");
+    assert_eq!(home.json(&["get", "users", "ann"])["offset"], 1);
+    home.json(&["pub", "users", "--key", "ann", "--delete"]);
+    let deleted = home.run(&["get", "users", "ann"]);
+    assert_eq!((deleted.code, deleted.stdout.as_str()), (1, ""));
+    assert!(deleted.stderr.contains("no message"), "{deleted:?}");
+    assert_eq!(home.run(&["get", "users", "bob"]).stdout, "9\n");
+    home.json(&["topic", "create", "orders"]);
+    let plain = home.run(&["get", "orders", "ann"]);
+    assert!(plain.stderr.contains("is not compacted"), "{plain:?}");
+}
+
+#[test]
+fn key_changes_only_after_the_expected_message() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    home.json(&["topic", "create", "users", "--storage", "compacted"]);
+    let change = |value, newest| {
+        [
+            "pub",
+            "users",
+            value,
+            "--key",
+            "ann",
+            "--expect-newest",
+            newest,
+        ]
+    };
+    assert_eq!(home.json(&change("6", "none"))["offset"], 0);
+    assert_unmet(&home, &change("new", "none"));
+    assert_eq!(home.json(&change("7", "0"))["offset"], 1);
+    assert_unmet(&home, &change("stale", "0"));
+    assert_eq!(home.run(&["get", "users", "ann"]).stdout, "7\n");
+}
+
+#[test]
+fn messages_are_stored_only_at_the_expected_end() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    home.json(&["topic", "create", "seats"]);
+    let two = home.run(&["pub", "seats", "a", "--count", "2", "--expect-end", "0"]);
+    assert_eq!(two.code, 0, "{two:?}");
+    assert_unmet(&home, &["pub", "seats", "stale", "--expect-end", "1"]);
+    home.json(&["pub", "seats", "b", "--expect-end", "2"]);
+    assert_eq!(home.run(&["read", "seats"]).stdout, "a\na\nb\n");
+}
