@@ -1,6 +1,7 @@
 //! A cluster on this machine: its files, its brokers as child processes, and the network between them.
 
 mod broker;
+mod free_ports;
 mod layout;
 mod network;
 mod ports;

@@ -17,6 +17,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::failure::Failure;
+use crate::local::free_ports::FreePorts;
+use crate::local::free_ports::PortUse;
 use crate::local::ports::ClusterPorts;
 use crate::random::Random;
 
@@ -59,6 +61,7 @@ enum Fate {
 pub(crate) struct Network {
     /// The address at which each broker listens.
     listener: BTreeMap<u16, SocketAddr>,
+    _listener_ports: FreePorts,
     /// The address that each broker advertises.
     proxies: BTreeMap<u16, SocketAddr>,
     faults: watch::Sender<NetworkFaults>,
@@ -69,8 +72,11 @@ impl Network {
     /// Opens the proxy addresses that the brokers advertise.
     pub(crate) async fn open(ports: &ClusterPorts, seed: u64) -> Result<Self, Failure> {
         let failed = |error| Failure::system("cannot relay packets between brokers", &error);
+        let mut free = FreePorts::default();
+        let listener = |id| Ok((id, (Ipv4Addr::LOCALHOST, free.take(PortUse::Udp)?).into()));
         let mut network = Self {
-            listener: free_addresses(ports).await.map_err(failed)?,
+            listener: ports.ids().map(listener).collect::<Result<_, Failure>>()?,
+            _listener_ports: free,
             proxies: BTreeMap::new(),
             faults: watch::Sender::new(NetworkFaults::default()),
             relays: JoinSet::new(),
@@ -162,16 +168,6 @@ impl Network {
         };
         self.relays.spawn(relay.run());
     }
-}
-
-/// Free addresses for all brokers. All sockets are open at the same time, so the addresses differ.
-async fn free_addresses(ports: &ClusterPorts) -> io::Result<BTreeMap<u16, SocketAddr>> {
-    let mut bound = BTreeMap::new();
-    for id in ports.ids() {
-        bound.insert(id, UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?);
-    }
-    let address = |(id, socket): (&u16, &UdpSocket)| Ok((*id, socket.local_addr()?));
-    bound.iter().map(address).collect()
 }
 
 /// The destination for the packets of one sender.

@@ -4,9 +4,6 @@
 
 use std::fs;
 use std::io;
-use std::net::Ipv4Addr;
-use std::net::TcpListener;
-use std::net::UdpSocket;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -14,6 +11,8 @@ use serde::Serialize;
 
 use crate::encoding::counted;
 use crate::failure::Failure;
+use crate::local::free_ports::FreePorts;
+use crate::local::free_ports::PortUse;
 
 /// The file beside the data.
 pub(super) const FILE: &str = "dev.toml";
@@ -38,12 +37,15 @@ pub(crate) struct ClusterOptions {
 }
 
 /// Ports of all brokers. Broker n has the n-th pair of client and peer port, and the n-th gateway port.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ClusterPorts {
     ports: Vec<[u16; 2]>,
     /// Empty without gateways.
     #[serde(default)]
     gateways: Vec<u16>,
+    /// Reserves the ports that were chosen because they are free.
+    #[serde(skip)]
+    free: FreePorts,
 }
 
 impl ClusterPorts {
@@ -54,12 +56,19 @@ impl ClusterPorts {
             return Err(Failure::usage(format!("--nodes {nodes} is not 1, 3 or 5"))
                 .with_help("an even number of brokers tolerates no more failures than the odd number below it"));
         }
+        let mut free = FreePorts::default();
+        let pair = |_| Ok([free.take(PortUse::Udp)?, free.take(PortUse::Udp)?]);
         let ports = match options.base_port.unwrap_or(BASE_PORT_DEFAULT) {
-            0 => free_ports(nodes)?,
+            0 => (0..nodes).map(pair).collect::<Result<_, Failure>>()?,
             base => ports_from(base, nodes)?,
         };
         let gateways = Vec::new();
-        Self { ports, gateways }.with_gateways(options)
+        Self {
+            ports,
+            gateways,
+            free,
+        }
+        .with_gateways(options)
     }
 
     /// Adds gateway ports: 3 above the client port, or free ports if the client ports are free ones.
@@ -71,7 +80,10 @@ impl ClusterPorts {
         let regular: Option<Vec<_>> = self.ports.iter().map(regular).collect();
         self.gateways = match regular {
             Some(ports) if options.base_port != Some(0) => ports,
-            _ => free_tcp_ports(self.nodes())?,
+            _ => {
+                let free = self.ids().map(|_| self.free.take(PortUse::Tcp));
+                free.collect::<Result<_, _>>()?
+            }
         };
         Ok(self)
     }
@@ -98,6 +110,7 @@ impl ClusterPorts {
             let requested = Self {
                 ports: vec![[0, 0]; usize::from(nodes)],
                 gateways: Vec::new(),
+                free: FreePorts::default(),
             };
             return requested.require_brokers(ports.nodes(), root);
         }
@@ -179,31 +192,6 @@ fn ports_from(base: u16, nodes: u16) -> Result<Vec<[u16; 2]>, Failure> {
     })
 }
 
-/// All sockets are open at the same time, so the ports differ.
-fn free_ports(nodes: u16) -> Result<Vec<[u16; 2]>, Failure> {
-    let bound: Result<Vec<_>, io::Error> = (0..nodes)
-        .map(|_| Ok([free_port()?, free_port()?]))
-        .collect();
-    let ports = |pair: &[UdpSocket; 2]| {
-        let [client, peer] = pair;
-        Ok([client.local_addr()?.port(), peer.local_addr()?.port()])
-    };
-    let found = bound.and_then(|bound| bound.iter().map(ports).collect());
-    found.map_err(|error: io::Error| Failure::system("cannot find free UDP ports", &error))
-}
-
-fn free_tcp_ports(nodes: u16) -> Result<Vec<u16>, Failure> {
-    let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    let bound: Result<Vec<_>, io::Error> = (0..nodes).map(bind).collect();
-    let port = |socket: &TcpListener| Ok(socket.local_addr()?.port());
-    let found = bound.and_then(|bound| bound.iter().map(port).collect());
-    found.map_err(|error: io::Error| Failure::system("cannot find free TCP ports", &error))
-}
-
-fn free_port() -> io::Result<UdpSocket> {
-    UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -244,8 +232,13 @@ mod tests {
         let ports = ClusterPorts::new(options(3, 0)).unwrap();
         ports.save(dir.path()).unwrap();
         let resume = |options| ClusterPorts::resume(dir.path(), options);
-        assert_eq!(resume(ClusterOptions::default()).unwrap(), ports);
-        assert_eq!(resume(options(3, 0)).unwrap(), ports);
+        for options in [ClusterOptions::default(), options(3, 0)] {
+            let resumed = resume(options).unwrap();
+            assert_eq!(
+                (&resumed.ports, &resumed.gateways),
+                (&ports.ports, &ports.gateways)
+            );
+        }
         let refused = resume(options(5, 0)).unwrap_err();
         assert!(
             refused.message().contains("has 3 brokers, not 5"),

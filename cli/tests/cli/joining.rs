@@ -1,8 +1,8 @@
 //! `quorate cert token` and `quorate join`: a program gets its certificate without copied files.
 
-use std::net::UdpSocket;
 use std::process::Stdio;
 
+use crate::ports::free_port;
 use crate::process::Home;
 use crate::process::JsonProcess;
 
@@ -87,18 +87,6 @@ fn text_that_is_no_token_is_refused() {
     let mut command = home.command(&["join", "-"]);
     let nothing = command.stdin(Stdio::null()).output().unwrap();
     assert_eq!(nothing.status.code(), Some(2));
-}
-
-/// A UDP port that is free, as is the next one.
-fn free_port() -> u16 {
-    let bound = |port| UdpSocket::bind(("127.0.0.1", port)).ok();
-    loop {
-        let first = bound(0).unwrap();
-        let port = first.local_addr().unwrap().port();
-        if port.checked_add(1).and_then(bound).is_some() {
-            return port;
-        }
-    }
 }
 
 fn serve(home: &Home, made: &serde_json::Value) -> JsonProcess {

@@ -25,6 +25,7 @@ mod limits;
 mod manifests;
 mod messages;
 mod patterns;
+mod ports;
 mod process;
 mod readme;
 mod secrets;

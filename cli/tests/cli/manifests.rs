@@ -1,9 +1,9 @@
 //! `quorate manifests kubernetes`: brokers found a cluster with the printed configuration, as pods do.
 
 use std::fs;
-use std::net::UdpSocket;
 use std::path::Path;
 
+use crate::ports::free_port;
 use crate::process::Home;
 use crate::process::JsonProcess;
 
@@ -55,10 +55,7 @@ fn pods_found_a_cluster_until_its_time_is_over() {
     ];
     let made = home.run(&made);
     assert_eq!(made.code, 0, "{}", made.stderr);
-    let port = |socket: &UdpSocket| socket.local_addr().unwrap().port();
-    let sockets = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
-    let [client, peer] = [port(&sockets[0]), port(&sockets[1])];
-    drop(sockets);
+    let [client, peer] = [free_port(), free_port()];
     let file = home.path("quorate.toml");
     let text = configuration(&printed, &root)
         .replace("prod-1.prod.default.svc:4748", &format!("127.0.0.1:{peer}"));

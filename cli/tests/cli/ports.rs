@@ -1,0 +1,23 @@
+//! Ports for brokers that a test configures itself.
+
+use std::net::UdpSocket;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering;
+
+/// Neither the kernel nor `quorate dev` chooses these, so they stay free until the broker binds them.
+const FIRST: u32 = 30_000;
+const COUNT: u32 = 2_000;
+
+static TAKEN: AtomicU32 = AtomicU32::new(0);
+
+/// A UDP port that is free, as is the next one.
+pub(crate) fn free_port() -> u16 {
+    let is_free = |port| UdpSocket::bind(("127.0.0.1", port)).is_ok();
+    let next = |_| {
+        let number = std::process::id() % COUNT * 20 + TAKEN.fetch_add(2, Ordering::Relaxed);
+        u16::try_from(FIRST + number % COUNT).unwrap()
+    };
+    let mut ports = (0..COUNT).map(next);
+    let free = ports.find(|port| is_free(*port) && is_free(port + 1));
+    free.expect("a free port")
+}
