@@ -128,6 +128,37 @@ impl<'a> RecordRun<'a> {
         next.unwrap_or(Offset::new(u64::MAX))
     }
 
+    /// The fewest first records that have at least `bytes` bytes, and the others if there are any.
+    pub fn split(&self, bytes: usize) -> (Self, Option<Self>) {
+        self.split_checked(bytes)
+            .map_or((*self, None), |(first, rest)| (first, Some(rest)))
+    }
+
+    fn split_checked(&self, bytes: usize) -> Option<(Self, Self)> {
+        let rest_max = self.records.len().checked_sub(bytes.max(1))?;
+        let (mut rest, mut count) = (self.records, 0_u32);
+        while rest.len() > rest_max {
+            skip(&mut rest, 1)?;
+            count += 1;
+        }
+        let id_bytes = usize::try_from(count).ok()? * MESSAGE_ID_LEN;
+        let (ids, rest_ids) = self.ids.split_at(id_bytes.min(self.ids.len()));
+        let first = Self {
+            count,
+            ids,
+            records: self.records.get(..self.records.len() - rest.len())?,
+            ..*self
+        };
+        let rest = Self {
+            base_offset: first.next_offset(),
+            count: self.count.checked_sub(count).filter(|left| *left > 0)?,
+            ids: rest_ids,
+            records: rest,
+            ..*self
+        };
+        Some((first, rest))
+    }
+
     /// Appends the run to a block. `before` is the position after the previous run of the block, or the start of the
     /// block.
     pub fn encode(&self, block: &mut Vec<u8>, before: &RunPosition) {
@@ -324,6 +355,24 @@ mod tests {
             assert_eq!(found.payload(), slice.payload());
             assert_eq!(found.base_timestamp_us(), slice.base_timestamp_us());
             assert!(found.message_ids().eq(slice.message_ids()));
+        }
+    }
+
+    #[test]
+    fn split_run_is_the_two_runs_of_its_parts() {
+        let at = Offset::new;
+        for batch in [batch(0, false), batch(0, true)] {
+            let whole = batch.runs(&[(at(0), at(10))])[0];
+            for count in 1..10 {
+                let parts = batch.runs(&[(at(0), at(count)), (at(count), at(10))]);
+                let bytes = parts[0].records.len();
+                for least in [bytes - 1, bytes] {
+                    assert_eq!(whole.split(least), (parts[0], Some(parts[1])));
+                }
+            }
+            for least in [whole.records.len() - 1, usize::MAX] {
+                assert_eq!(whole.split(least), (whole, None));
+            }
         }
     }
 

@@ -43,8 +43,8 @@ const HEAD_BYTES: usize = 40;
 const END_BYTES: usize = 36;
 const BLOCK_HEAD_BYTES: usize = 8;
 const INDEXED_BYTES: usize = 28;
-/// A block ends with the run that makes it at least this long.
-const BLOCK_BYTES: usize = 64 << 10;
+/// A block ends with the run that makes it at least this long, and longer runs are split: a lookup of one record reads its whole block.
+const BLOCK_BYTES: usize = 32 << 10;
 /// Bytes that are flushed at once.
 const FLUSH_BYTES: u64 = 2 << 20;
 /// The index of a longer part is not read.
@@ -163,6 +163,16 @@ impl PartWriter {
 
     /// Adds a run. Returns whether the part is full: it must be finished then.
     pub(crate) fn push(&mut self, run: &RecordRun<'_>) -> Result<bool, Fault> {
+        let mut left = Some(*run);
+        while let Some(run) = left {
+            let (first, rest) = run.split(BLOCK_BYTES);
+            self.add_to_block(&first)?;
+            left = rest;
+        }
+        Ok(self.position >= self.bytes_max)
+    }
+
+    fn add_to_block(&mut self, run: &RecordRun<'_>) -> Result<(), Fault> {
         if self.block.is_empty() {
             self.start = BlockStart {
                 offset: run.base_offset,
@@ -178,7 +188,7 @@ impl PartWriter {
         if self.block.len() >= BLOCK_BYTES.min(in_memory(self.bytes_max)) {
             self.end_block()?;
         }
-        Ok(self.position >= self.bytes_max)
+        Ok(())
     }
 
     fn end_block(&mut self) -> Result<(), Fault> {
