@@ -131,3 +131,35 @@ async fn history_of_topics_is_read_in_order_to_its_end() {
     }
     assert!(within(history.next()).await.is_none());
 }
+
+#[tokio::test]
+async fn later_topic_joins_while_the_subscription_has_a_backlog() {
+    let site = Site::new();
+    let broker = site.start().await;
+    let client = connect(&site, broker.client_address()).await;
+    create(&client, "orders.eu", 1).await;
+    let mut subscription = within(client.subscribe_topics(["orders.*"])).await.unwrap();
+    let publish = async |topic, count| {
+        for _ in 0..count {
+            within(client.publish(topic, "order")).await.unwrap();
+        }
+    };
+    publish("orders.eu", 30).await;
+    for (topic, at_once) in [("orders.us", 1), ("orders.jp", 3)] {
+        create(&client, topic, 1).await;
+        publish(topic, 1).await;
+        let arrived = async {
+            loop {
+                publish("orders.eu", at_once).await;
+                let records = match at_once {
+                    1 => vec![subscription.next().await.unwrap().unwrap()],
+                    _ => subscription.next_batch(at_once).await.unwrap(),
+                };
+                if records.iter().any(|record| &*record.topic == topic) {
+                    break;
+                }
+            }
+        };
+        within(arrived).await;
+    }
+}

@@ -119,6 +119,13 @@ impl MergedPartitions {
         self.readers.push(reader);
     }
 
+    /// Forgets the partitions that have ended. The batch that is being read stays the current one.
+    pub(super) fn remove_done(&mut self) {
+        let before = self.readers.iter().take(self.turn);
+        self.turn = before.filter(|reader| !reader.is_done()).count();
+        self.readers.retain(|reader| !reader.is_done());
+    }
+
     /// Ends all feeds, and drops what was received and not returned.
     pub(super) fn restart(&mut self) {
         let audience = *self.signals.audience.borrow();

@@ -219,6 +219,7 @@ impl TopicsSubscription {
     /// # Errors
     /// As for [`Self::next`]. Records before the error are returned first, and the error by the next call.
     pub async fn next_batch(&mut self, max: usize) -> Result<Vec<Record>> {
+        self.follow_new_partitions();
         let Some(first) = self.next().await else {
             return Ok(Vec::new());
         };
@@ -311,7 +312,7 @@ impl TopicsSubscription {
                 None => self.follow(&topic, start, share),
             }
         }
-        self.merged.readers.retain(|reader| !reader.is_done());
+        self.merged.remove_done();
     }
 
     /// Follows the partitions of a topic that are not followed yet.
@@ -369,12 +370,12 @@ impl TopicsSubscription {
     }
 
     fn poll_record(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Record>>> {
-        if let Some(item) = self.try_record() {
+        if let Some(item) = self.merged.next_in_batch() {
             return Poll::Ready(Some(item));
         }
         self.merged.signals.register(cx.waker());
+        // After each batch, because a subscription with a backlog may never have to wait.
         self.follow_new_partitions();
-        // A record may have arrived before the waker was registered.
         if let Some(item) = self.try_record() {
             return Poll::Ready(Some(item));
         }
