@@ -1,6 +1,11 @@
 //! Receives frames from a stream.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Context;
+use std::task::Poll;
+use std::task::ready;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -154,32 +159,32 @@ impl FrameReceiver {
 
     /// Waits for bytes and hands them to the assembler.
     async fn read(&mut self) -> Result<(), ReceiveError> {
-        let mut pieces: [Bytes; PIECES] = std::array::from_fn(|_| Bytes::new());
-        let timeout = self.timeout();
-        let reading = self.stream.read_chunks(&mut pieces);
-        let outcome = match timeout {
-            None => reading.await,
-            Some(timeout) => match tokio::time::timeout(timeout, reading).await {
-                Ok(outcome) => outcome,
-                Err(_) => {
-                    let partial = self.assembler.partial();
-                    let received = partial.map_or(0, |partial| partial.received);
-                    return Err(ReceiveError::Timeout { received });
-                }
-            },
+        let Some(timeout) = self.timeout() else {
+            return poll_fn(|context| self.poll_read(context)).await;
         };
-        match outcome {
-            Ok(Some(count)) => {
+        let reading = poll_fn(|context| self.poll_read(context));
+        tokio::time::timeout(timeout, reading)
+            .await
+            .unwrap_or_else(|_| {
+                let partial = self.assembler.partial();
+                let received = partial.map_or(0, |partial| partial.received);
+                Err(ReceiveError::Timeout { received })
+            })
+    }
+
+    /// The pieces are on the stack, so that a stream that waits needs no memory for them.
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ReceiveError>> {
+        let mut pieces: [Bytes; PIECES] = std::array::from_fn(|_| Bytes::new());
+        // The QUIC engine keeps the waker when this future is dropped.
+        let read = ready!(pin!(self.stream.read_chunks(&mut pieces)).poll(context));
+        match read.map_err(read_error)? {
+            Some(count) => {
                 let arrived = pieces.into_iter().take(count);
                 arrived.for_each(|piece| self.assembler.push(piece));
-                Ok(())
             }
-            Ok(None) => {
-                self.finished = true;
-                Ok(())
-            }
-            Err(error) => Err(read_error(error)),
+            None => self.finished = true,
         }
+        Poll::Ready(Ok(()))
     }
 
     /// How long to wait for more bytes; `None`: without limit.
