@@ -31,21 +31,32 @@ pub(super) async fn write(
     let mut all = Vec::with_capacity(changes.len() + 1);
     if !known {
         if count >= CURSORS_MAX {
-            let (partition, group) = (partition.spec().label(), &group.name);
-            tracing::warn!(
-                partition,
-                group,
-                "too many consumer groups: the partition has {CURSORS_MAX}"
-            );
-            return Err(ErrorCode::QUOTA_EXCEEDED);
+            return Err(too_many(partition, group));
         }
         let next = partition.resolve_start(first_record(group)).await;
         let next = next.map_err(|error| error.code())?;
         all.push((group.id, CursorChange::Begin { next }));
     }
+    let ends = changes.iter().any(|one| matches!(one, CursorChange::End));
     all.extend(changes.into_iter().map(|change| (group.id, change)));
     let written = partition.change_cursors(&all).await;
-    written.map_err(|error| error.code)
+    written.map_err(|error| error.code)?;
+    // Another group may have taken the last place meanwhile.
+    let cursors = partition.cursors().read();
+    if !ends && cursors.len() >= CURSORS_MAX && cursors.get(group.id).is_none() {
+        return Err(too_many(partition, group));
+    }
+    Ok(())
+}
+
+fn too_many(partition: &Partition, group: &ConsumerGroup) -> ErrorCode {
+    let (partition, group) = (partition.spec().label(), &group.name);
+    tracing::warn!(
+        partition,
+        group,
+        "too many consumer groups: the partition has {CURSORS_MAX}"
+    );
+    ErrorCode::QUOTA_EXCEEDED
 }
 
 /// Where a group begins in a partition that it has not consumed yet.

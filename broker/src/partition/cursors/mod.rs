@@ -41,6 +41,8 @@ impl Cursors {
     pub(crate) fn apply(&mut self, record: &[u8]) -> Result<(), CodecError> {
         for (group, change) in decode_changes(record)? {
             match change {
+                // Several groups may have asked for the last place. A checkpoint with more cursors could not be read.
+                CursorChange::Begin { .. } if self.by_group.len() >= CURSORS_MAX => {}
                 CursorChange::Begin { next } => {
                     self.by_group
                         .entry(group)
@@ -238,6 +240,42 @@ mod tests {
         let hex =
             |bytes: Vec<u8>| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
         assert_eq!([record, writer.into_bytes(), end].map(hex), STORED);
+    }
+
+    #[test]
+    fn checkpoint_is_readable_when_every_limit_is_exceeded() {
+        let mut cursors = Cursors::default();
+        let mut apply = |number, change| {
+            let record = encode_changes(&[(group(number), change)]);
+            cursors.apply(&record).unwrap();
+        };
+        for number in 0..20_000_u32 {
+            let offset = Offset::new(number.into());
+            apply(number, CursorChange::Begin { next: offset });
+            let (member, session_ms) = (MemberId::new(number.into()), 2_000);
+            apply(0, CursorChange::Hold { member, session_ms });
+            let failure = CursorChange::Fail {
+                offset,
+                attempts: 1,
+                aside: false,
+                delay: RetryDelay::default(),
+                reason: String::new(),
+            };
+            apply(0, failure);
+        }
+        let first = cursors.get(group(0)).unwrap();
+        assert_eq!(
+            (
+                cursors.len(),
+                first.holders().count(),
+                first.failed().count()
+            ),
+            (CURSORS_MAX, HOLDERS_MAX, cursor::FAILED_MAX)
+        );
+        let mut writer = Writer::default();
+        cursors.encode(&mut writer);
+        let restored = Cursors::decode(&mut Reader::new(&writer.into_bytes()));
+        assert_eq!(restored, Ok(cursors));
     }
 
     #[test]
