@@ -87,6 +87,9 @@ pub(crate) enum Command {
     DemoStep(demo::processing_step::Arguments),
     /// Test the guarantees: kill, pause and isolate brokers under load, and check every message
     Torture(torture::Arguments),
+    /// Run a member of the consumer group of `torture`
+    #[command(hide = true)]
+    TortureMember(torture::member_process::Arguments),
     /// Start a development cluster on this machine, with certificates and a context
     Dev(dev::Arguments),
     /// Run a broker

@@ -24,6 +24,12 @@ pub(crate) fn now() -> Moment {
     tokio::time::Instant::now()
 }
 
+/// The present time of the monotonic clock, as a number that is the same in all processes of the machine.
+pub(crate) fn since_boot() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    Duration::try_from(time).unwrap_or_default()
+}
+
 /// The time since `start`.
 pub(crate) fn since(start: Moment) -> Duration {
     now().saturating_duration_since(start)

@@ -83,6 +83,9 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         }
         Command::Dev(arguments) => commands::dev::run(arguments, invocation),
         Command::Torture(arguments) => commands::torture::run(&arguments, invocation),
+        Command::TortureMember(arguments) => {
+            commands::torture::member_process::run(&arguments, invocation)
+        }
         Command::Serve(arguments) => commands::serve::run(&arguments, invocation),
         Command::Pub(arguments) => commands::publish::run(arguments, invocation),
         Command::Sub(arguments) => commands::sub::run(arguments, invocation),

@@ -140,6 +140,17 @@ impl Layout {
         addresses.join(",")
     }
 
+    /// The environment variables with which a child process connects as the administrator.
+    pub(crate) fn client_environment(&self) -> Vec<(&'static str, String)> {
+        let file = |name| self.admin().join(name).display().to_string();
+        vec![
+            ("QUORATE_CLIENT__SERVERS", self.servers()),
+            ("QUORATE_CLIENT__CA_FILE", file("ca.pem")),
+            ("QUORATE_CLIENT__CERT_FILE", file("cert.pem")),
+            ("QUORATE_CLIENT__KEY_FILE", file("key.pem")),
+        ]
+    }
+
     /// The file with the administrator's access token for the gateways.
     pub(crate) fn token_file(&self) -> PathBuf {
         self.root.join("gateway/token")

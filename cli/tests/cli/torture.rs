@@ -38,6 +38,7 @@ fn faults_cause_no_loss() {
         "duplicates",
         "reordered",
         "wrong",
+        "group",
         "violations",
         "failure",
         "data",
@@ -45,7 +46,9 @@ fn faults_cause_no_loss() {
     assert_keys(&result, &keys);
     assert_eq!(result["seed"], 11);
     assert!(result["acked"].as_u64().unwrap() > 300, "{result}");
-    assert!(!result["faults"].as_object().unwrap().is_empty());
+    let handled = result["group"]["handled"].as_u64().unwrap();
+    assert!(handled >= result["acked"].as_u64().unwrap(), "{result}");
+    assert!(result["faults"]["member_kill"].is_u64(), "{result}");
     assert_eq!(home.temporary_files(), 0);
 }
 

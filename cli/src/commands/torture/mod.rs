@@ -5,6 +5,8 @@ mod consumers;
 mod copies;
 mod fault_injector;
 mod fault_plan;
+mod handlings;
+pub(crate) mod member_process;
 mod members;
 mod other_version;
 mod producers;
@@ -148,8 +150,9 @@ async fn run_rounds(
         let part = VersionPart::at(total - left, total);
         runner.begin_part(&client, part).await?;
         left -= time;
-        summary.add(&runner.run(&client, number, time).await?);
-        summary.add_groups(std::mem::take(&mut runner.group_violations));
+        summary.add(&runner.run(&client, layout, number, time).await?);
+        let violations = std::mem::take(&mut runner.group_violations);
+        summary.add_groups(runner.group_counts, violations);
     }
     Ok(())
 }

@@ -94,16 +94,9 @@ struct RecordLine {
 
 impl OtherVersion {
     pub(super) fn new(program: PathBuf, layout: &Layout) -> Self {
-        let admin = layout.admin();
-        let file = |name| admin.join(name).display().to_string();
         Self {
             program,
-            environment: vec![
-                ("QUORATE_CLIENT__SERVERS", layout.servers()),
-                ("QUORATE_CLIENT__CA_FILE", file("ca.pem")),
-                ("QUORATE_CLIENT__CERT_FILE", file("cert.pem")),
-                ("QUORATE_CLIENT__KEY_FILE", file("key.pem")),
-            ],
+            environment: layout.client_environment(),
         }
     }
 

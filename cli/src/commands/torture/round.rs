@@ -19,6 +19,7 @@ use crate::commands::torture::copies;
 use crate::commands::torture::fault_injector::FaultInjector;
 use crate::commands::torture::fault_plan::FaultPlan;
 use crate::commands::torture::fault_plan::InjectedFault;
+use crate::commands::torture::handlings::HandledCounts;
 use crate::commands::torture::members::MEMBERS;
 use crate::commands::torture::members::TestGroup;
 use crate::commands::torture::other_version::OTHER_SUBSCRIBER;
@@ -30,6 +31,7 @@ use crate::commands::torture::rollback::DataCopies;
 use crate::commands::torture::topic::TestTopic;
 use crate::commands::torture::topic::retry;
 use crate::failure::Failure;
+use crate::local::Layout;
 use crate::step_reporter::StepReporter;
 
 const PARTITIONS: u32 = 3;
@@ -54,10 +56,11 @@ pub(super) struct RoundRunner<'a> {
     pub(super) fault_counts: BTreeMap<&'static str, u64>,
     /// What consumer groups must not have done, over all rounds.
     pub(super) group_violations: Vec<String>,
+    pub(super) group_counts: HandledCounts,
 }
 
 impl<'a> RoundRunner<'a> {
-    pub(super) const fn new(
+    pub(super) fn new(
         arguments: &'a Arguments,
         injector: FaultInjector,
         plan: FaultPlan,
@@ -74,6 +77,7 @@ impl<'a> RoundRunner<'a> {
             part: VersionPart::Forward,
             fault_counts: BTreeMap::new(),
             group_violations: Vec::new(),
+            group_counts: HandledCounts::default(),
         }
     }
 
@@ -117,6 +121,7 @@ impl<'a> RoundRunner<'a> {
     pub(super) async fn run(
         &mut self,
         client: &Client,
+        layout: &Layout,
         number: u64,
         time: Duration,
     ) -> Result<Verdict, Failure> {
@@ -131,15 +136,13 @@ impl<'a> RoundRunner<'a> {
         consumers.tasks.spawn(reading);
         // The other version may know no groups.
         let knows_groups = self.other.is_none() || self.part == VersionPart::Finalized;
-        let group = knows_groups.then(|| TestGroup::new(number));
-        for member in 0..MEMBERS {
-            if let Some(group) = group.clone() {
-                consumers
-                    .tasks
-                    .spawn(group.work(topic.clone(), seed ^ member));
-            }
-        }
         let mut producers = ClientTasks::default();
+        let calm = producers.stop.subscribe();
+        let group = knows_groups.then(|| TestGroup::new(number, layout, calm));
+        for (member, group) in (0..MEMBERS).zip(group.iter().cycle()) {
+            let working = group.clone().work(topic.clone(), seed ^ (member << 32));
+            consumers.tasks.spawn(working);
+        }
         if let Some(other) = &self.other {
             consumers
                 .tasks
@@ -171,8 +174,9 @@ impl<'a> RoundRunner<'a> {
             group.wait_until_done(&topic).await?;
         }
         consumers.finish().await?;
-        let group = group.map_or_else(Vec::new, |group| group.violations());
-        self.group_violations.extend(group);
+        if let Some(group) = &group {
+            self.check_group(group, &topic).await?;
+        }
         if let Some(copies) = copies {
             self.steps.step(
                 "rollback",
@@ -274,6 +278,16 @@ impl<'a> RoundRunner<'a> {
         while names.iter().chain(&other).any(behind) && clock::since(begin) < CATCH_UP_TIME {
             polls.tick().await;
         }
+    }
+
+    async fn check_group(&mut self, group: &TestGroup, topic: &TestTopic) -> Result<(), Failure> {
+        for (kind, count) in group.faults() {
+            *self.fault_counts.entry(kind).or_default() += count;
+        }
+        let kept = copies::kept(topic).await?;
+        let violations = group.check(&kept, &mut self.group_counts);
+        self.group_violations.extend(violations);
+        Ok(())
     }
 
     async fn check(&mut self, topic: &TestTopic) -> Result<Verdict, Failure> {

@@ -8,6 +8,7 @@ use quorate_checker::Verdict;
 use serde::Serialize;
 
 use crate::clock;
+use crate::commands::torture::handlings::HandledCounts;
 use crate::encoding;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -35,6 +36,8 @@ pub(super) struct Summary {
     reordered: usize,
     /// Violations of other guarantees, such as a record that no producer sent.
     wrong: usize,
+    /// What the consumer groups did.
+    group: HandledCounts,
     violations: Vec<String>,
     /// The error that stopped the test, if one did.
     failure: Option<String>,
@@ -68,8 +71,9 @@ impl Summary {
         self.violations.extend_from_slice(&verdict.violations);
     }
 
-    /// Adds what consumer groups must not have done.
-    pub(super) fn add_groups(&mut self, violations: Vec<String>) {
+    /// Takes the counts of all consumer groups so far, and adds what they must not have done.
+    pub(super) fn add_groups(&mut self, counts: HandledCounts, violations: Vec<String>) {
+        self.group = counts;
         self.ok &= violations.is_empty();
         self.wrong += violations.len();
         self.violations.extend(violations);
@@ -133,6 +137,11 @@ impl Summary {
         ];
         let row = columns.map(|(_, number)| number.to_string()).to_vec();
         output.table(&columns.map(|(name, _)| name), vec![row])?;
+        let group = &self.group;
+        output.line(format_args!(
+            "consumer groups handled {} messages; again: {} of killed members, {} of paused ones, {} of those that reached no leader",
+            group.handled, group.again_after_kill, group.again_after_pause, group.again_after_outage
+        ))?;
         for violation in self.violations.iter().take(SHOWN_MAX) {
             output.line(format_args!("  {violation}"))?;
         }

@@ -1,0 +1,198 @@
+//! What the members of a consumer group did with each record, and which promises that breaks. No I/O, no clock.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use quorate_checker::KeptOffsets;
+use serde::Deserialize;
+use serde::Serialize;
+
+/// The session time of the members.
+pub(super) const SESSION: Duration = Duration::from_secs(10);
+/// A member stops handling records a sixth of its session time before another one may get them.
+const REPEAT_DISTANCE_MIN: Duration = Duration::from_millis(1_500);
+
+/// What a member did with a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum MemberEvent {
+    Handled,
+    /// The acknowledgement is stored.
+    Confirmed,
+    /// The member has lost the record before its acknowledgement was confirmed.
+    Lost,
+}
+
+/// A line of a member's output.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct MemberLine {
+    pub(super) event: MemberEvent,
+    pub(super) partition: u32,
+    pub(super) offset: u64,
+    /// By a clock that all processes of the machine share.
+    pub(super) time: Duration,
+}
+
+/// How often records were handled, and why some were handled again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub(super) struct HandledCounts {
+    /// Records that were handled at least once.
+    pub(super) handled: u64,
+    /// Handled again because the first member was killed.
+    pub(super) again_after_kill: u64,
+    /// Handled again because the first member was paused for longer than its session.
+    pub(super) again_after_pause: u64,
+    /// Handled again because the first member reached no leader of the partition for its session time.
+    pub(super) again_after_outage: u64,
+}
+
+/// One time that a member handled a record.
+#[derive(Clone, Copy, Debug)]
+struct Handling {
+    member: u32,
+    time: Duration,
+    /// When the member learned what became of its acknowledgement, and whether that is stored.
+    answer: Option<(Duration, bool)>,
+}
+
+/// What happened in one round. Members are numbered.
+#[derive(Debug, Default)]
+pub(super) struct Handlings {
+    records: BTreeMap<(u32, u64), Vec<Handling>>,
+    killed: Vec<u32>,
+    /// When members were continued after a pause.
+    continued: Vec<(u32, Duration)>,
+}
+
+impl Handlings {
+    pub(super) fn add(&mut self, member: u32, line: MemberLine) {
+        let all = self.records.entry((line.partition, line.offset));
+        let (all, time) = (all.or_default(), line.time);
+        if line.event == MemberEvent::Handled {
+            let answer = None;
+            return all.push(Handling {
+                member,
+                time,
+                answer,
+            });
+        }
+        let is_open = |one: &&mut Handling| one.member == member && one.answer.is_none();
+        if let Some(handling) = all.iter_mut().find(is_open) {
+            handling.answer = Some((time, line.event == MemberEvent::Confirmed));
+        }
+    }
+
+    pub(super) fn note_kill(&mut self, member: u32) {
+        self.killed.push(member);
+    }
+
+    /// A member that was paused continues now.
+    pub(super) fn note_pause(&mut self, member: u32, now: Duration) {
+        self.continued.push((member, now));
+    }
+
+    /// Adds to the counts, and returns the violations. `kept` has the records that the group must have handled.
+    pub(super) fn check(&self, kept: &KeptOffsets, counts: &mut HandledCounts) -> Vec<String> {
+        let mut violations = Vec::new();
+        for (partition, (start, end)) in kept {
+            let missing = |offset: &u64| !self.records.contains_key(&(*partition, *offset));
+            let missing = (*start..*end).filter(missing);
+            violations
+                .extend(missing.map(|offset| format!("{partition}@{offset} was not handled")));
+        }
+        for ((partition, offset), all) in &self.records {
+            counts.handled += 1;
+            let mut all = all.clone();
+            all.sort_by_key(|handling| handling.time);
+            for (first, next) in all.iter().zip(all.iter().skip(1)) {
+                if let Err(when) = self.count_repeat(first, next.time, counts) {
+                    violations.push(format!("{partition}@{offset} was handled again {when}"));
+                }
+            }
+        }
+        violations
+    }
+
+    fn count_repeat(
+        &self,
+        first: &Handling,
+        again: Duration,
+        counts: &mut HandledCounts,
+    ) -> Result<(), &'static str> {
+        if first
+            .answer
+            .is_some_and(|(time, stored)| stored && time < again)
+        {
+            return Err("after its acknowledgement was confirmed");
+        }
+        if again.saturating_sub(first.time) < REPEAT_DISTANCE_MIN {
+            return Err("while the session of its first member lasted");
+        }
+        let waited = first.time..first.answer.map_or(Duration::MAX, |(time, _)| time);
+        *match first.answer {
+            None if self.killed.contains(&first.member) => &mut counts.again_after_kill,
+            _ if self.was_paused(first.member, &waited) => &mut counts.again_after_pause,
+            _ => &mut counts.again_after_outage,
+        } += 1;
+        Ok(())
+    }
+
+    fn was_paused(&self, member: u32, during: &Range<Duration>) -> bool {
+        let mut pauses = self.continued.iter();
+        pauses.any(|(paused, end)| *paused == member && during.contains(end))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::MemberEvent::Confirmed;
+    use super::MemberEvent::Handled;
+    use super::MemberEvent::Lost;
+    use super::*;
+
+    /// Checks what members did with the only record, and in which second. Member 1 was killed, member 2 paused until second 12.
+    fn check(events: &[(u32, MemberEvent, u64)]) -> ([u64; 3], Vec<String>) {
+        let mut handlings = Handlings::default();
+        handlings.note_kill(1);
+        handlings.note_pause(2, Duration::from_secs(12));
+        for (member, event, second) in events {
+            let line = MemberLine {
+                event: *event,
+                partition: 0,
+                offset: 0,
+                time: Duration::from_secs(*second),
+            };
+            handlings.add(*member, line);
+        }
+        let mut counts = HandledCounts::default();
+        let violations = handlings.check(&KeptOffsets::from([(0, (0, 1))]), &mut counts);
+        assert_eq!(counts.handled, u64::from(!events.is_empty()));
+        let again = [
+            counts.again_after_kill,
+            counts.again_after_pause,
+            counts.again_after_outage,
+        ];
+        (again, violations)
+    }
+
+    #[test]
+    fn repeat_after_a_session_is_counted_by_its_cause() {
+        let again = (4, Handled, 11);
+        assert_eq!(check(&[again]), ([0, 0, 0], vec![]));
+        assert_eq!(check(&[again, (1, Handled, 0)]), ([1, 0, 0], vec![]));
+        for (member, counts) in [(2, [0, 1, 0]), (3, [0, 0, 1])] {
+            let events = [(member, Handled, 0), again, (member, Lost, 13)];
+            assert_eq!(check(&events), (counts, vec![]));
+        }
+    }
+
+    #[test]
+    fn missing_early_and_confirmed_records_are_violations() {
+        assert_eq!(check(&[]).1, ["0@0 was not handled"]);
+        let (_, early) = check(&[(1, Handled, 0), (3, Handled, 1)]);
+        assert!(early[0].contains("while the session"), "{early:?}");
+        let (_, confirmed) = check(&[(1, Handled, 0), (1, Confirmed, 1), (3, Handled, 20)]);
+        assert!(confirmed[0].contains("was confirmed"), "{confirmed:?}");
+    }
+}
