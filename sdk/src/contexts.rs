@@ -2,14 +2,16 @@
 //!
 //! Invariant: this module only reads the file, and its errors contain no value of it.
 
+use std::collections::BTreeMap;
 use std::env;
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
 
-use toml::Table;
-use toml::Value;
+// Unlike `toml::Table`, these need no serde, which would lengthen the first build of every application.
+use toml::de::DeTable;
+use toml::de::DeValue;
 
 use crate::error::Error;
 use crate::error::Result;
@@ -19,6 +21,9 @@ const VARIABLE: &str = "QUORATE_CONTEXT";
 /// Options of this section are for HTTP clients.
 const GATEWAY: &str = "gateway.";
 
+/// `section.key` and its value as text. `None`: a value of a type that no option has.
+type ContextSettings = Vec<(String, Option<String>)>;
+
 /// The contexts of this user. `quorate dev` writes and selects one, `quorate ctx` lists and selects them.
 ///
 /// [`Client::connect`](crate::Client::connect) and [`Client::from_context`](crate::Client::from_context) use them.
@@ -26,7 +31,8 @@ const GATEWAY: &str = "gateway.";
 pub struct Contexts {
     file: PathBuf,
     text: String,
-    table: Table,
+    current: Option<String>,
+    all: BTreeMap<String, ContextSettings>,
 }
 
 impl Contexts {
@@ -58,7 +64,7 @@ impl Contexts {
     /// The text is not TOML. The message has the path and the line.
     pub fn parse(file: impl Into<PathBuf>, text: &str) -> Result<Self> {
         let file = file.into();
-        let table = text.parse().map_err(|error: toml::de::Error| {
+        let table = DeTable::parse(text).map_err(|error| {
             let start = error.span().map_or(0, |span| span.start);
             let before = text.bytes().take(start);
             let line = before.filter(|byte| *byte == b'\n').count() + 1;
@@ -69,10 +75,16 @@ impl Contexts {
             ))
             .with_help("correct that line, or remove the file: `quorate dev` writes a new one")
         })?;
+        let value = |key: &str| table.get_ref().get(key).map(|value| value.get_ref());
+        let all = value("contexts").into_iter().flat_map(entries);
+        let all = all.filter(|(_, context)| context.is_table());
+        let all = all.map(|(name, context)| (name.to_owned(), settings(context)));
+        let current = value("current").and_then(DeValue::as_str);
         Ok(Self {
             file,
             text: text.to_owned(),
-            table,
+            current: current.map(str::to_owned),
+            all: all.collect(),
         })
     }
 
@@ -91,16 +103,13 @@ impl Contexts {
     /// The name of the context that is selected in the file.
     #[must_use]
     pub fn current(&self) -> Option<&str> {
-        self.table.get("current").and_then(Value::as_str)
+        self.current.as_deref()
     }
 
     /// The names of all contexts, sorted.
     #[must_use]
     pub fn names(&self) -> Vec<&str> {
-        let names = self.all().into_iter().flat_map(Table::keys);
-        let mut names: Vec<_> = names.map(String::as_str).collect();
-        names.sort_unstable();
-        names
+        self.all.keys().map(String::as_str).collect()
     }
 
     /// The name of the context in use: `name` if given, otherwise that of `QUORATE_CONTEXT`, otherwise the
@@ -116,22 +125,17 @@ impl Contexts {
     /// # Errors
     /// There is no such context, or a value is neither text, number, boolean nor list.
     pub fn settings(&self, name: &str) -> Result<Vec<(String, String)>> {
-        let sections = self.all().and_then(|all| all.get(name)?.as_table());
-        let sections = sections.ok_or_else(|| self.unknown(name))?;
-        let mut settings = Vec::new();
-        for (section, keys) in sections {
-            for (key, value) in keys.as_table().into_iter().flatten() {
-                let setting = format!("{section}.{key}");
-                let value = text(value).ok_or_else(|| {
-                    let file = self.file.display();
-                    Error::invalid(format!(
-                        "`{setting}` of context `{name}` in {file} is neither text, number nor list"
-                    ))
-                })?;
-                settings.push((setting, value));
-            }
-        }
-        Ok(settings)
+        let settings = self.all.get(name).ok_or_else(|| self.unknown(name))?;
+        let checked = settings.iter().map(|(setting, value)| {
+            let value = value.clone().ok_or_else(|| {
+                let file = self.file.display();
+                Error::invalid(format!(
+                    "`{setting}` of context `{name}` in {file} is neither text, number nor list"
+                ))
+            })?;
+            Ok((setting.clone(), value))
+        });
+        checked.collect()
     }
 
     /// Returns the client options of a context, for [`ClientBuilder::set`](crate::ClientBuilder::set).
@@ -142,10 +146,6 @@ impl Contexts {
         let mut options = self.settings(name)?;
         options.retain(|(key, _)| !key.starts_with(GATEWAY));
         Ok(options)
-    }
-
-    fn all(&self) -> Option<&Table> {
-        self.table.get("contexts").and_then(Value::as_table)
     }
 
     fn unknown(&self, name: &str) -> Error {
@@ -198,16 +198,35 @@ fn default_file() -> Option<PathBuf> {
     Some(config.join("quorate").join("contexts.toml"))
 }
 
-fn text(value: &Value) -> Option<String> {
+/// The keys and values of a table. Other values have none.
+fn entries<'a>(table: &'a DeValue<'a>) -> impl Iterator<Item = (&'a str, &'a DeValue<'a>)> {
+    let entries = table.as_table().into_iter().flatten();
+    entries.map(|(key, value)| (key.get_ref().as_ref(), value.get_ref()))
+}
+
+fn settings(context: &DeValue<'_>) -> ContextSettings {
+    let mut settings = Vec::new();
+    for (section, keys) in entries(context) {
+        for (key, value) in entries(keys) {
+            settings.push((format!("{section}.{key}"), text(value)));
+        }
+    }
+    settings
+}
+
+fn text(value: &DeValue<'_>) -> Option<String> {
     match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Integer(number) => Some(number.to_string()),
-        Value::Boolean(flag) => Some(flag.to_string()),
-        Value::Array(items) => {
-            let items: Option<Vec<_>> = items.iter().map(text).collect();
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) => {
+            let number = i64::from_str_radix(number.as_str(), number.radix());
+            number.ok().map(|number| number.to_string())
+        }
+        DeValue::Boolean(flag) => Some(flag.to_string()),
+        DeValue::Array(items) => {
+            let items: Option<Vec<_>> = items.iter().map(|item| text(item.get_ref())).collect();
             items.map(|items| items.join(","))
         }
-        Value::Float(_) | Value::Datetime(_) | Value::Table(_) => None,
+        DeValue::Float(_) | DeValue::Datetime(_) | DeValue::Table(_) => None,
     }
 }
 
@@ -238,6 +257,14 @@ mod tests {
         ];
         assert_eq!(options, expected);
         assert_eq!(contexts.settings("dev").unwrap().len(), 3);
+    }
+
+    #[test]
+    fn numbers_and_flags_become_the_text_of_options() {
+        let file = "[contexts.dev.x]\na = 1_000\nb = 0x10\nc = -3\nd = true\n";
+        let settings = contexts(file).unwrap().settings("dev").unwrap();
+        let values: Vec<_> = settings.iter().map(|(_, value)| value).collect();
+        assert_eq!(values, ["1000", "16", "-3", "true"]);
     }
 
     #[test]
