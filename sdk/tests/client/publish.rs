@@ -394,6 +394,7 @@ async fn raised_limit_applies_to_an_open_producer() {
     assert_eq!(refused.topic(), Some("files"));
     let help = refused.help().unwrap();
     assert!(help.contains("topic set files --record-bytes"), "{help}");
+    assert!(help.contains("limits.batch_bytes_max (1048576)"), "{help}");
     within(
         admin
             .alter_topic("files")
@@ -431,4 +432,48 @@ async fn records_stay_readable_after_a_limit_was_lowered() {
     let client = lowered.client(broker.client_address()).await;
     let page = within(client.read("files").into_future()).await.unwrap();
     assert_eq!(page.records[0].value_bytes(), large);
+}
+
+#[tokio::test]
+async fn undelivered_message_comes_back_with_its_error() {
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let producer = within(client.producer("seats").into_future())
+        .await
+        .unwrap();
+    let first = Message::new("Ada").expect_end(0);
+    let delivery = within(producer.send(first.clone())).await.unwrap();
+    let receipt = within(delivery.or_message(first)).await.unwrap();
+    assert_eq!(receipt.offset, Some(Offset::new(0)));
+
+    let late = Message::new("Bob").expect_end(0);
+    let delivery = within(producer.send(late.clone())).await.unwrap();
+    let undelivered = within(delivery.or_message(late)).await.unwrap_err();
+    assert_eq!(undelivered.error.outcome(), Outcome::NotApplied);
+    assert_eq!(undelivered.to_string(), undelivered.error.to_string());
+
+    let again = undelivered.message.expect_end(1);
+    within(client.publish("seats", again).into_future())
+        .await
+        .unwrap();
+    let seats = client.subscribe("seats").from(Start::Offset(1));
+    let mut seats = within(seats.into_future()).await.unwrap();
+    let record = within(seats.next()).await.unwrap().unwrap();
+    assert_eq!(record.text(), Some("Bob"));
+}
+
+#[cfg(feature = "uuid")]
+#[tokio::test]
+async fn uuid_is_the_id_of_its_record() {
+    const TEXT: &str = "886313e1-3b8a-5372-9b90-0c9aee199e5d";
+    let (_broker, client) = broker_and_client(BrokerFiles::new()).await;
+    let id = MessageId::from(uuid::Uuid::parse_str(TEXT).unwrap());
+    assert_eq!(id.to_string(), TEXT);
+    let message = Message::new("hello").id(id);
+    within(client.publish("orders", message).into_future())
+        .await
+        .unwrap();
+    let orders = client.subscribe("orders").from(Start::Earliest);
+    let mut orders = within(orders.into_future()).await.unwrap();
+    let record = within(orders.next()).await.unwrap().unwrap();
+    assert_eq!(uuid::Uuid::from(record.id.unwrap()).to_string(), TEXT);
 }

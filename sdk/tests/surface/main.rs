@@ -1,7 +1,8 @@
-//! Every public item of the crate, used as an application may use it: a change that breaks such a program does not
+//! The public items of release 0.1.0, used as an application may use them: a change that breaks such a program does not
 //! compile here.
 //!
-//! Items are only added here, never changed. Nothing connects to a broker.
+//! An item is added here when it is released, and never changed. Unreleased items may still change, and are not listed.
+//! Nothing connects to a broker.
 
 mod admin;
 mod client;

@@ -1,0 +1,93 @@
+//! Identities that come from memory or from a context, with a real connection.
+
+use std::fs;
+use std::process::Command;
+
+use quorate::Client;
+use quorate::ClientBuilder;
+
+use crate::setup::BrokerFiles;
+use crate::setup::within;
+
+/// Tells a copy of this program which context to connect with.
+const CONTEXT_OF_CHILD: &str = "TEST_CONTEXT";
+
+/// A builder that trusts the brokers of `trusted`, and has the administrator's certificate of `own`.
+fn in_memory(builder: ClientBuilder, trusted: &BrokerFiles, own: &BrokerFiles) -> ClientBuilder {
+    let admin = &own.certificates.admin;
+    builder.identity_pem(
+        fs::read(&trusted.certificates.admin.ca_file).unwrap(),
+        fs::read_to_string(&admin.cert_file).unwrap(),
+        fs::read(admin.key_file.as_ref().unwrap()).unwrap(),
+    )
+}
+
+#[tokio::test]
+async fn identity_in_memory_replaces_the_files() {
+    let files = BrokerFiles::new();
+    let broker = files.start().await;
+    let missing = files.dir().join("missing.pem");
+    let builder = Client::builder()
+        .servers(&broker.client_address().to_string())
+        .ca_file(&missing)
+        .cert_file(&missing)
+        .key_file(&missing);
+    let builder = in_memory(builder, &files, &files);
+    let client = within(builder.into_future()).await.unwrap();
+    let receipt = within(client.publish("orders", "hello").into_future()).await;
+    assert_eq!(receipt.unwrap().offset.unwrap().get(), 0);
+}
+
+#[tokio::test]
+async fn identity_in_memory_of_another_cluster_is_refused() {
+    let (files, other) = (BrokerFiles::new(), BrokerFiles::named("other"));
+    let broker = files.start().await;
+    for (trusted, own) in [(&files, &other), (&other, &files)] {
+        // The files of this builder would be accepted.
+        let builder = in_memory(files.builder(broker.client_address()), trusted, own);
+        let error = within(builder.into_future()).await.unwrap_err();
+        assert!(error.to_string().contains("certificate"), "{error}");
+    }
+}
+
+/// Only the environment says where the contexts are, so the test runs again in a process of its own, which connects.
+#[tokio::test]
+async fn named_context_connects_instead_of_the_selected() {
+    if let Ok(context) = std::env::var(CONTEXT_OF_CHILD) {
+        let client = within(Client::from_context(&context).into_future()).await;
+        let published = client.unwrap().publish("orders", "from the child");
+        within(published.into_future()).await.unwrap();
+        return;
+    }
+    let cluster = within(quorate_test::Cluster::start(1)).await.unwrap();
+    let mut contexts = "current = 'dev'\n[contexts.dev.client]\nca_file = 'missing'\n".to_owned();
+    contexts.push_str("[contexts.prod]\n");
+    for (option, value) in cluster.options() {
+        contexts.push_str(&format!("{option} = '{value}'\n"));
+    }
+    let config = tempfile::tempdir().unwrap();
+    fs::create_dir(config.path().join("quorate")).unwrap();
+    fs::write(config.path().join("quorate/contexts.toml"), contexts).unwrap();
+
+    let child = Command::new(std::env::current_exe().unwrap())
+        .args([
+            "--exact",
+            "identity::named_context_connects_instead_of_the_selected",
+        ])
+        .env_clear()
+        .env("XDG_CONFIG_HOME", config.path())
+        .env(CONTEXT_OF_CHILD, "prod")
+        .output()
+        .unwrap();
+    assert!(
+        child.status.success(),
+        "{}",
+        String::from_utf8_lossy(&child.stdout)
+    );
+
+    let client = within(cluster.client()).await.unwrap();
+    let orders = client.subscribe("orders").from(quorate::Start::Earliest);
+    let mut orders = within(orders.into_future()).await.unwrap();
+    let record = within(orders.next()).await.unwrap().unwrap();
+    assert_eq!(record.text(), Some("from the child"));
+}

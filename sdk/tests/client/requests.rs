@@ -1,0 +1,50 @@
+//! Requests and their replies.
+
+use std::time::Duration;
+
+use quorate::ErrorKind;
+use quorate::Outcome;
+
+use crate::setup::BrokerFiles;
+use crate::setup::broker_and_client;
+use crate::setup::within;
+
+#[tokio::test]
+async fn request_times_out_and_its_late_reply_is_ignored() {
+    let files = BrokerFiles::new();
+    let (test_broker, client) = broker_and_client(files.clone()).await;
+    for topic in ["prices", "replies"] {
+        // Creates the topic, and waits until it has a leader.
+        within(client.publish(topic, "first").into_future())
+            .await
+            .unwrap();
+    }
+    let mut requests = within(client.subscribe("prices").into_future())
+        .await
+        .unwrap();
+    // Longer than a test waits: only the deadline of the request can end it.
+    let asker = files.builder(test_broker.broker.client_address());
+    let asker = asker.request_timeout(Duration::from_secs(120));
+    let asker = within(asker.into_future()).await.unwrap();
+    let prices = within(asker.requester("replies").into_future())
+        .await
+        .unwrap();
+
+    let unanswered = prices
+        .request("prices", "apples")
+        .timeout(Duration::from_secs(3));
+    let error = within(unanswered.into_future()).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
+    assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
+    assert_eq!(error.topic(), Some("prices"));
+
+    let answer_both = async {
+        let apples = requests.next().await.unwrap().unwrap();
+        let pears = requests.next().await.unwrap().unwrap();
+        client.reply(&apples, "3.20").unwrap().await.unwrap();
+        client.reply(&pears, "4.10").unwrap().await.unwrap();
+    };
+    let asked = prices.request("prices", "pears").into_future();
+    let (reply, ()) = within(async { tokio::join!(asked, answer_both) }).await;
+    assert_eq!(reply.unwrap().text(), Some("4.10"));
+}
