@@ -47,6 +47,30 @@ async fn folder_is_removed_with_the_cluster() {
     assert!(!folder.exists(), "{} is left", folder.display());
 }
 
+#[test]
+fn cluster_ends_without_waiting_for_a_silent_client() {
+    // Below the 5 s for which a broker that stops in order waits for such a client.
+    const END_TIME_MAX: Duration = Duration::from_secs(4);
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build().unwrap();
+    let (cluster, _client, _orders) = runtime.block_on(async {
+        let cluster = within(Cluster::start(1)).await.unwrap();
+        let client = within(cluster.client()).await.unwrap();
+        within(client.publish("orders", "3 apples")).await.unwrap();
+        let orders = within(client.subscribe("orders")).await.unwrap();
+        (cluster, client, orders)
+    });
+    // Nothing drives the runtime from here on, so the client answers no packet.
+    let (tell, ended) = std::sync::mpsc::sync_channel(1);
+    std::thread::spawn(move || {
+        drop(cluster);
+        tell.send(()).unwrap();
+    });
+    ended
+        .recv_timeout(END_TIME_MAX)
+        .expect("the cluster ends at once");
+}
+
 #[tokio::test]
 async fn killed_broker_comes_back_with_its_records() {
     let mut cluster = within(Cluster::start(1)).await.unwrap();
