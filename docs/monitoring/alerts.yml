@@ -98,6 +98,22 @@ groups:
         annotations:
           summary: "{{ $value }} records of {{ $labels.topic }} wait for the consumer group {{ $labels.group }}, which has no members"
           description: "Start its members. If it is not needed any more: quorate group delete {{ $labels.group }}."
+      - alert: QuorateGroupSettlesNothing
+        expr: >-
+          sum by (job, group, topic) (quorate_group_lag_records) > 0
+          and max by (job, group, topic) (quorate_group_members) > 0
+          unless sum by (job, group, topic) (increase(quorate_group_settled_records_total[10m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The consumer group {{ $labels.group }} has members, but settles no record of {{ $labels.topic }}"
+          description: "Its handlers hang or fail, or all its records are delayed. See the logs of its members, and quorate group describe {{ $labels.group }}."
+      - alert: QuorateGroupMissesRecords
+        expr: sum by (job, group, topic) (increase(quorate_group_missed_records_total[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanize }} records of {{ $labels.topic }} were removed before the consumer group {{ $labels.group }} had handled them"
+          description: "Raise the retention of the topic, or start more members."
       - alert: QuorateRecordsSetAside
         expr: sum by (job, group, topic) (increase(quorate_group_aside_records_total[10m])) > 0
         labels: {severity: warning}

@@ -179,6 +179,17 @@ pub struct Lend {
     pub failed: Bounded<(Offset, u32), 1024>,
 }
 
+/// Records of a work queue were removed from the topic before the group had handled them. One member is told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Missed {
+    /// Number of the assignment.
+    pub assignment: u32,
+    /// The first of these records.
+    pub from: Offset,
+    /// The offset after the last one. Records between the two may have been handled.
+    pub to: Offset,
+}
+
 messages! {
     GroupJoin: GROUP_JOIN v 1,
     GroupJoined: GROUP_JOINED v 1,
@@ -190,6 +201,7 @@ messages! {
     Capacity: CAPACITY v 1,
     Claim: CLAIM v 1,
     Lend: LEND v 1,
+    Missed: MISSED v 1,
 }
 
 bodies! {

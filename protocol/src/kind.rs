@@ -80,6 +80,8 @@ wire_code! {
         LEND = 0x59,
         /// Another program has answered for records of a work queue that the member has.
         LOANS_ANSWERED = 0x5A,
+        /// Records of a work queue were removed before a member got them.
+        MISSED = 0x5B,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

@@ -128,6 +128,7 @@ pub use consumer_group::GroupJoined;
 pub use consumer_group::GroupParams;
 pub use consumer_group::GroupSetting;
 pub use consumer_group::Lend;
+pub use consumer_group::Missed;
 pub use consumer_group::Recall;
 pub use consumer_group::Settle;
 pub use consumer_group::Settled;

@@ -295,10 +295,12 @@ pub(super) struct GroupPosition {
     pub(super) lag: u64,
     /// Records that were set aside.
     pub(super) aside: u64,
+    /// Records that are not settled, and not stored any more.
+    pub(super) missed: u64,
 }
 
 impl GroupPosition {
-    fn new(cursor: &GroupCursor, log_start: Offset, high_watermark: Offset) -> Self {
+    pub(super) fn new(cursor: &GroupCursor, log_start: Offset, high_watermark: Offset) -> Self {
         let (mut next, mut lag) = (cursor.next(), cursor.lag(high_watermark));
         if next < log_start {
             // Retention has removed records that the group has not settled.
@@ -316,12 +318,13 @@ impl GroupPosition {
             next,
             lag,
             aside: cursor.aside(),
+            missed: cursor.lag(high_watermark) - lag,
         }
     }
 }
 
 /// The first stored offset of a partition, and the first that is not committed.
-fn range(partition: &Partition) -> (Offset, Offset) {
+pub(super) fn range(partition: &Partition) -> (Offset, Offset) {
     // The end is read last: since it never decreases, it is not below the start.
     let log_start = *partition.log_start().borrow();
     (log_start, *partition.high_watermark().borrow())
@@ -398,6 +401,7 @@ mod tests {
                 (at(next), lag),
                 "{log_start}"
             );
+            assert_eq!(position.missed, 7 - lag, "{log_start}");
         }
     }
 }

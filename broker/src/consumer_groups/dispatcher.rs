@@ -61,6 +61,7 @@ pub(super) enum Input {
         answer: oneshot::Sender<Result<StreamNumber, JoinRefusal>>,
     },
     Heard(StreamNumber),
+    WillNotReturn(StreamNumber),
     Settle(StreamNumber, Box<Settle>),
     Closed {
         stream: StreamNumber,
@@ -294,6 +295,7 @@ impl Dispatcher {
                 }
             }
             Input::Heard(stream) => self.state.heard(now, stream),
+            Input::WillNotReturn(stream) => self.state.will_not_return(stream),
             Input::Settle(stream, settle) => {
                 for failed in settle.failed.iter().filter(|failed| failed.aside) {
                     let (group, offset) = (&self.group.name, failed.offset);
@@ -472,6 +474,7 @@ impl Dispatcher {
                 code,
             } => self.send(stream, &Settled { request, code }),
             Action::LoansAnswered { stream, answered } => self.send(stream, &answered),
+            Action::Missed { stream, missed } => self.send(stream, &missed),
             Action::End {
                 stream,
                 code,

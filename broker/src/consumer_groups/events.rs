@@ -7,6 +7,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::Generation;
 use quorate_protocol::LoansAnswered;
 use quorate_protocol::MemberId;
+use quorate_protocol::Missed;
 use quorate_protocol::Offset;
 use quorate_protocol::ProducerEpoch;
 use quorate_protocol::RangeSet;
@@ -68,6 +69,11 @@ pub(super) enum Action {
     LoansAnswered {
         stream: StreamNumber,
         answered: LoansAnswered,
+    },
+    /// Tell a member that records were removed before the group had handled them.
+    Missed {
+        stream: StreamNumber,
+        missed: Missed,
     },
     /// End a member's stream.
     End {

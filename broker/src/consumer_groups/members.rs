@@ -126,6 +126,13 @@ impl Members {
         }
     }
 
+    /// A member with a name has left once it closes its stream, as one without a name has.
+    pub(super) fn will_not_return(&mut self, stream: StreamNumber) {
+        if let Some(member) = self.of_mut(stream) {
+            member.joining.stays = false;
+        }
+    }
+
     /// A member's stream has ended. Returns the member if it has left: it has `finished` the stream itself, and
     /// does not keep its partitions.
     pub(super) fn closed(&mut self, stream: StreamNumber, finished: bool) -> Option<MemberId> {

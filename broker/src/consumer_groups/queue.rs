@@ -204,6 +204,7 @@ impl WorkQueue {
             let partition = key;
             self.actions.push(Action::Write { partition, changes });
         }
+        self.actions.extend(partition.take_missed(&self.members));
         if let Some(from) = partition.take_key_read(now) {
             let partition = key;
             self.actions.push(Action::ReadKeys { partition, from });
@@ -323,6 +324,10 @@ impl Sharing for WorkQueue {
 
     fn heard(&mut self, now: Duration, stream: StreamNumber) {
         self.members.heard(now, stream);
+    }
+
+    fn will_not_return(&mut self, stream: StreamNumber) {
+        self.members.will_not_return(stream);
     }
 
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {

@@ -1,5 +1,6 @@
 //! One partition of a work queue: which records are free, and which member has the others.
 
+mod missed;
 mod sessions;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,6 @@ use quorate_protocol::Offset;
 use quorate_protocol::RangeSet;
 use quorate_protocol::Settle;
 use quorate_protocol::offset_ranges;
-use quorate_protocol::offset_runs;
 
 use crate::consumer_groups::events::KeysRead;
 use crate::consumer_groups::events::Led;
@@ -72,6 +72,8 @@ pub(super) struct QueuePartition {
     /// Records below may be at members that have not said yet what they have.
     unknown_below: Offset,
     failed: FailedAttempts,
+    /// The range of the records that were removed before they were done, until a member is told.
+    missed: Option<(Offset, Offset)>,
     pub(super) holders: BTreeMap<MemberId, Holder>,
     pub(super) changes: Vec<CursorChange>,
     pub(super) requests: Vec<(StreamNumber, u64)>,
@@ -99,6 +101,7 @@ impl QueuePartition {
             end: led.high_watermark,
             unknown_below: Offset::ZERO,
             failed: FailedAttempts::default(),
+            missed: None,
             holders: BTreeMap::new(),
             changes: Vec::new(),
             requests: Vec::new(),
@@ -385,21 +388,6 @@ impl QueuePartition {
         }
         self.find_unknown();
         records
-    }
-
-    /// Retention has removed the records before `start`.
-    pub(super) fn miss(&mut self, start: Offset) {
-        let missing = self.free.remove(Offset::ZERO, start);
-        if let Some((from, _)) = missing.first().copied() {
-            let runs = offset_runs(from, missing, usize::MAX);
-            self.changes.push(CursorChange::Settle { from, runs });
-        }
-        self.drop_records(Offset::ZERO, start);
-        let mut held = RangeSet::default();
-        for (from, to) in self.holders.values().flat_map(|holder| holder.held.iter()) {
-            held.insert(from, to);
-        }
-        self.free.expire(start, &held);
     }
 
     /// Records cannot be read at the moment.

@@ -409,6 +409,12 @@ impl Membership {
         self.inputs.send(Input::Heard(self.stream)).await.is_ok()
     }
 
+    /// The member keeps no partitions when it closes its stream, although it has a name.
+    pub(crate) async fn will_not_return(&self) -> bool {
+        let input = Input::WillNotReturn(self.stream);
+        self.inputs.send(input).await.is_ok()
+    }
+
     /// The member has settled records. The answer is a frame.
     pub(crate) async fn settle(&self, settle: Settle) -> bool {
         let input = Input::Settle(self.stream, Box::new(settle));

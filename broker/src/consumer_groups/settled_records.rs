@@ -2,6 +2,8 @@
 
 use quorate_protocol::Offset;
 
+use crate::consumer_groups::describe::GroupPosition;
+use crate::consumer_groups::describe::range;
 use crate::metadata::ConsumerGroup;
 use crate::metrics::GroupMeter;
 use crate::metrics::Metrics;
@@ -11,8 +13,9 @@ use crate::partition::cursors::CursorChange;
 /// Counts the records that a change of a group's position settles.
 pub(super) struct SettledRecords {
     meter: GroupMeter,
-    /// The end of the partition, and how many records before it were not settled.
-    before: (Offset, u64),
+    /// The start and the end of the partition before the change.
+    range: (Offset, Offset),
+    before: GroupPosition,
     aside: usize,
 }
 
@@ -34,25 +37,33 @@ impl SettledRecords {
         if changes.iter().any(is_reset) || (aside == 0 && !changes.iter().any(settles)) {
             return None;
         }
-        let end = *partition.high_watermark().borrow();
-        let unsettled = partition.cursors().read().get(group.id)?.lag(end);
+        let range = range(partition);
+        let before = position(partition, group, range)?;
         Some(Self {
             meter: metrics.group(&group.name, partition.spec().name.as_str()),
-            before: (end, unsettled),
+            range,
+            before,
             aside,
         })
     }
 
     /// Call it after the change was written. Records that were settled before do not count again.
     pub(super) fn count(self, partition: &Partition, group: &ConsumerGroup) {
-        let (end, before) = self.before;
-        let cursors = partition.cursors().read();
-        let after = cursors
-            .get(group.id)
-            .map_or(before, |cursor| cursor.lag(end));
-        let settled = before.saturating_sub(after);
+        let after = position(partition, group, self.range).unwrap_or(self.before);
+        let missed = self.before.missed.saturating_sub(after.missed);
+        let settled = self.before.lag.saturating_sub(after.lag) + missed;
         let aside = u64::try_from(self.aside).unwrap_or(u64::MAX);
         self.meter.settled.add(settled);
         self.meter.aside.add(aside.min(settled));
+        self.meter.missed.add(missed);
     }
+}
+
+fn position(
+    partition: &Partition,
+    group: &ConsumerGroup,
+    (start, end): (Offset, Offset),
+) -> Option<GroupPosition> {
+    let cursors = partition.cursors().read();
+    Some(GroupPosition::new(cursors.get(group.id)?, start, end))
 }

@@ -32,6 +32,9 @@ pub(super) trait Sharing: Send {
     /// A member has given a sign of life.
     fn heard(&mut self, now: Duration, stream: StreamNumber);
 
+    /// A member with a name will not come back: it keeps no partitions when it closes its stream.
+    fn will_not_return(&mut self, stream: StreamNumber);
+
     /// A stream has ended; `finished` if the member has closed it, not lost it.
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool);
 

@@ -96,6 +96,10 @@ impl Sharing for GroupState {
         self.members.heard(now, stream);
     }
 
+    fn will_not_return(&mut self, stream: StreamNumber) {
+        self.members.will_not_return(stream);
+    }
+
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {
         if let Some(id) = self.members.closed(stream, finished) {
             for partition in self.partitions.values_mut() {

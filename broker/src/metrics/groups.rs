@@ -51,6 +51,8 @@ pub struct GroupMeter {
     pub settled: Counter,
     /// Records that the group has set aside.
     pub aside: Counter,
+    /// Records that were removed from the topic before the group had settled them.
+    pub missed: Counter,
 }
 
 /// The exported numbers of one pair of labels.
@@ -129,7 +131,7 @@ pub(crate) struct GroupColumn {
 
 impl GroupColumn {
     /// Name, description and number of each metric that is exported per group and topic.
-    pub(crate) fn all(groups: &Arc<GroupMeters>) -> [(&'static str, &'static str, Self); 6] {
+    pub(crate) fn all(groups: &Arc<GroupMeters>) -> [(&'static str, &'static str, Self); 7] {
         let column = |number| Self {
             groups: Arc::clone(groups),
             number,
@@ -166,6 +168,11 @@ impl GroupColumn {
                 "group_aside_records",
                 "Those of them that were set aside, by `group` and `topic`",
                 count(|meter| &meter.aside),
+            ),
+            (
+                "group_missed_records",
+                "Those of them that retention or a request had removed from the topic by then, by `group` and `topic`",
+                count(|meter| &meter.missed),
             ),
         ]
     }

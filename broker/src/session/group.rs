@@ -144,6 +144,7 @@ async fn take(
             let claim = Claim::decode_frame(&frame.header, &frame.body)?;
             Ok(membership.claim(&claim).await)
         }
+        Kind::END => Ok(membership.will_not_return().await),
         kind => Err(StreamError::unexpected(kind, "GROUP")),
     }
 }

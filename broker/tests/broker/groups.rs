@@ -344,3 +344,88 @@ async fn client_has_many_members_after_it_has_closed_a_stream() {
     let described = within(client.admin().group("billing")).await.unwrap();
     assert_eq!(described.members.len(), members.len());
 }
+
+#[tokio::test]
+async fn member_gets_a_gap_for_records_that_were_removed() {
+    for order in ["partition", "none", "key"] {
+        let site = Site::new();
+        let (broker, client) = start(&site, 1).await;
+        let joining = client.group("billing").topics(["orders"]);
+        let joining = joining.set("group.order", order);
+        publish(&client, 0, 0..1).await;
+        let mut group = within(joining.clone()).await.unwrap();
+        within(next(&mut group).await.ack_wait()).await.unwrap();
+        within(group.close()).await;
+        publish(&client, 0, 1..5).await;
+        let deleting = client.admin().delete_records("orders", Start::Offset(4));
+        within(deleting).await.unwrap();
+
+        let mut group = within(joining).await.unwrap();
+        let error = within(group.next()).await.unwrap().unwrap_err();
+        let gap = error.gap().map(|gap| (gap.from.get(), gap.to.get()));
+        assert_eq!(gap, Some((1, 4)), "{order}: {error}");
+        let record = next(&mut group).await;
+        assert_eq!(offset(&record), 4, "{order}");
+        within(record.ack_wait()).await.unwrap();
+        let metrics = broker.monitor().metrics();
+        let missed = "group_missed_records_total{group=\"billing\",topic=\"orders\"} 3\n";
+        assert!(metrics.contains(missed), "{order}: {metrics}");
+    }
+}
+
+/// The next record of either member, and the number of that member.
+async fn next_of_two(members: &mut [Group; 2]) -> (usize, GroupRecord) {
+    let [first, second] = members;
+    tokio::select! {
+        record = next(first) => (0, record),
+        record = next(second) => (1, record),
+    }
+}
+
+#[tokio::test]
+async fn member_without_a_partition_takes_over() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let mut members = [join(&client).await, join(&client).await];
+    publish(&client, 0, 0..1).await;
+    let (owner, record) = next_of_two(&mut members).await;
+    assert!(members[1 - owner].assignment().is_empty());
+    within(record.ack_wait()).await.unwrap();
+    members.swap(0, owner);
+    let [owner, mut standby] = members;
+    within(owner.close()).await;
+    publish(&client, 0, 1..2).await;
+    assert_eq!(offset(&next(&mut standby).await), 1);
+}
+
+#[tokio::test]
+async fn named_member_keeps_its_partition_until_it_leaves() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 2).await;
+    let named = client.group("billing").topics(["orders"]).member("till-7");
+    let named = named.session_timeout(Duration::from_secs(3_600));
+    let before = within(named.clone()).await.unwrap();
+    let mut other = join(&client).await;
+    let shared = async {
+        while before.assignment().len() != 1 || other.assignment().len() != 1 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    within(shared).await;
+    let (_, partition) = before.assignment().into_keys().next().unwrap();
+    within(before.close()).await;
+
+    publish(&client, partition.get(), 0..1).await;
+    publish(&client, 1 - partition.get(), 0..1).await;
+    within(next(&mut other).await.ack_wait()).await.unwrap();
+    assert_eq!(other.assignment().len(), 1);
+    let mut after = within(named).await.unwrap();
+    let record = next(&mut after).await;
+    assert_eq!((record.partition, offset(&record)), (partition, 0));
+    within(record.ack_wait()).await.unwrap();
+
+    within(after.leave()).await;
+    publish(&client, partition.get(), 1..2).await;
+    let record = next(&mut other).await;
+    assert_eq!((record.partition, offset(&record)), (partition, 1));
+}

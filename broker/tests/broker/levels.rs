@@ -20,6 +20,7 @@ use crate::brokers::BrokerRun;
 use crate::brokers::Brokers;
 use crate::brokers::status_when;
 use crate::client::Client;
+use crate::world::within;
 
 /// Three brokers, each of the earlier version (feature level 1) or of this one.
 struct Upgrade {
@@ -137,5 +138,20 @@ async fn new_cluster_has_the_newest_feature_level() {
         let status = status_when(&mut client, |_| true).await;
         assert_eq!(status.feature_level, 2);
     }
+    runs.into_iter().for_each(BrokerRun::kill);
+}
+
+#[tokio::test]
+async fn group_is_refused_until_the_upgrade_is_finalized() {
+    let mut upgrade = Upgrade::start().await;
+    upgrade.client(1).await.create_topic("orders").await;
+    for id in 1..=3 {
+        upgrade.restart(id, 2).await.unwrap();
+    }
+    let runs: Vec<_> = upgrade.runs.into_values().collect();
+    let application = upgrade.brokers.application(&runs).await;
+    let joining = application.group("billing").topics(["orders"]);
+    let refused = within(joining).await.unwrap_err().to_string();
+    assert!(refused.contains("quorate cluster finalize"), "{refused}");
     runs.into_iter().for_each(BrokerRun::kill);
 }

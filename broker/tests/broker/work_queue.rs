@@ -361,7 +361,11 @@ async fn deleted_jobs_do_not_stop_a_queue() {
     publish(&client, 10..11).await;
     within(running.ack_wait()).await.unwrap();
     loop {
-        let job = next(&mut group).await;
+        // The jobs that the member had not got yet are a gap.
+        let job = match within(group.next()).await.unwrap() {
+            Err(error) if error.gap().is_some() => continue,
+            job => job.unwrap(),
+        };
         let is_last = job.text() == Some("10");
         within(job.ack_wait()).await.unwrap();
         if is_last {

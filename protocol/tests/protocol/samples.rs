@@ -297,6 +297,7 @@ structs! {
     SettleLoans { group member topic partition done failed extended }
     LoansSettled { decided lost }
     LoansAnswered { assignment passed failed extended }
+    Missed { assignment from to }
     PeerHello { min_version max_version features kinds cluster broker storage incarnation starts
         expects purpose feature_level_min feature_level_max now }
     PeerHelloAck { version features kinds broker storage incarnation feature_level_min
@@ -413,6 +414,7 @@ wire_types! {
         Claim: "claim",
         Lend: "lend",
         LoansAnswered: "loans_answered",
+        Missed: "missed",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",

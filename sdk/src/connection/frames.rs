@@ -269,4 +269,5 @@ const KNOWN: &[Kind] = &[
     Kind::SETTLED,
     Kind::LEND,
     Kind::LOANS_ANSWERED,
+    Kind::MISSED,
 ];

@@ -17,6 +17,8 @@ use crate::consumer::queue::QueueItem;
 use crate::consumer::queue::SubscriptionSignals;
 use crate::error::Error;
 use crate::error::Result;
+use crate::record::Gap;
+use crate::record::GapReason;
 
 /// Holds records in the order of their arrival. The broker limits their number.
 #[derive(Debug)]
@@ -63,6 +65,17 @@ impl LentRecords {
             }
         }
         Ok(())
+    }
+
+    /// Adds an error in the place of records that were removed from the topic.
+    pub(crate) fn add_gap(&self, from: Offset, to: Offset) {
+        self.queue.push(QueueItem::Missing(Gap {
+            topic: Arc::clone(self.reader.topic()),
+            partition: self.queue.id,
+            from,
+            to,
+            reason: GapReason::Retention,
+        }));
     }
 
     /// The next record or error, if there is one.

@@ -329,6 +329,7 @@ impl MemberStream {
                 let answered = frame.decode()?;
                 self.assigned.take_loan_answers(self.broker, &answered);
             }
+            Kind::MISSED => self.assigned.missed(self.broker, &frame.decode()?),
             Kind::LEND => schedule.lend = Some(frame.decode()?),
             Kind::RECORDS => {
                 if let Some(lend) = schedule.lend.take() {
@@ -371,6 +372,10 @@ impl MemberStream {
     async fn leave(&self, stream: &mut Stream, schedule: &mut Schedule) -> Result<()> {
         let release = !self.identity.stays || self.leave.is_cancelled();
         let finishing = async {
+            if release && self.identity.stays {
+                let (code, detail) = (ErrorCode::OK, Text::default());
+                stream.sender.send(&End { code, detail }).await?;
+            }
             loop {
                 self.flush(stream, schedule, release).await?;
                 if self.assigned.is_finished(self.broker, release) {

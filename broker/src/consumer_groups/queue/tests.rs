@@ -474,6 +474,7 @@ impl World {
                     self.clients[at].disconnect();
                 }
             }
+            Action::Missed { .. } => panic!("no record was removed"),
             Action::Recall { .. } => panic!("a work queue recalls no partition"),
         }
     }

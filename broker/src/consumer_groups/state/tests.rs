@@ -328,6 +328,7 @@ impl World {
             Action::Lend(_)
             | Action::Await { .. }
             | Action::ReadKeys { .. }
+            | Action::Missed { .. }
             | Action::LoansAnswered { .. } => {
                 panic!("no work queue")
             }

@@ -9,6 +9,7 @@ use quorate_protocol::Capacity;
 use quorate_protocol::Claim;
 use quorate_protocol::GroupOrder;
 use quorate_protocol::Lend;
+use quorate_protocol::Missed;
 use quorate_protocol::offset_ranges;
 
 use crate::error::Result;
@@ -143,6 +144,17 @@ impl Assigned {
         owned
             .filter_map(|owned| owned.progress.take_claim())
             .collect()
+    }
+
+    /// Records were removed before any member got them. The program gets a gap.
+    pub(in crate::group) fn missed(&self, broker: BrokerId, missed: &Missed) {
+        let state = self.state.lock();
+        let key = Self::key_of(&state, broker, missed.assignment);
+        if let Some(owned) = key.and_then(|key| state.partitions.get(&key))
+            && let PartitionSource::Lent(records) = &owned.source
+        {
+            records.add_gap(missed.from, missed.to);
+        }
     }
 
     /// A broker has lent records. `body` holds their batches.

@@ -1,0 +1,52 @@
+//! Records that were removed from the topic before the group had handled them: they count as done, and one member is told.
+
+use quorate_protocol::Missed;
+use quorate_protocol::Offset;
+use quorate_protocol::RangeSet;
+use quorate_protocol::offset_runs;
+
+use crate::consumer_groups::events::Action;
+use crate::consumer_groups::members::Members;
+use crate::consumer_groups::queue_partition::QueuePartition;
+use crate::partition::cursors::CursorChange;
+
+impl QueuePartition {
+    /// The records before `start` were removed. Members can still answer for those that they have.
+    pub(in crate::consumer_groups) fn miss(&mut self, start: Offset) {
+        let mut missing = RangeSet::default();
+        for (from, to) in self.free.remove(Offset::ZERO, start) {
+            missing.insert(from, to);
+        }
+        for offset in self.failed.waiting_in(Offset::ZERO, start) {
+            missing.insert(offset, offset.next());
+        }
+        if let Some((from, (_, to))) = missing.first().zip(missing.iter().last()) {
+            let runs = offset_runs(from, missing.iter(), usize::MAX);
+            self.changes.push(CursorChange::Settle { from, runs });
+            let (first, end) = self.missed.unwrap_or((from, to));
+            self.missed = Some((first.min(from), end.max(to)));
+        }
+        self.drop_records(Offset::ZERO, start);
+        let mut held = RangeSet::default();
+        for (from, to) in self.holders.values().flat_map(|holder| holder.held.iter()) {
+            held.insert(from, to);
+        }
+        self.free.expire(start, &held);
+    }
+
+    /// The notice of missed records, once a connected member knows the partition.
+    pub(in crate::consumer_groups) fn take_missed(&mut self, members: &Members) -> Option<Action> {
+        let (from, to) = self.missed?;
+        let mut told = self.holders.values().filter_map(|holder| holder.told);
+        let told = told.find(|told| members.id_of(told.stream).is_some())?;
+        self.missed = None;
+        Some(Action::Missed {
+            stream: told.stream,
+            missed: Missed {
+                assignment: told.number,
+                from,
+                to,
+            },
+        })
+    }
+}
