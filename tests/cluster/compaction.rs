@@ -10,6 +10,8 @@ use quorate::Message;
 use quorate::Start;
 use quorate_tests::Brokers;
 use quorate_tests::ClusterPlan;
+use quorate_tests::SmallDisk;
+use quorate_tests::could_not_run;
 use quorate_tests::eventually;
 use quorate_tests::within;
 
@@ -283,4 +285,47 @@ async fn existing_topic_does_not_become_compacted() {
         .unwrap_err();
     assert!(refused.to_string().contains("cannot change"), "{refused}");
     within(client.publish("orders", "no key")).await.unwrap();
+}
+
+#[tokio::test]
+async fn full_disk_delays_a_pass_and_keeps_every_value() {
+    let disk = match SmallDisk::mount(256) {
+        Ok(disk) => disk,
+        Err(why) => return could_not_run("full_disk_delays_a_pass_and_keeps_every_value", &why),
+    };
+    let plan = ClusterPlan::of(1).with("storage.segment_bytes", "8MiB");
+    let brokers = plan.with_data(1, disk.path().join("data")).start().await;
+    let client = brokers.client().await;
+    create(&client, 1).await;
+    let passes = || brokers.stderr(1).matches("compacted a log").count();
+    // The values are more than a segment, and more than the space that a broker reserves.
+    let (keys, value) = (0..90, "x".repeat(100_000));
+    let before = loop {
+        let before = passes();
+        for key in keys.clone() {
+            let message = Message::new(value.clone()).key(key.to_string());
+            within(client.publish("users", message)).await.unwrap();
+        }
+        disk.fill();
+        let failed = eventually("a pass ends", async || {
+            let failed = brokers.stderr(1).contains("could not compact a log");
+            (failed || passes() > before).then_some(failed)
+        });
+        if failed.await {
+            break passes();
+        }
+        // The pass was faster than the test.
+        disk.empty();
+    };
+    let check = async || {
+        for key in keys.clone() {
+            let newest = within(client.get("users", key.to_string())).await.unwrap();
+            assert_eq!(newest.unwrap().text(), Some(value.as_str()), "{key}");
+        }
+    };
+    check().await;
+    disk.empty();
+    compacted(&brokers, 1, before + 1).await;
+    check().await;
+    drop(brokers);
 }

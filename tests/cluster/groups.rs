@@ -8,6 +8,7 @@ use quorate::Group;
 use quorate::GroupRecord;
 use quorate_tests::Brokers;
 use quorate_tests::ClusterPlan;
+use quorate_tests::Network;
 use quorate_tests::SmallDisk;
 use quorate_tests::could_not_run;
 use quorate_tests::eventually;
@@ -114,6 +115,66 @@ async fn jobs_wait_when_leader_and_member_end_together() {
         job = group.next() => panic!("{} came too early", job.unwrap().unwrap()),
     }
     assert_eq!(take(&mut group, JOBS).await.len(), JOBS);
+}
+
+/// The member answers for the jobs that it has, and the only other record that the group gets is a new one.
+async fn assert_no_job_is_repeated(
+    client: &Client,
+    mut members: [Group; 2],
+    jobs: Vec<GroupRecord>,
+) {
+    let receipt = within(client.publish("orders", "later")).await.unwrap();
+    let [first, second] = &mut members;
+    let next = tokio::select! {
+        next = take(first, 1) => next,
+        next = take(second, 1) => next,
+    };
+    assert_eq!(Some(next[0].offset), receipt.offset);
+    for job in jobs.into_iter().chain(next) {
+        within(job.ack_wait()).await.unwrap();
+    }
+    for member in members {
+        within(member.close()).await;
+    }
+}
+
+/// Each broker is killed in turn, so the leaders of the partition and of the metadata are among them.
+#[tokio::test]
+async fn no_job_is_repeated_and_members_join_after_any_kill() {
+    let mut brokers = ClusterPlan::of(3).start().await;
+    let client = publish_jobs(&brokers).await;
+    for id in brokers.ids() {
+        let mut group = join(&client, LONG_SESSION).await;
+        let mut jobs = take(&mut group, JOBS).await;
+        brokers.kill(id).await;
+        jobs.drain(..JOBS / 2).for_each(GroupRecord::ack);
+        let other = join(&client, LONG_SESSION).await;
+        assert_no_job_is_repeated(&client, [group, other], jobs).await;
+        brokers.restart(id).await;
+        brokers.wait_in_sync(&client, "orders").await;
+        let first = usize::from(id) * JOBS;
+        topic::publish(&client, 0, first..first + JOBS, 0).await;
+    }
+}
+
+#[tokio::test]
+async fn member_takes_its_jobs_along_when_the_leader_is_cut_off() {
+    let name = "member_takes_its_jobs_along_when_the_leader_is_cut_off";
+    let network = match Network::build(3) {
+        Ok(network) => network,
+        Err(why) => return could_not_run(name, &why),
+    };
+    let brokers = ClusterPlan::in_network(network, 3).start().await;
+    let client = publish_jobs(&brokers).await;
+    let leader = brokers.leader(&client, "orders", 0).await;
+    let witness = brokers.client_at(leader % 3 + 1, &[]).await;
+    let mut group = join(&client, LONG_SESSION).await;
+    let mut jobs = take(&mut group, JOBS).await;
+    // Clients still reach it, so it gets these acknowledgements and cannot store them.
+    brokers.network().isolate(leader);
+    jobs.drain(..JOBS / 2).for_each(GroupRecord::ack);
+    let other = join(&witness, LONG_SESSION).await;
+    assert_no_job_is_repeated(&witness, [group, other], jobs).await;
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use rustix::process::Signal;
 
 use crate::process::Home;
 use crate::process::JsonProcess;
+use crate::process::kill;
 
 /// Refuses one message for good, and fails once with another.
 const SCRIPT: &str = r#"
@@ -13,13 +14,19 @@ case $(cat) in
   later) [ "$QUORATE_ATTEMPT" = 2 ] ;;
 esac"#;
 
-#[test]
-fn exit_status_of_a_command_decides_about_its_message() {
-    let home = Home::new();
+/// A broker with the topic `jobs`.
+fn broker(home: &Home) -> JsonProcess {
     let dev = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
     let mut dev = JsonProcess::start(&mut home.command(&dev));
     dev.event("ready");
     home.json(&["topic", "create", "jobs", "--partitions", "1"]);
+    dev
+}
+
+#[test]
+fn exit_status_of_a_command_decides_about_its_message() {
+    let home = Home::new();
+    let _dev = broker(&home);
     let published = home.run_with_input(&["pub", "jobs", "--stdin-lines"], "good\nbad\nlater\n");
     assert_eq!(published.code, 0, "{}", published.stderr);
     let work = ["work", "jobs", "--group", "g", "--parallel", "2", "--json"];
@@ -54,4 +61,51 @@ fn exit_status_of_a_command_decides_about_its_message() {
         (&redriven["records"], &redriven["changed"]),
         (&1.into(), &true.into())
     );
+}
+
+#[test]
+fn command_that_hangs_is_ended_and_tried_again() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    home.json(&["pub", "jobs", "report"]);
+    let work = ["work", "jobs", "--group", "g", "--kill-after", "200ms"];
+    let more = ["--set", "group.retry_backoff_ms=1", "--json", "--"];
+    let command = [&work[..], &more, &["sleep", "3600"]].concat();
+    let mut worker = JsonProcess::start(&mut home.command(&command));
+    for attempt in 1..=2 {
+        let line = worker.next();
+        assert_eq!(line["attempt"], attempt, "{line}");
+        assert_eq!(line["result"], "failed", "{line}");
+    }
+    assert_eq!(worker.end(Signal::TERM), Some(0));
+}
+
+#[test]
+fn frozen_member_returns_without_the_records_that_it_lost() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    let member = || {
+        let sub = ["sub", "jobs", "--group", "g", "--json"];
+        let session = ["--set", "group.session_timeout_ms=4000"];
+        JsonProcess::start(&mut home.command(&[&sub[..], &session].concat()))
+    };
+    let wait_until_stored = || {
+        let lag = |_| home.json(&["group", "describe", "g"])["partitions"][0]["lag"].clone();
+        assert!((0..1_000).map(lag).any(|lag| lag == 0));
+    };
+    home.json(&["pub", "jobs", "before"]);
+    let mut frozen = member();
+    assert_eq!(frozen.next()["value"], "before");
+    wait_until_stored();
+    kill(frozen.pid(), Signal::STOP);
+
+    // The broker sends this record to the frozen member too: it waits in its socket.
+    home.json(&["pub", "jobs", "meanwhile"]);
+    let mut other = member();
+    assert_eq!(other.next()["value"], "meanwhile");
+    wait_until_stored();
+    assert_eq!(other.end(Signal::TERM), Some(0));
+    kill(frozen.pid(), Signal::CONT);
+    home.json(&["pub", "jobs", "after"]);
+    assert_eq!(frozen.next()["value"], "after");
 }
