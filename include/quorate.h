@@ -24,7 +24,7 @@
 
 /** Initializes an empty message: `quorate_message_t m = QUORATE_MESSAGE_INIT;` */
 #define QUORATE_MESSAGE_INIT \
-  { sizeof(quorate_message_t), NULL, 0, NULL, 0, NULL, NULL, 0, 0, 0, 0, 0 }
+  { sizeof(quorate_message_t), NULL, 0, NULL, 0, NULL, NULL, 0, 0, 0, 0, 0, 0 }
 
 
 /** The request did not take effect and will not. */
@@ -59,6 +59,12 @@
 
 /** `quorate_message_t.flags`: send the message to `partition`, whatever its key is. */
 #define QUORATE_MSG_HAS_PARTITION 1
+
+/**
+ * `quorate_record_t.flags`: with "subscribe.ordered_within_ms", a later record of another
+ * partition was returned before this one.
+ */
+#define QUORATE_RECORD_LATE 1
 
 /** Only errors. */
 #define QUORATE_LOG_ERROR 1
@@ -164,6 +170,11 @@ typedef struct quorate_message_t {
   uint32_t flags;
   /** Must be 0. */
   uint32_t reserved;
+  /**
+   * Subscriptions, consumer groups and `quorate_get` do not return the message after this time,
+   * in microseconds since 1970; 0: it does not expire. Stored as the header `quorate-expires`.
+   */
+  int64_t expires_at_us;
 } quorate_message_t;
 
 /** The report of one message: its receipt or its error. */
@@ -225,6 +236,10 @@ typedef struct quorate_record_t {
   uint32_t partition;
   /** How many times the record was delivered; always 1 for a subscription. */
   uint32_t attempt;
+  /** 0 or `QUORATE_RECORD_LATE`. */
+  uint32_t flags;
+  /** Always 0. */
+  uint32_t reserved;
 } quorate_record_t;
 
 /** The call succeeded. */
@@ -805,8 +820,8 @@ quorate_status_t quorate_producer_close(struct quorate_producer_t *producer,
  * (name=value,name=value) limit it to the records with this key and with all of these headers.
  * `topic` may be a list such as "audit,orders.*": `*` stands for any characters, and a topic that is
  * created later joins with its first record. With "subscribe.ordered_within_ms", the records of all
- * topics and partitions come in the order of `hlc`; one that comes too late has a lower `hlc` than
- * one before it.
+ * topics and partitions come in the order of `hlc`; one that comes too late has the flag
+ * `QUORATE_RECORD_LATE`.
  * Waits for the brokers, at most `client.request_timeout_ms`. Call it from any thread, but not
  * from a callback.
  *
@@ -1011,6 +1026,23 @@ quorate_status_t quorate_batch_derived_id_at(const struct quorate_batch_t *batch
                                              size_t index,
                                              uint32_t number,
                                              uint8_t *id);
+
+/**
+ * Moves a position past the record at `index`, counted from 0, and returns the new text in `*advanced`. Free it with
+ * `quorate_string_free`. `position` is a text of this function, or of `quorate_consumer_position` before the batch was taken
+ * from that consumer. So a program that has handled a part of a batch can store where it stands. Only the record's partition
+ * moves: call it for each record that was handled, in order.
+ * Does not block. Use a batch from one thread at a time.
+ *
+ * Errors, with `*advanced` NULL: `QUORATE_E_INVALID_ARGUMENT`: `position` is no position, or there is no such record.
+ *
+ * The caller promises:
+ * `position` is NULL or NUL-terminated. `advanced` is NULL or points to memory for a pointer.
+ */
+quorate_status_t quorate_position_advance(const char *position,
+                                          const struct quorate_batch_t *batch,
+                                          size_t index,
+                                          char **advanced);
 
 /**
  * Returns the record at `index`, counted from 0, or NULL if there is none. The record and

@@ -154,6 +154,11 @@ class message {
     raw_.timestamp_us = micros;
     return *this;
   }
+  // Subscriptions and groups do not return the message after this time, in microseconds since 1970.
+  message &expires_at_us(std::int64_t micros) {
+    raw_.expires_at_us = micros;
+    return *this;
+  }
 
   // The structure for the C functions; valid until this message is changed.
   quorate_message_t get() const noexcept {
@@ -190,6 +195,8 @@ class record {
   }
   std::uint64_t offset() const { return raw_->offset; }
   std::uint32_t partition() const { return raw_->partition; }
+  // With "subscribe.ordered_within_ms": a later record of another partition was returned before.
+  bool late() const { return (raw_->flags & QUORATE_RECORD_LATE) != 0; }
   const quorate_record_t *get() const noexcept { return raw_; }
 
  private:

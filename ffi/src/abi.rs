@@ -42,6 +42,9 @@ pub const QUORATE_NO_OFFSET: u8 = 2;
 pub const QUORATE_NO_MESSAGE: u64 = u64::MAX;
 /// `quorate_message_t.flags`: send the message to `partition`, whatever its key is.
 pub const QUORATE_MSG_HAS_PARTITION: u32 = 1;
+/// `quorate_record_t.flags`: with "subscribe.ordered_within_ms", a later record of another
+/// partition was returned before this one.
+pub const QUORATE_RECORD_LATE: u32 = 1;
 
 /// Only errors.
 pub const QUORATE_LOG_ERROR: i32 = 1;
@@ -138,6 +141,9 @@ pub struct quorate_message_t {
     pub flags: u32,
     /// Must be 0.
     pub reserved: u32,
+    /// Subscriptions, consumer groups and `quorate_get` do not return the message after this time,
+    /// in microseconds since 1970; 0: it does not expire. Stored as the header `quorate-expires`.
+    pub expires_at_us: i64,
 }
 
 /// The report of one message: its receipt or its error.
@@ -201,6 +207,10 @@ pub struct quorate_record_t {
     pub partition: u32,
     /// How many times the record was delivered; always 1 for a subscription.
     pub attempt: u32,
+    /// 0 or `QUORATE_RECORD_LATE`.
+    pub flags: u32,
+    /// Always 0.
+    pub reserved: u32,
 }
 
 /// The result of closing a client or producer.

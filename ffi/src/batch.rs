@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use std::time::UNIX_EPOCH;
 
+use quorate::Position;
 use quorate::Record;
 
+use crate::abi::QUORATE_RECORD_LATE;
 use crate::abi::quorate_batch_t;
 use crate::abi::quorate_header_t;
 use crate::abi::quorate_record_t;
@@ -22,6 +24,7 @@ use crate::handle::Kind;
 use crate::handle::Table;
 use crate::open_records::OpenRecords;
 use crate::open_records::no_record;
+use crate::strings;
 
 pub(crate) static BATCHES: Table<quorate_batch_t, Batch> = Table::new(Kind::Batch);
 
@@ -126,6 +129,8 @@ fn view(
         timestamp_us: micros(record.timestamp),
         partition: record.partition.get(),
         attempt: 1,
+        flags: if record.late { QUORATE_RECORD_LATE } else { 0 },
+        reserved: 0,
     }
 }
 
@@ -218,6 +223,42 @@ pub unsafe extern "C" fn quorate_batch_derived_id_at(
         let derived = record.derived_id(number).get().to_be_bytes();
         // SAFETY: as the caller promises.
         unsafe { id.cast::<[u8; 16]>().write_unaligned(derived) };
+        Ok(())
+    })
+}
+
+/// Moves a position past the record at `index`, counted from 0, and returns the new text in `*advanced`. Free it with
+/// `quorate_string_free`. `position` is a text of this function, or of `quorate_consumer_position` before the batch was taken
+/// from that consumer. So a program that has handled a part of a batch can store where it stands. Only the record's partition
+/// moves: call it for each record that was handled, in order.
+/// Does not block. Use a batch from one thread at a time.
+///
+/// Errors, with `*advanced` NULL: `QUORATE_E_INVALID_ARGUMENT`: `position` is no position, or there is no such record.
+///
+/// # Safety
+/// `position` is NULL or NUL-terminated. `advanced` is NULL or points to memory for a pointer.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_position_advance(
+    position: *const c_char,
+    batch: *const quorate_batch_t,
+    index: usize,
+    advanced: *mut *mut c_char,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        // SAFETY: as the caller promises.
+        let out = unsafe { boundary::out(advanced, "advanced") }?;
+        out.set(std::ptr::null_mut());
+        // SAFETY: as the caller promises.
+        let position = unsafe { boundary::text(position, "position") }?;
+        let mut position = position.parse::<Position>().map_err(|_| {
+            Failure::invalid(format!(
+                "`{position:.64}` is no position; pass a text of quorate_consumer_position()"
+            ))
+        })?;
+        let batch = BATCHES.get(batch)?;
+        let record = batch.records.get(index);
+        position.advance(record.ok_or_else(|| no_record(index, batch.records.len()))?);
+        out.set(strings::lend(position.to_string())?);
         Ok(())
     })
 }

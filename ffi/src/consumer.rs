@@ -181,8 +181,8 @@ impl Consumer {
 /// (name=value,name=value) limit it to the records with this key and with all of these headers.
 /// `topic` may be a list such as "audit,orders.*": `*` stands for any characters, and a topic that is
 /// created later joins with its first record. With "subscribe.ordered_within_ms", the records of all
-/// topics and partitions come in the order of `hlc`; one that comes too late has a lower `hlc` than
-/// one before it.
+/// topics and partitions come in the order of `hlc`; one that comes too late has the flag
+/// `QUORATE_RECORD_LATE`.
 /// Waits for the brokers, at most `client.request_timeout_ms`. Call it from any thread, but not
 /// from a callback.
 ///

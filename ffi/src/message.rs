@@ -1,6 +1,7 @@
 //! Reads messages in the memory of the C program, without copying them.
 
 use std::ffi::c_void;
+use std::mem::offset_of;
 
 use quorate::ErrorCode;
 use quorate::Message;
@@ -21,6 +22,12 @@ const HEADERS_MAX: usize = 4096;
 const HEADERS_INLINE: usize = 16;
 /// The largest size that any version of the structure will have.
 const STRUCT_BYTES_MAX: usize = 1024;
+/// The size of the structure in version 0.1.0.
+const FIRST_STRUCT_BYTES: usize = offset_of!(quorate_message_t, expires_at_us);
+/// The header that `Message::expires_at` sets.
+const EXPIRES_HEADER: &str = "quorate-expires";
+/// The most decimal digits of a `u64`.
+const DIGITS_MAX: usize = 20;
 
 type Header<'a> = (&'a str, Option<&'a [u8]>);
 
@@ -53,20 +60,21 @@ pub(crate) unsafe fn read<T>(
                 )));
             }
         },
-        timestamp_us: match message.timestamp_us {
-            0 => None,
-            micros => Some(u64::try_from(micros).map_err(|_| {
-                Failure::invalid(format!(
-                    "timestamp_us is {micros}; it must not be before 1970"
-                ))
-            })?),
-        },
+        timestamp_us: time(message.timestamp_us, "timestamp_us")?,
     };
-    if message.headers_len == 0 {
+    if message.headers_len == 0 && message.expires_at_us == 0 {
         return use_it(&plain);
     }
     // SAFETY: as the caller promises.
-    unsafe { with_headers(message, &plain, use_it) }
+    unsafe { with_headers(&message, &plain, use_it) }
+}
+
+/// A field in microseconds since 1970; `None` if it is 0.
+#[inline]
+fn time(micros: i64, what: &str) -> Result<Option<u64>, Failure> {
+    let micros = u64::try_from(micros)
+        .map_err(|_| Failure::invalid(format!("{what} is {micros}; it must not be before 1970")))?;
+    Ok((micros != 0).then_some(micros))
 }
 
 /// The distance between the messages of an array, in bytes.
@@ -126,20 +134,28 @@ pub(crate) fn owned(message: &MessageRef<'_>) -> Message {
     copy
 }
 
-/// Borrows the structure after checking its size.
+/// Copies the structure after checking its size. Fields that an older header lacks are 0.
 ///
 /// # Safety
 /// As for [`read`].
 #[inline]
-unsafe fn checked<'a>(message: *const quorate_message_t) -> Result<&'a quorate_message_t, Failure> {
+unsafe fn checked(message: *const quorate_message_t) -> Result<quorate_message_t, Failure> {
     // SAFETY: as the caller promises.
     let size = unsafe { struct_size(message) }?;
+    if size == FIRST_STRUCT_BYTES {
+        // SAFETY: all fields are numbers or pointers, which may be 0.
+        let mut copy: quorate_message_t = unsafe { std::mem::zeroed() };
+        let (from, to) = (message.cast::<u8>(), (&raw mut copy).cast::<u8>());
+        // SAFETY: both structures have at least this many bytes.
+        unsafe { from.copy_to_nonoverlapping(to, FIRST_STRUCT_BYTES) };
+        return Ok(copy);
+    }
     if size != size_of::<quorate_message_t>() {
         // SAFETY: as the caller promises.
         unsafe { check_newer(message, size) }?;
     }
     // SAFETY: aligned, and at least as large as this version's.
-    Ok(unsafe { &*message })
+    Ok(unsafe { message.read() })
 }
 
 /// # Safety
@@ -223,12 +239,11 @@ unsafe fn id(id: *const u8) -> Option<MessageId> {
 
 /// # Safety
 /// As for [`read`].
-unsafe fn with_headers<T>(
-    message: &quorate_message_t,
-    plain: &MessageRef<'_>,
-    use_it: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
-) -> Result<T, Failure> {
+unsafe fn given_headers(message: &quorate_message_t) -> Result<&[quorate_header_t], Failure> {
     let len = usize::try_from(message.headers_len).unwrap_or(usize::MAX);
+    if len == 0 {
+        return Ok(&[]);
+    }
     if message.headers.is_null() || !message.headers.is_aligned() {
         return Err(Failure::invalid("headers is NULL or not aligned"));
     }
@@ -237,7 +252,36 @@ unsafe fn with_headers<T>(
         return Err(Failure::invalid(text));
     }
     // SAFETY: not NULL, aligned, of a possible size, and valid as the caller promises.
-    let headers = unsafe { std::slice::from_raw_parts(message.headers, len) };
+    Ok(unsafe { std::slice::from_raw_parts(message.headers, len) })
+}
+
+/// Writes a number as text at the end of `digits`, and returns that part.
+fn decimal(mut number: u64, digits: &mut [u8; DIGITS_MAX]) -> &[u8] {
+    let mut first = DIGITS_MAX;
+    for digit in digits.iter_mut().rev() {
+        *digit = b'0' + u8::try_from(number % 10).unwrap_or_default();
+        number /= 10;
+        first -= 1;
+        if number == 0 {
+            break;
+        }
+    }
+    digits.split_at(first).1
+}
+
+/// # Safety
+/// As for [`read`].
+unsafe fn with_headers<T>(
+    message: &quorate_message_t,
+    plain: &MessageRef<'_>,
+    use_it: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    // SAFETY: as the caller promises.
+    let headers = unsafe { given_headers(message) }?;
+    let mut digits = [0; DIGITS_MAX];
+    let expires = time(message.expires_at_us, "expires_at_us")?;
+    let expires = expires.map(|micros| decimal(micros, &mut digits));
+    let len = headers.len() + usize::from(expires.is_some());
     let mut inline: [Header<'_>; HEADERS_INLINE] = [("", None); HEADERS_INLINE];
     let mut large = Vec::new();
     let slots = match inline.get_mut(..len) {
@@ -250,6 +294,9 @@ unsafe fn with_headers<T>(
     for (slot, given) in slots.iter_mut().zip(headers) {
         // SAFETY: as the caller promises.
         *slot = unsafe { header(given) }?;
+    }
+    if let Some(slot) = slots.get_mut(headers.len()) {
+        *slot = (EXPIRES_HEADER, expires);
     }
     use_it(&MessageRef {
         headers: slots,
@@ -290,6 +337,7 @@ mod tests {
             partition: 0,
             flags: 0,
             reserved: 0,
+            expires_at_us: 0,
         }
     }
 
@@ -366,6 +414,10 @@ mod tests {
                 headers_len: 1,
                 ..empty()
             },
+            quorate_message_t {
+                expires_at_us: -1,
+                ..empty()
+            },
         ] {
             assert_eq!(status(&message), QUORATE_E_INVALID_ARGUMENT);
         }
@@ -402,6 +454,26 @@ mod tests {
         };
         assert_eq!(status(0), Ok(()));
         assert_eq!(status(1), Err(QUORATE_E_ABI_MISMATCH));
+    }
+
+    #[test]
+    fn expiry_is_read_only_if_the_structure_has_it() {
+        let expiry = |struct_size| {
+            let message = quorate_message_t {
+                struct_size,
+                expires_at_us: i64::MAX,
+                ..empty()
+            };
+            let first = |read: &MessageRef<'_>| {
+                let header = read.headers.first();
+                Ok(header.map(|(_, value)| value.unwrap().to_vec()))
+            };
+            // SAFETY: the structure is at least as large as it says, and has no pointers.
+            unsafe { read(&raw const message, first) }.unwrap()
+        };
+        assert_eq!(expiry(FIRST_STRUCT_BYTES), None);
+        let digits = i64::MAX.to_string().into_bytes();
+        assert_eq!(expiry(size_of::<quorate_message_t>()), Some(digits));
     }
 
     #[test]

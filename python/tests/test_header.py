@@ -104,7 +104,7 @@ def test_constants_have_the_values_of_the_header() -> None:
     ("layout", "structure", "fields"),
     [
         (_abi.DELIVERY_FORMAT, _abi.Delivery, 9),
-        (_abi.RECORD_FORMAT, _abi.Record, 15),
+        (_abi.RECORD_FORMAT, _abi.Record, 16),
         (_abi.HEADER_FORMAT, _abi.Header, 3),
     ],
 )

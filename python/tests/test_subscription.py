@@ -8,6 +8,8 @@ from datetime import datetime, timedelta, timezone
 import pytest
 
 import quorate
+import quorate.blocking
+from quorate.testing.blocking import Cluster
 
 
 async def _publish(client: quorate.Client, topic: str, count: int) -> list[quorate.Receipt]:
@@ -52,6 +54,41 @@ def test_pattern_includes_a_topic_that_is_created_later(topic: str) -> None:
                 assert topics == [topic, later]
 
     asyncio.run(main())
+
+
+def test_record_of_a_topic_that_joins_afterwards_is_late() -> None:
+    first, second, crowd = "p.first", "p.second", "p.crowd"
+    # A broker of its own, because so many partitions would delay other tests.
+    with Cluster() as cluster, quorate.blocking.Client(**cluster.connection) as client:
+        client.admin.create_topic(first)
+        with client.subscribe("p.*", ordered_within_ms=50) as subscription:
+            # While too many partitions match, no topic joins.
+            client.admin.create_topic(
+                crowd, partitions=1024, storage="memory", retention_bytes="1KiB"
+            )
+            with pytest.raises(quorate.Error, match="at most 1024"):
+                next(subscription)
+            client.publish(second, "earlier")
+            client.publish(first, "later")
+            records = [next(subscription)]
+            client.admin.delete_topic(crowd)
+            # The next new topic makes the subscription count its partitions again.
+            client.admin.create_topic("p.third")
+            records.append(next(subscription))
+    assert [(one.text(), one.late) for one in records] == [("later", False), ("earlier", True)]
+
+
+def test_expired_messages_are_skipped(topic: str) -> None:
+    past = datetime(2020, 1, 1, tzinfo=timezone.utc)
+    future = datetime(2200, 1, 1, tzinfo=timezone.utc)
+    with quorate.blocking.Client() as client, client.producer(topic) as producer:
+        client.publish(topic, "old", expires_at=past)
+        producer.send(b"old", expires_at=past)
+        producer.send_many([quorate.Message("old", expires_at=past), "plain"])
+        producer.send("fresh", headers={"origin": "till-7"}, expires_at=future)
+        plain, fresh = client.subscribe(topic, start="earliest", until="tail")
+    assert (plain.offset, plain.headers) == (3, ())
+    assert fresh.headers == (("origin", b"till-7"), ("quorate-expires", b"7258118400000000"))
 
 
 def test_positions_select_a_range(topic: str) -> None:

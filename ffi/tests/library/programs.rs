@@ -44,6 +44,11 @@ fn group_gets_each_answer_of_its_members() {
 }
 
 #[test]
+fn patterns_expiry_deletion_and_positions_work() {
+    run_program("topics", &SANITIZED);
+}
+
+#[test]
 fn callback_gets_each_report_once_on_one_thread() {
     run_program("callback", &[]);
 }

@@ -43,6 +43,7 @@ DUPLICATE = 1
 NO_MESSAGE = 2**64 - 1
 NO_OFFSET = 2
 MSG_HAS_PARTITION = 1
+RECORD_LATE = 1
 
 
 class Header(ctypes.Structure):
@@ -67,6 +68,7 @@ class Message(ctypes.Structure):
         ("partition", c_uint32),
         ("flags", c_uint32),
         ("reserved", c_uint32),
+        ("expires_at_us", c_int64),
     ]
 
 
@@ -106,12 +108,14 @@ class Record(ctypes.Structure):
         ("timestamp_us", c_int64),
         ("partition", c_uint32),
         ("attempt", c_uint32),
+        ("flags", c_uint32),
+        ("reserved", c_uint32),
     ]
 
 
 # The same structures for the module `struct`, which decodes arrays faster.
 DELIVERY_FORMAT = "=QQqQiIBBB5x"
-RECORD_FORMAT = "=12QqII"
+RECORD_FORMAT = "=12QqIII4x"
 HEADER_FORMAT = "=3Q"
 
 HANDLE = c_void_p

@@ -103,6 +103,7 @@ class Client(Opened):
         id: Id | None = None,
         partition: int | None = None,
         timestamp: datetime | None = None,
+        expires_at: datetime | None = None,
         expect_end: int | None = None,
         expect_newest: int | Literal["none"] | None = None,
     ) -> Receipt:
@@ -114,7 +115,7 @@ class Client(Opened):
         `"none"`.
         """
         columns = Columns([], [], [])
-        columns.add(encode(Message(value, key, headers, id, partition, timestamp)))
+        columns.add(encode(Message(value, key, headers, id, partition, timestamp, expires_at)))
         message = Packed(columns)
         await self._ensure_open()
         client = self._check()

@@ -37,6 +37,7 @@ class Message(NamedTuple):
     id: Id | None = None
     partition: int | None = None
     timestamp: datetime | None = None
+    expires_at: datetime | None = None
 
 
 class Details(NamedTuple):
@@ -46,6 +47,7 @@ class Details(NamedTuple):
     id: bytes | None
     partition: int | None
     timestamp_us: int
+    expires_at_us: int
 
 
 # Value, key and details. Everything is immutable, because the message is copied later.
@@ -86,12 +88,13 @@ def _micros(time: datetime) -> int:
 
 def encode(message: Message) -> Encoded:
     """Checks the types of a message and copies what the caller could change."""
-    value, key, headers, id, partition, timestamp = message
+    value, key, headers, id, partition, timestamp, expires_at = message
     if value is not None:
         value = as_bytes(value, "value")
     if key is not None:
         key = as_bytes(key, "key")
-    if headers is None and id is None and partition is None and timestamp is None:
+    no_times = timestamp is None and expires_at is None
+    if headers is None and id is None and partition is None and no_times:
         return value, key, None
     if partition is not None and not 0 <= partition < 2**32:
         raise ValueError(f"partition is {partition}; partitions are numbered from 0")
@@ -101,6 +104,7 @@ def encode(message: Message) -> Encoded:
         None if id is None else message_id(id).bytes,
         partition,
         0 if timestamp is None else _micros(timestamp),
+        0 if expires_at is None else _micros(expires_at),
     )
     return value, key, details
 
@@ -185,6 +189,7 @@ class Packed:
     def _details(self, index: int, details: Details) -> None:
         message = _abi.Message.from_buffer(self._messages, index * _SIZE)
         message.timestamp_us = details.timestamp_us
+        message.expires_at_us = details.expires_at_us
         if details.partition is not None:
             message.partition = details.partition
             message.flags = _abi.MSG_HAS_PARTITION

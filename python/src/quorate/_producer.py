@@ -104,6 +104,7 @@ class Producer(Opened):
         id: Id | None = None,
         partition: int | None = None,
         timestamp: datetime | None = None,
+        expires_at: datetime | None = None,
     ) -> asyncio.Future[Receipt]:
         """Sends a message, whose place in the order is fixed when this returns.
 
@@ -118,15 +119,16 @@ class Producer(Opened):
                 names the first. A name such as an order number is hashed to a UUID.
             partition: the partition, whatever the key is.
             timestamp: the application's time; without it, the time of sending.
+            expires_at: subscriptions, groups and `get` do not return the message after this time.
 
         Raises:
             BufferFullError: too many messages wait for space; `drain` waits for it.
         """
         plain = headers is None and id is None and partition is None and timestamp is None
-        if plain and type(value) is bytes:
+        if plain and expires_at is None and type(value) is bytes:
             message: Encoded = (value, key if key is None else as_bytes(key, "key"), None)
         else:
-            message = encode(Message(value, key, headers, id, partition, timestamp))
+            message = encode(Message(value, key, headers, id, partition, timestamp, expires_at))
         self._check()
         if len(self._queue) > 1:
             self._refuse_if_full()

@@ -84,6 +84,8 @@ class Record(NamedTuple):
     """The name of the broker that sent the record."""
     attempt: int
     """How many times the record was delivered; always 1 for a subscription."""
+    late: bool = False
+    """With `ordered_within_ms`: a later record of another partition was returned before."""
 
     @property
     def place(self) -> str:
@@ -134,7 +136,7 @@ def decode(batch: int) -> list[Record]:
     # The records are one array.
     first = quick.quorate_batch_at(batch, 0)
     texts = _Texts()
-    new = tuple.__new__
+    new, late = tuple.__new__, _abi.RECORD_LATE
     return [
         new(
             Record,
@@ -151,6 +153,7 @@ def decode(batch: int) -> list[Record]:
                 hlc,
                 texts[broker],
                 attempt,
+                flags & late != 0,
             ),
         )
         for (
@@ -169,5 +172,6 @@ def decode(batch: int) -> list[Record]:
             timestamp_us,
             partition,
             attempt,
+            flags,
         ) in _RECORD.iter_unpack(memory[first : first + count * _RECORD.size])
     ]

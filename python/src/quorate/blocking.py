@@ -192,12 +192,19 @@ class Producer(_Opened):
         id: Id | None = None,
         partition: int | None = None,
         timestamp: datetime | None = None,
+        expires_at: datetime | None = None,
     ) -> Receipt:
         """Sends a message and waits for its receipt. `send_many` is much faster for many."""
 
         async def send() -> Receipt:
             return await self._inner.send(
-                value, key=key, headers=headers, id=id, partition=partition, timestamp=timestamp
+                value,
+                key=key,
+                headers=headers,
+                id=id,
+                partition=partition,
+                timestamp=timestamp,
+                expires_at=expires_at,
             )
 
         return self._call(send())

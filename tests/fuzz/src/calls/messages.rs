@@ -8,6 +8,8 @@ use library::abi::quorate_message_t;
 use crate::given::Given;
 
 const SIZE: usize = size_of::<quorate_message_t>();
+/// The size in version 0.1.0, without `expires_at_us`.
+const FIRST_SIZE: usize = SIZE - 8;
 const WORD: usize = size_of::<usize>();
 /// The largest size that the library accepts for a message of a later version.
 const SIZE_MAX: usize = 1024;
@@ -38,7 +40,8 @@ impl Messages {
             SIZE,
             SIZE + 8,
             0,
-            SIZE - 8,
+            FIRST_SIZE,
+            FIRST_SIZE - 8,
             SIZE_MAX,
             SIZE_MAX + 8,
             usize::MAX,
@@ -50,7 +53,7 @@ impl Messages {
                 _ => given.one_of(&[stride, SIZE, SIZE_MAX, 0]),
             };
             messages.add(given, size);
-            if !(SIZE..=SIZE_MAX).contains(&stride) {
+            if !(FIRST_SIZE..=SIZE_MAX).contains(&stride) {
                 // The library may read only the size.
                 messages.words.truncate(1);
                 break;
@@ -86,6 +89,7 @@ impl Messages {
         let timestamp_us = given.one_of(&[0, 1, usize::MAX, isize::MAX as usize]);
         let partition = given.one_of(&[0, 1, u32::MAX]);
         let flags = given.one_of(&[0, 1, 2, u32::MAX]);
+        let expires_at_us = given.one_of(&[0, 1, usize::MAX, isize::MAX as usize]);
         let pair = |low: u32, high: u32| low as usize | (high as usize) << 32;
         let message: [usize; SIZE / WORD] = [
             size,
@@ -98,6 +102,7 @@ impl Messages {
             timestamp_us,
             pair(headers_len, partition),
             pair(flags, 0),
+            expires_at_us,
         ];
         self.words.extend(message);
     }

@@ -9,6 +9,7 @@ use library::abi::quorate_record_t;
 use library::batch::quorate_batch_at;
 use library::batch::quorate_batch_free;
 use library::batch::quorate_batch_len;
+use library::batch::quorate_position_advance;
 use library::consumer::quorate_consumer_close;
 use library::consumer::quorate_consumer_event_fd;
 use library::consumer::quorate_consumer_lag;
@@ -33,7 +34,7 @@ use crate::handles::choose_answering;
 use crate::handles::handles;
 use crate::handles::limit;
 
-pub const CALLS: [Call; 15] = [
+pub const CALLS: [Call; 16] = [
     get,
     position,
     next,
@@ -49,6 +50,7 @@ pub const CALLS: [Call; 15] = [
     groups::answer,
     groups::join,
     groups::commit,
+    advance,
 ];
 
 fn subscribe(given: &mut Given<'_>) {
@@ -155,6 +157,22 @@ fn position(given: &mut Given<'_>) {
     } else {
         assert!(text.is_null());
     }
+}
+
+fn advance(given: &mut Given<'_>) {
+    let batch = choose(given, HandleKind::Batch);
+    let index = given.one_of(&[0, 1, usize::MAX]);
+    let any = given.text();
+    let position = match given.byte() % 2 {
+        0 => c"p1-9ff02c57-b92f-a4e9-a048-907e616c3986-0:1,*".as_ptr(),
+        _ => any.pointer(),
+    };
+    let mut advanced = null_mut();
+    // SAFETY: the position is NULL or NUL-terminated, and `advanced` is writable.
+    let moved =
+        is_ok(unsafe { quorate_position_advance(position, batch, index, &raw mut advanced) });
+    assert_eq!(moved, !advanced.is_null());
+    quorate_string_free(advanced);
 }
 
 fn close(given: &mut Given<'_>) {
