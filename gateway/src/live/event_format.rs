@@ -36,6 +36,8 @@ struct EventObject<'a> {
     key_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     headers: Option<Value>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    late: bool,
 }
 
 #[derive(Serialize)]
@@ -86,6 +88,7 @@ fn event(record: &Record) -> EventObject<'_> {
             .filter(|_| text.is_none())
             .map(|key| STANDARD.encode(key)),
         headers: headers(record, matches!(payload, Payload::Json(_))),
+        late: record.late,
         message: EventMessage {
             id: record.id.map(|id| id.to_string()),
             payload,

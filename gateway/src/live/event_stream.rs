@@ -38,6 +38,7 @@ use crate::live::follower::FollowStart;
 use crate::live::follower::Follower;
 use crate::live::follower::MissingRange;
 use crate::live::notifier::Notifier;
+use crate::live::ordered_reader::order_wait;
 use crate::live::positions::Positions;
 use crate::live::reply_writer::GapContent;
 use crate::problem::Problem;
@@ -112,10 +113,12 @@ pub(crate) async fn events(
     range: ReadRange,
 ) -> Result<Response, Problem> {
     app.authorize_topic(caller, Operation::Subscribe, topic)?;
+    let order = order_wait(range.ordered_within_ms).map_err(Problem::invalid)?;
     let start = follow_start(headers, range)?;
     let notifier = Arc::new(Notifier::default());
     let from_end = matches!(start, FollowStart::At(Start::Latest, _));
-    let starting = Follower::start(app.feeds(), (topic, EventFormat::Stream), start, &notifier);
+    let feed = (topic, EventFormat::Stream);
+    let starting = Follower::start(app.feeds(), feed, start, order, &notifier);
     let follower = tokio::time::timeout(START_TIMEOUT, starting)
         .await
         .map_err(|_| Problem::of(ErrorCode::TIMEOUT, "the stream did not start within 20 s"))??;

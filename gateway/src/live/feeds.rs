@@ -44,6 +44,8 @@ const RING_BYTES_MAX: usize = 8 << 20;
 const RING_ENTRIES_MAX: usize = 1 << 16;
 /// Largest number of subscriptions that read history at the same time; others wait.
 const HISTORY_READERS_MAX: usize = 256;
+/// Largest number of followers of one topic each that are ordered by time; others are refused.
+const ORDERED_READERS_MAX: usize = 256;
 
 /// Feeds by topic and format. The first listener opens a feed; others wait until it is open.
 type FeedMap = BTreeMap<(String, EventFormat), Arc<OnceCell<Arc<TopicFeed>>>>;
@@ -59,6 +61,8 @@ pub(crate) struct TopicFeeds {
     listeners_max: Option<u32>,
     /// Permits to read history.
     pub(super) history_readers: Arc<Semaphore>,
+    /// Permits for followers that are ordered by time.
+    ordered_readers: Arc<Semaphore>,
     /// Permits for WebSockets. A connection that becomes a WebSocket no longer counts as an HTTP
     /// connection.
     sockets: Arc<Semaphore>,
@@ -81,6 +85,7 @@ impl TopicFeeds {
             feeds_by_topic: Mutex::default(),
             listeners_max: limits.subscribers_per_topic_max,
             history_readers: Arc::new(Semaphore::new(HISTORY_READERS_MAX)),
+            ordered_readers: Arc::new(Semaphore::new(ORDERED_READERS_MAX)),
             sockets: Arc::new(Semaphore::new(sockets.min(Semaphore::MAX_PERMITS))),
         })
     }
@@ -92,6 +97,17 @@ impl TopicFeeds {
             Problem::overloaded(
                 "the gateway has reached its limit of WebSockets, gateway.connections_max",
             )
+        })
+    }
+
+    /// Reserves a subscription for a follower that is ordered by time.
+    pub(super) fn reserve_ordered_reader(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        let permit = Arc::clone(&self.ordered_readers).try_acquire_owned();
+        permit.map_err(|_| {
+            let detail = format!(
+                "this gateway has {ORDERED_READERS_MAX} subscriptions with ordered_within_ms, its limit; use another gateway"
+            );
+            Problem::throttled(detail, Duration::from_secs(1))
         })
     }
 

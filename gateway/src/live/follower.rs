@@ -1,5 +1,5 @@
 //! One subscriber of one topic. It reads history from the log first, then live events from the
-//! feed's shared ring.
+//! feed's shared ring. One that is ordered by time reads only the log.
 //!
 //! Invariant: in each partition, each record is either written once, in order, or reported as
 //! missing.
@@ -7,7 +7,9 @@
 use std::sync::Arc;
 use std::task::Context;
 use std::task::Poll;
+use std::time::Duration;
 
+use quorate::Error;
 use quorate::Gap;
 use quorate::GapReason;
 use quorate::Record;
@@ -19,7 +21,9 @@ use crate::live::feed::FeedListener;
 use crate::live::feeds::TopicFeeds;
 use crate::live::history::HistoryReader;
 use crate::live::history::HistorySubscription;
+use crate::live::history::resuming;
 use crate::live::notifier::Notifier;
+use crate::live::ordered_reader::OrderedReader;
 use crate::live::positions::Positions;
 use crate::live::ring::QueueLimit;
 use crate::live::ring::RingContent;
@@ -91,18 +95,25 @@ enum RecordSource {
     Log { log: HistoryReader, read: u32 },
     /// The log, once there is space for output again. No subscription is open meanwhile.
     Paused,
+    /// The log, in the order of time.
+    Ordered(Box<OrderedReader>),
 }
 
 impl Follower {
-    /// Starts to follow a topic. `notifier` is notified when there are new events.
+    /// Starts to follow a topic. `notifier` is notified when there are new events. With `ordered_within`, the events of
+    /// all partitions come in the order of their times.
     pub(super) async fn start(
         feeds: &Arc<TopicFeeds>,
         (topic, format): (&str, EventFormat),
         start: FollowStart,
+        ordered_within: Option<Duration>,
         notifier: &Arc<Notifier>,
     ) -> Result<Self, Problem> {
         // Joins the feed first, so that the ring holds all records behind the end of the log.
         let listener = feeds.listen(topic, format, notifier).await?;
+        if let Some(wait) = ordered_within {
+            return Self::start_ordered(feeds, (listener, format), start, wait).await;
+        }
         let (next, reader) = match start {
             FollowStart::At(Start::Latest, partitions) => {
                 (feeds.tails(&listener.feed, &partitions).await?, None)
@@ -134,6 +145,37 @@ impl Follower {
         Ok(follower)
     }
 
+    async fn start_ordered(
+        feeds: &Arc<TopicFeeds>,
+        (listener, format): (FeedListener, EventFormat),
+        start: FollowStart,
+        wait: Duration,
+    ) -> Result<Self, Problem> {
+        let topic = &listener.feed.topic;
+        let catching_up = !matches!(start, FollowStart::At(Start::Latest, _));
+        let (subscribe, resumed) = match start {
+            FollowStart::At(start, partitions) => {
+                let subscribe = feeds.client.subscribe(topic).from(start);
+                (subscribe.partitions(partitions), None)
+            }
+            FollowStart::Resume(next) => (resuming(feeds, topic, &next), Some(next)),
+        };
+        let reader = OrderedReader::open(feeds, subscribe, wait).await?;
+        let first = reader.position();
+        Ok(Self {
+            feeds: Arc::clone(feeds),
+            format,
+            listener,
+            next: match resumed {
+                Some(next) => next.min(&first),
+                None => first,
+            },
+            source: RecordSource::Ordered(Box::new(reader)),
+            catching_up,
+            was_at_end: false,
+        })
+    }
+
     /// The offsets of the next records.
     pub(super) const fn next(&self) -> &Positions {
         &self.next
@@ -153,6 +195,7 @@ impl Follower {
             let progress = match self.source {
                 RecordSource::Ring(index) => self.write_from_ring(index, writer, out, bytes_max),
                 RecordSource::Log { .. } => self.poll_write_from_log(cx, writer, out),
+                RecordSource::Ordered(_) => self.poll_write_ordered(cx, writer, out),
                 RecordSource::Paused => {
                     let log = HistoryReader::resume(&self.feeds, &self.listener.feed, &self.next);
                     self.source = RecordSource::Log { log, read: 0 };
@@ -229,6 +272,39 @@ impl Follower {
             Poll::Pending if self.switch_to_ring() => return WriteProgress::More,
             Poll::Pending => return WriteProgress::UpToDate,
         };
+        let progress = self.write_item(item, writer, out);
+        if look && matches!(progress, WriteProgress::More) {
+            self.switch_to_ring();
+        }
+        progress
+    }
+
+    fn poll_write_ordered(
+        &mut self,
+        cx: &mut Context<'_>,
+        writer: &impl EventWriter,
+        out: &mut Vec<u8>,
+    ) -> WriteProgress {
+        let RecordSource::Ordered(reader) = &mut self.source else {
+            return WriteProgress::More;
+        };
+        if let Poll::Ready(item) = reader.poll_next(cx) {
+            return self.write_item(item, writer, out);
+        }
+        if self.catching_up && reader.poll_caught_up(cx) {
+            self.catching_up = false;
+            writer.write_caught_up(out, &self.next);
+        }
+        WriteProgress::UpToDate
+    }
+
+    /// Writes what a subscription has returned.
+    fn write_item(
+        &mut self,
+        item: Option<Result<Record, Error>>,
+        writer: &impl EventWriter,
+        out: &mut Vec<u8>,
+    ) -> WriteProgress {
         match item {
             Some(Ok(record)) => self.write_record(&record, writer, out),
             Some(Err(error)) => match error.gap() {
@@ -240,9 +316,6 @@ impl Follower {
                 None => return WriteProgress::Ended(FeedEnd::Failed(error)),
             },
             None => return WriteProgress::Ended(FeedEnd::Stopped),
-        }
-        if look {
-            self.switch_to_ring();
         }
         WriteProgress::More
     }
@@ -284,7 +357,7 @@ impl Follower {
     }
 
     /// Whether more events wait for the subscriber than `limit` allows. Always `false` before the
-    /// follower has reached the end of the topic.
+    /// follower has reached the end of the topic, and if it is ordered by time.
     pub(super) fn is_lagging(&self, limit: QueueLimit) -> bool {
         match self.source {
             RecordSource::Ring(index) => {
@@ -292,6 +365,7 @@ impl Follower {
                 state.ring.exceeds(index, &self.next, limit)
             }
             RecordSource::Log { .. } | RecordSource::Paused => self.was_at_end,
+            RecordSource::Ordered(_) => false,
         }
     }
 

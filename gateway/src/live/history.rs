@@ -51,6 +51,13 @@ impl fmt::Debug for HistoryReader {
     }
 }
 
+/// Builds a subscription that continues at these positions, and reports records that are no longer in the log as missing.
+pub(super) fn resuming(feeds: &TopicFeeds, topic: &str, next: &Positions) -> Subscribe {
+    let subscribe = feeds.client.subscribe(topic).resume(next.to_map());
+    let subscribe = subscribe.partitions(next.iter().map(|(partition, _)| partition));
+    subscribe.on_truncated(OnTruncated::Earliest)
+}
+
 impl HistorySubscription {
     /// Reads from `start` on, in the given partitions or in all.
     pub(super) async fn open(
@@ -71,9 +78,7 @@ impl HistorySubscription {
         topic: &str,
         next: &Positions,
     ) -> Result<Self, Error> {
-        let subscribe = feeds.client.subscribe(topic).resume(next.to_map());
-        let subscribe = subscribe.partitions(next.iter().map(|(partition, _)| partition));
-        Self::start(feeds, subscribe.on_truncated(OnTruncated::Earliest)).await
+        Self::start(feeds, resuming(feeds, topic, next)).await
     }
 
     /// Continues at these positions of the feed's topic. Fails if another topic has the name now.

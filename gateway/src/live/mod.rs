@@ -14,6 +14,7 @@ mod joined_groups;
 mod message_assembler;
 mod message_id;
 mod notifier;
+mod ordered_reader;
 mod pattern_subscribers;
 mod pending_requests;
 mod positions;

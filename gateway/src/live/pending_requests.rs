@@ -236,7 +236,8 @@ async fn subscribe(
 ) -> Result<Started, Problem> {
     let start = FollowStart::At(request.start, request.partitions);
     let topic = (request.topic.as_str(), EventFormat::Socket);
-    let follower = Follower::start(app.feeds(), topic, start, &notifier).await?;
+    let order = request.ordered_within;
+    let follower = Follower::start(app.feeds(), topic, start, order, &notifier).await?;
     Ok(Started::Subscribed(Box::new(Subscriber {
         writer,
         follower,
@@ -252,6 +253,7 @@ async fn subscribe_all(
 ) -> Result<Started, Problem> {
     let subscribe = app.client().subscribe_topics([request.topic]);
     let subscribe = subscribe.set("subscribe.prefetch_bytes", PATTERN_PREFETCH);
+    let subscribe = subscribe.ordered_within(request.ordered_within.unwrap_or_default());
     let subscription = subscribe.from(request.start).await?;
     let subscriber = PatternSubscriber::new(writer, subscription, request.start);
     Ok(Started::SubscribedAll(Box::new(subscriber)))

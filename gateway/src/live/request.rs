@@ -1,5 +1,7 @@
 //! Parses and checks the JSON requests of a WebSocket client.
 
+use std::time::Duration;
+
 use quorate::AckLevel;
 use quorate::Message;
 use quorate::MessageId;
@@ -14,8 +16,10 @@ use crate::json::JSON;
 use crate::json::compact;
 use crate::json::is_shallow;
 use crate::json::null_as_default;
+use crate::live::ordered_reader::order_wait;
 use crate::live::pattern_subscribers::is_pattern;
 use crate::rest::RecordHeaders;
+use crate::rest::with_ttl;
 use crate::settlement::Nack;
 use crate::settlement::Reject;
 use crate::settlement::Settle;
@@ -50,6 +54,8 @@ pub(super) struct Subscribe {
     /// Empty: all partitions.
     pub(super) partitions: Vec<u32>,
     pub(super) policy: SlowPolicy,
+    /// `None`: partitions are not ordered by time.
+    pub(super) ordered_within: Option<Duration>,
 }
 
 /// What happens to a subscriber that does not keep up.
@@ -105,6 +111,7 @@ struct RequestFields {
     #[serde(default, deserialize_with = "null_as_default")]
     partitions: Vec<u32>,
     policy: Option<SlowPolicy>,
+    ordered_within_ms: Option<u64>,
     ack: Option<AckField>,
     message: Option<MessageFields>,
     group: Option<String>,
@@ -136,6 +143,7 @@ struct MessageFields {
     #[serde(default, deserialize_with = "present")]
     payload: Option<Box<RawValue>>,
     key: Option<String>,
+    ttl_ms: Option<u64>,
     #[serde(default, deserialize_with = "null_as_default")]
     headers: RecordHeaders,
 }
@@ -214,8 +222,13 @@ impl RequestFields {
             (None, Some(count)) => Start::Last(count),
         };
         let topic = self.topic()?;
+        let ordered_within = order_wait(self.ordered_within_ms)?;
+        let may_pause = matches!(self.policy, None | Some(SlowPolicy::Pause));
+        if ordered_within.is_some() && !may_pause {
+            return Err("a subscription with ordered_within_ms has the policy `pause`".to_owned());
+        }
         if is_pattern(&topic) {
-            if !matches!(self.policy, None | Some(SlowPolicy::Pause)) {
+            if !may_pause {
                 return Err("a pattern of topics has the policy `pause`".to_owned());
             }
             if !self.partitions.is_empty() {
@@ -228,6 +241,7 @@ impl RequestFields {
             start,
             partitions: self.partitions,
             policy: self.policy.unwrap_or_default(),
+            ordered_within,
         })
     }
 
@@ -280,6 +294,7 @@ impl RequestFields {
         if let Some(key) = fields.key {
             message = message.key(key);
         }
+        let message = with_ttl(message, fields.ttl_ms)?;
         Ok(Publish {
             topic,
             ack: ack
@@ -349,6 +364,18 @@ mod tests {
             (r#""partitions":[1]"#, "not of a pattern"),
         ] {
             let text = format!(r#"{{"type":"subscribe","topic":"t.*","client_id":"a",{option}}}"#);
+            let refused = read(&text).1.unwrap_err();
+            assert!(refused.contains(part), "{refused}");
+        }
+    }
+
+    #[test]
+    fn order_is_refused_with_a_long_wait_or_another_policy() {
+        for (option, part) in [
+            (r#""ordered_within_ms":60001"#, "at most 60000"),
+            (r#""ordered_within_ms":5,"policy":"disconnect""#, "`pause`"),
+        ] {
+            let text = format!(r#"{{"type":"subscribe","topic":"t","client_id":"a",{option}}}"#);
             let refused = read(&text).1.unwrap_err();
             assert!(refused.contains(part), "{refused}");
         }

@@ -4,6 +4,8 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::time::Duration;
+use std::time::UNIX_EPOCH;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -18,6 +20,7 @@ use serde::de::SeqAccess;
 use serde::de::Visitor;
 use serde_json::value::RawValue;
 
+use crate::clock::since_1970;
 use crate::json::CONTENT_TYPE;
 use crate::json::JSON;
 use crate::json::compact;
@@ -28,6 +31,8 @@ use crate::problem::Problem;
 const MESSAGES_MAX: usize = 10_000;
 /// The most headers of one message.
 const HEADERS_MAX: usize = 256;
+/// The longest time to live of a message, in milliseconds: 100 years.
+const TTL_MS_MAX: u64 = 100 * 365 * 86_400_000;
 
 /// The headers of a W3C trace context, both of requests and of records.
 pub(super) const TRACEPARENT: &str = "traceparent";
@@ -62,6 +67,7 @@ pub(super) struct RecordFields {
     id: Option<String>,
     partition: Option<u32>,
     expect_end: Option<u64>,
+    ttl_ms: Option<u64>,
     value: Option<Box<RawValue>>,
     value_base64: Option<String>,
 }
@@ -166,7 +172,7 @@ impl RecordFields {
                 message = message.header(TRACESTATE, state.clone());
             }
         }
-        self.headers.add_to(message)
+        self.headers.add_to(with_ttl(message, self.ttl_ms)?)
     }
 }
 
@@ -200,6 +206,19 @@ impl RecordHeaderValue {
             Self::Text(text) => Ok(Bytes::from(text)),
             Self::Encoded { base64 } => decode(&base64),
         }
+    }
+}
+
+/// Lets a message expire so many milliseconds from now.
+pub(crate) fn with_ttl(message: Message, ttl_ms: Option<u64>) -> Result<Message, String> {
+    match ttl_ms {
+        None => Ok(message),
+        Some(millis @ 1..=TTL_MS_MAX) => {
+            Ok(message.expires_at(UNIX_EPOCH + since_1970() + Duration::from_millis(millis)))
+        }
+        Some(millis) => Err(format!(
+            "`ttl_ms` is {millis}; it must be from 1 to {TTL_MS_MAX}, or left out for a message that does not expire"
+        )),
     }
 }
 
@@ -320,6 +339,11 @@ mod tests {
                 "records[1]: `id` must be a UUID",
             ),
             (r#"{"records":[{"value_base64":"?"}]}"#, "invalid base64"),
+            (r#"{"records":[{"ttl_ms":0}]}"#, "`ttl_ms` is 0"),
+            (
+                r#"{"records":[{"ttl_ms":18446744073709551615}]}"#,
+                "must be from 1",
+            ),
             (r#"{"records":[{"partition":-1}]}"#, "invalid value"),
             (r#"{"records":[{"partition":4294967296}]}"#, "invalid value"),
             (

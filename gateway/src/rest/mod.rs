@@ -23,6 +23,7 @@ use crate::app::App;
 
 pub(crate) use crate::rest::body::BodyBudget;
 pub(crate) use crate::rest::message::RecordHeaders;
+pub(crate) use crate::rest::message::with_ttl;
 pub(crate) use crate::rest::page_slots::PageSlots;
 pub(crate) use crate::rest::parameters::QueryParameters;
 pub(crate) use crate::rest::read_range::ReadRange;

@@ -18,6 +18,8 @@ pub(crate) struct ReadRange {
     pub(crate) limit: Option<u32>,
     pub(crate) cursor: Option<String>,
     pub(crate) last_n: Option<u64>,
+    /// For event streams only.
+    pub(crate) ordered_within_ms: Option<u64>,
     /// The header `Last-Event-ID`, as replacements for a browser's `EventSource` send it.
     #[serde(rename = "lastEventId")]
     pub(crate) last_event_id: Option<String>,
@@ -38,6 +40,11 @@ impl ReadRange {
         if self.last_event_id.is_some() {
             return Err(Problem::invalid(
                 "`lastEventId` is for event streams: send `Accept: text/event-stream`",
+            ));
+        }
+        if self.ordered_within_ms.is_some() {
+            return Err(Problem::invalid(
+                "`ordered_within_ms` is for event streams: send `Accept: text/event-stream`",
             ));
         }
         if self.cursor.is_some() && self.partition.is_some() {

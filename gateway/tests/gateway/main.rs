@@ -10,6 +10,7 @@
 
 mod bad_input;
 mod contract;
+mod expiry;
 mod groups;
 mod http_client;
 mod identity;

@@ -19,6 +19,7 @@ use crate::contract;
 use crate::http_client::HttpClient;
 use crate::http_client::dial;
 use crate::live::client_builder;
+use crate::live::order::publish_in_turn;
 use crate::server::TestServer;
 use crate::server::within;
 
@@ -297,4 +298,28 @@ async fn limit_refuses_new_readers_but_not_returning_ones() {
         (event.name.as_str(), &event.data["status"]),
         ("failed", &json!(429))
     );
+}
+
+#[tokio::test]
+async fn ordered_stream_merges_partitions_and_resumes() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let created = admin.put("/v1/topics/orders", r#"{"partitions":3}"#).await;
+    assert_eq!(created.status, 201);
+    publish_in_turn(&mut admin, 0..12).await;
+    let query = "?from=earliest&ordered_within_ms=30000";
+    let mut last = None;
+    for numbers in [0..5, 5..12] {
+        let mut reader = Reader::open(&server, query, last.as_deref()).await.unwrap();
+        for number in numbers.clone() {
+            let event = reader.next().await.unwrap();
+            assert_eq!(event.data["value"], number.to_string());
+            last = Some(event.id);
+        }
+        if numbers.end == 12 {
+            assert_eq!(reader.next().await.unwrap().name, "caught_up");
+        }
+    }
+    let page = admin.get(&format!("{RECORDS}{query}")).await;
+    assert_eq!(page.status, 400, "a page has one partition");
 }

@@ -5,8 +5,9 @@ mod events;
 mod groups;
 mod invalid_input;
 mod leader;
+mod order;
 mod slow_subscriber;
-mod socket;
+pub(crate) mod socket;
 mod subscribe;
 
 use std::future::IntoFuture;
