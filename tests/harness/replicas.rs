@@ -32,6 +32,8 @@ pub struct Comparison {
     pub groups: usize,
     /// Entries that are the same on all replicas of their group.
     pub entries: u64,
+    /// Checkpoints that are the same on several replicas.
+    pub checkpoints: u64,
     /// One text per difference.
     pub differences: Vec<String>,
 }
@@ -75,6 +77,9 @@ struct ReplicaLog {
     entries: BTreeMap<u64, EntryDigest>,
     /// Checksums of compacted files, by name.
     compacted: BTreeMap<String, u32>,
+    /// Checksums of the states in checkpoints, by the index and the term of their last entry. A state has the producers, the
+    /// message ids and the positions of consumer groups, and equal states have equal bytes.
+    checkpoints: BTreeMap<(u64, u64), u32>,
 }
 
 impl ReplicaLog {
@@ -169,7 +174,15 @@ fn read(storage: &Arc<dyn Storage>, folder: PathBuf) -> Result<ReplicaLog, Strin
             next = entry.index.next();
         }
     }
+    let indices = opened.recovery.checkpoints.iter();
+    // A replica may keep a damaged checkpoint beside a good one.
+    let checkpoints = indices.filter_map(|index| opened.checkpoints.load(*index).ok());
+    // The checkpoint that a log is created with has no state.
+    let checkpoints = checkpoints.filter(|one| !one.state.is_empty());
+    let checkpoints =
+        checkpoints.map(|one| ((one.index.get(), one.term.get()), crc32c(&one.state)));
     Ok(ReplicaLog {
+        checkpoints: checkpoints.collect(),
         compacted,
         folder,
         first,
@@ -177,7 +190,28 @@ fn read(storage: &Arc<dyn Storage>, folder: PathBuf) -> Result<ReplicaLog, Strin
     })
 }
 
+fn compare_checkpoints(logs: &[ReplicaLog], comparison: &mut Comparison) {
+    let mut all: BTreeMap<_, Vec<u32>> = BTreeMap::new();
+    for (entry, crc) in logs.iter().flat_map(|log| &log.checkpoints) {
+        all.entry(entry).or_default().push(*crc);
+    }
+    for (entry, crcs) in all.iter().filter(|(_, crcs)| crcs.len() > 1) {
+        if crcs.iter().min() == crcs.iter().max() {
+            comparison.checkpoints += 1;
+        } else {
+            let having = logs
+                .iter()
+                .filter(|log| log.checkpoints.contains_key(entry));
+            let folders: Vec<_> = having.map(|log| &log.folder).collect();
+            let index = entry.0;
+            let what = format!("the checkpoints at {index} differ in {folders:?}: {crcs:?}");
+            comparison.differences.push(what);
+        }
+    }
+}
+
 fn compare(logs: &[ReplicaLog], comparison: &mut Comparison) {
+    compare_checkpoints(logs, comparison);
     let begin = logs.iter().map(|log| log.first).max().unwrap_or(0);
     let end = logs.iter().filter_map(ReplicaLog::last_data).max();
     let Some((one, others)) = logs.split_first() else {
@@ -226,6 +260,7 @@ mod tests {
         ReplicaLog {
             folder: PathBuf::from("g"),
             compacted: BTreeMap::from([("1.keys".to_owned(), 7)]),
+            checkpoints: BTreeMap::new(),
             first,
             entries: (first..).zip(checksums.iter().map(digest)).collect(),
         }
@@ -255,6 +290,18 @@ mod tests {
         logs[1].compacted.insert("2.keys".to_owned(), 8);
         assert!(compared(&logs).differences.is_empty());
         logs[1].compacted.insert("1.keys".to_owned(), 8);
+        assert_eq!(compared(&logs).differences.len(), 1);
+    }
+
+    #[test]
+    fn other_state_after_the_same_entry_is_a_difference() {
+        let mut logs = [log(1, &[1]), log(1, &[1]), log(1, &[1])];
+        logs[1].checkpoints = BTreeMap::from([((5, 1), 7), ((9, 1), 8)]);
+        logs[2].checkpoints = BTreeMap::from([((5, 1), 7), ((11, 1), 9)]);
+        let comparison = compared(&logs);
+        assert!(comparison.differences.is_empty(), "{comparison}");
+        assert_eq!(comparison.checkpoints, 1);
+        logs[2].checkpoints.insert((9, 1), 9);
         assert_eq!(compared(&logs).differences.len(), 1);
     }
 

@@ -34,7 +34,7 @@ pub(crate) async fn publish(client: &Client, record: &GroupRecord, shared: &Shar
     }
 }
 
-/// G8 and G1: checks the copies once the group has handled everything. `kept`: the range of offsets of each partition.
+/// G8: checks the copies once the group has handled everything. `kept`: the range of offsets of each partition.
 pub(crate) async fn check(client: Client, shared: Shared, kept: BTreeMap<u32, (u64, u64)>) {
     // A topic that is flushed later may lose records, and gives their offsets to others.
     if !shared.plan.flushed {
@@ -53,15 +53,12 @@ pub(crate) async fn check(client: Client, shared: Shared, kept: BTreeMap<u32, (u
             shared.violated(format!("G8 there are two copies of the record {place}"));
         }
     }
-    // Retention may have removed a record before the group got it.
-    let kept = kept
-        .into_iter()
-        .filter(|_| shared.plan.retention_bytes.is_none());
-    for (partition, (first, end)) in kept {
-        let copied = (first..end).filter(|offset| offset.is_multiple_of(EVERY));
+    for (partition, (_, end)) in kept {
+        let copied = (0..end).filter(|offset| offset.is_multiple_of(EVERY));
+        let copied = copied.filter(|offset| shared.handled.lock().is_done((partition, *offset)));
         let missing = copied.map(|offset| format!("{partition} {offset}"));
         for place in missing.filter(|place| !seen.contains(place)) {
-            shared.violated(format!("G1 no member has copied the record {place}"));
+            shared.violated(format!("G8 there is no copy of the record {place}"));
         }
     }
 }

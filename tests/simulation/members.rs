@@ -1,19 +1,22 @@
 //! Members of a consumer group, which share the topic while faults are injected: its partitions, its records, or
-//! its keys, depending on the seed.
+//! its keys, depending on the seed. [`crate::handled`] checks what they get.
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
-use parking_lot::Mutex;
 use quorate::Client;
 use quorate::Group;
+use quorate::GroupDescription;
 use quorate::GroupRecord;
+use tokio::task::JoinSet;
 
 use crate::clock;
 use crate::copies;
+use crate::handled::Acknowledged;
+use crate::handled::id_of;
 use crate::random::Random;
 use crate::trace;
 use crate::workload::PAUSE;
@@ -24,154 +27,291 @@ pub(crate) const GROUP: &str = "workers";
 /// The time limit for the group to handle half of what is left, once nothing is published any more.
 pub(crate) const HALVED: Duration = Duration::from_secs(90);
 const SESSION: Duration = Duration::from_secs(4);
+/// The longest time that a member works on a record.
+const WORK_MAX: Duration = Duration::from_secs(3);
+/// Once all faults have ended, the group must get records of each partition within this time (L): ten seconds for the cluster, the
+/// session of a member that is gone, the work on a record, two elections and a back-off.
+pub(crate) const RESUMED: Duration =
+    Duration::from_secs(10 + SESSION.as_secs() + WORK_MAX.as_secs() + 2 + 1);
+/// The group's back-off is below a second up to this attempt.
+const BACKOFF_ATTEMPTS: u32 = 4;
+/// `group.in_flight_max` of the members that sometimes collect records before they answer.
+const IN_FLIGHT_MAX: usize = 8;
+/// How long they wait for one more.
+const COLLECTING: Duration = Duration::from_millis(30);
+/// One record in this many is rejected.
+const REJECTED: u64 = 199;
+/// One record in this many always fails, if the group limits the attempts.
+const FAILING: u64 = 701;
 
-/// What all members have done.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Handled {
-    /// Records whose acknowledgement was stored, by partition and offset.
-    settled: Arc<Mutex<BTreeSet<(u32, u64)>>>,
-    /// How many times a record was begun of what is at one member at a time: a partition, or in a work queue a
-    /// record.
-    begun: Arc<Mutex<BTreeMap<Unit, u64>>>,
-    /// The offsets of the records that were handled of what stays in order.
-    handled: Arc<Mutex<BTreeMap<Unit, BTreeSet<u64>>>>,
+/// A member from when it joins until it leaves.
+struct Member<'a> {
+    group: Group,
+    name: Arc<str>,
+    client: &'a Client,
+    shared: &'a Shared,
+    random: &'a mut Random,
+    /// Whether it asks when its plain acknowledgements are stored. That makes it send them at once.
+    watches: bool,
+    watching: JoinSet<()>,
+    /// The offset after the highest record or gap that it got, by partition.
+    ends: BTreeMap<u32, u64>,
 }
 
-/// A partition, one of its records, or the records with one key.
-type Unit = (u32, Option<u64>, Option<Bytes>);
-
-/// What the group keeps in order.
-const fn order(shared: &Shared) -> &'static str {
-    match shared.plan.seed % 3 {
-        0 => "partition",
-        1 => "none",
-        _ => "key",
-    }
-}
-
-/// What one member at a time has, of which this record is a part.
-fn unit(record: &GroupRecord, shared: &Shared) -> Unit {
-    let partition = record.partition.get();
-    match order(shared) {
-        "partition" => (partition, None, None),
-        "none" => (partition, Some(record.offset.get()), None),
-        _ => (partition, None, record.key.clone()),
-    }
+/// How the handling of a record has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Handling {
+    /// It is delivered again, unless that was its last attempt.
+    Failed,
+    /// It is acknowledged or rejected.
+    Passed,
+    /// Its acknowledgement is stored.
+    Confirmed,
 }
 
 /// Handles records until the process ends.
 pub(crate) async fn work(client: Client, name: String, shared: Shared) {
     let mut random = Random::new(shared.plan.seed, &name);
-    loop {
+    let order = shared.handled.lock().order;
+    let attempts_max = shared.handled.lock().attempts_max.to_string();
+    // What these members have acknowledged must stay so, as if they still lived.
+    let mut closed = Vec::new();
+    for number in 0_u32.. {
         let joining = client.group(GROUP).topics([TOPIC]).session_timeout(SESSION);
-        let joining = joining.set("group.retry_attempts_max", "0");
-        let joining = joining.set("group.order", order(&shared));
+        let joining = joining.set("group.retry_attempts_max", &attempts_max);
+        let joining = joining.set("group.order", order);
+        let collects = random.chance(3_000);
+        let joining = match collects {
+            true => joining.in_flight_max(IN_FLIGHT_MAX),
+            false => joining,
+        };
         match joining.set("group.retry_backoff_ms", "100").await {
-            Ok(mut group) => handle_all(&mut group, (&client, &name), &mut random, &shared).await,
+            Ok(group) => {
+                let mut member = Member {
+                    group,
+                    name: Arc::from(format!("{name}.{number}")),
+                    client: &client,
+                    shared: &shared,
+                    watches: random.chance(5_000),
+                    random: &mut random,
+                    watching: JoinSet::new(),
+                    ends: BTreeMap::new(),
+                };
+                member.handle_some(collects).await;
+                if member.random.chance(5_000) {
+                    member.group.close().await;
+                    closed.push(member.name);
+                }
+            }
             Err(error) => trace::log("member", &format!("{name} does not join: {error}")),
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn handle_all(
-    group: &mut Group,
-    (client, name): (&Client, &str),
-    random: &mut Random,
-    shared: &Shared,
-) {
-    // Now and then a member leaves in order and joins again.
-    let records = random.within(1..2_000);
-    for _ in 0..records {
-        match group.next().await {
-            Some(Ok(record)) => handle(record, (client, name), random, shared).await,
-            Some(Err(error)) if error.gap().is_some() => {
-                trace::log("member", &format!("{name}: {error}"));
+impl Member<'_> {
+    /// Returns when it is time to leave, or after an error.
+    async fn handle_some(&mut self, collects: bool) -> Option<()> {
+        for _ in 0..self.random.within(1..2_000) {
+            let record = self.next().await?;
+            // The group must catch up in a limited time once nothing is published any more.
+            if collects && self.random.chance(100) && !self.shared.stopped() {
+                self.collect(record).await;
+            } else {
+                let waits = self.random.chance(500);
+                self.handle(record, waits).await;
             }
-            Some(Err(error)) => return shared.violated(format!("G {name} ended: {error}")),
-            None => return shared.violated(format!("G {name} ended without an error")),
+            while self.watching.try_join_next().is_some() {}
         }
+        Some(())
+    }
+
+    /// The next record; `None` if the member has ended. Cancel-safe.
+    async fn next(&mut self) -> Option<Arc<GroupRecord>> {
+        let ended = loop {
+            let error = match self.group.next().await {
+                Some(Ok(record)) => {
+                    let (partition, offset) = id_of(&record);
+                    self.note_end(partition, offset + 1);
+                    let record = Arc::new(record);
+                    let broken = self.shared.handled.lock().deliver(&self.name, &record);
+                    self.shared.violated_if(broken);
+                    return Some(record);
+                }
+                Some(Err(error)) => error,
+                None => break "without an error".to_owned(),
+            };
+            let Some(gap) = error.gap() else {
+                break error.to_string();
+            };
+            self.note_end(gap.partition.get(), gap.to.get());
+            trace::log("member", &format!("{}: {error}", self.name));
+        };
+        self.shared
+            .violated(format!("G {} ended: {ended}", self.name));
+        None
+    }
+
+    fn note_end(&mut self, partition: u32, end: u64) {
+        let known = self.ends.entry(partition).or_default();
+        *known = end.max(*known);
+    }
+
+    /// Takes as many records as it gets before it answers any.
+    async fn collect(&mut self, first: Arc<GroupRecord>) {
+        let mut others = Vec::new();
+        while others.len() < IN_FLIGHT_MAX
+            && let Ok(Some(record)) = tokio::time::timeout(COLLECTING, self.next()).await
+        {
+            others.push(record);
+        }
+        let all = others.iter().chain([&first]);
+        if all.filter(|record| record.is_owned()).count() > IN_FLIGHT_MAX {
+            let name = &self.name;
+            let what = format!("G2 {name} has more than {IN_FLIGHT_MAX} records without an answer");
+            self.shared.violated(what);
+        }
+        // The last record fails. That is stored once a later answer for the same partition is.
+        let last = others.pop_if(|last| {
+            last.partition == first.partition && last.is_owned() && first.is_owned()
+        });
+        let failed = last.map(|last| {
+            let failed = (id_of(&last), last.attempt());
+            take(last).nack(Some(PAUSE));
+            failed
+        });
+        let mut handling = self.handle(first, true).await;
+        if let (Handling::Confirmed, Some((id, attempts))) = (handling, failed) {
+            self.shared.handled.lock().store_attempts(id, attempts);
+        }
+        for record in others {
+            match handling {
+                // Handling it would break the order of its partition.
+                Handling::Failed => take(record).nack(Some(PAUSE)),
+                _ => handling = self.handle(record, false).await,
+            }
+        }
+    }
+
+    /// `waits`: until the acknowledgement is stored.
+    async fn handle(&mut self, record: Arc<GroupRecord>, waits: bool) -> Handling {
+        let (id, shared) = (id_of(&record), self.shared);
+        let is_calm = shared.stopped();
+        if self.random.chance(20) && !is_calm {
+            let time = self.random.within(0..WORK_MAX.as_millis() as u64);
+            tokio::time::sleep(Duration::from_millis(time)).await;
+        }
+        if id.1 % REJECTED == REJECTED - 1 {
+            shared.handled.lock().reject(id);
+            take(record).reject("it is invalid");
+            return Handling::Passed;
+        }
+        let always_fails = id.1 % FAILING == FAILING - 1 && shared.handled.lock().attempts_max > 0;
+        if always_fails || (self.random.chance(100) && !is_calm) {
+            let delay = (record.attempt() > BACKOFF_ATTEMPTS).then_some(PAUSE);
+            take(record).nack(delay);
+            return Handling::Failed;
+        }
+        if !copies::publish(self.client, &record, shared).await {
+            // Without a delay, many failures in a row would make the member pause for longer than the faults last.
+            take(record).nack(Some(PAUSE));
+            return Handling::Failed;
+        }
+        let acked = shared.handled.lock().acknowledge(&self.name, &record);
+        if !waits {
+            // `commit` waits for the highest acknowledged offset of each partition.
+            let is_highest = self.ends.get(&id.0) == Some(&(id.1 + 1));
+            let watches = self.watches && is_highest && record.is_owned();
+            take(record).ack();
+            if watches {
+                self.watch(acked).await;
+            }
+        } else if take(record).ack_wait().await.is_ok() {
+            confirm(shared, acked);
+            return Handling::Confirmed;
+        }
+        Handling::Passed
+    }
+
+    /// Finds out in the background whether the member keeps its session until its last acknowledgement is stored.
+    async fn watch(&mut self, acked: Acknowledged) {
+        let mut commit = Box::pin(self.group.commit());
+        // It must begin now: it knows nothing of a partition that was lost before.
+        let begun = poll_fn(|cx| Poll::Ready(commit.as_mut().poll(cx))).await;
+        let shared = self.shared.clone();
+        self.watching.spawn(async move {
+            let stored = match begun {
+                Poll::Ready(stored) => stored,
+                Poll::Pending => commit.await,
+            };
+            if stored.is_ok() {
+                confirm(&shared, acked);
+            }
+        });
     }
 }
 
-async fn handle(
-    record: GroupRecord,
-    (client, name): (&Client, &str),
-    random: &mut Random,
-    shared: &Shared,
-) {
-    let place = (record.partition.get(), record.offset.get());
-    let handled = &shared.handled;
-    let unit = unit(&record, shared);
-    // A topic that is flushed later may lose positions with its records.
-    if shared.plan.flushed && handled.settled.lock().contains(&place) {
-        shared.violated(format!(
-            "G3 {record} is delivered to {name} after it was settled"
-        ));
-    }
-    let number = {
-        let mut begun = handled.begun.lock();
-        let number = begun.entry(unit.clone()).or_default();
-        *number += 1;
-        *number
-    };
-    let later = {
-        let handled = handled.handled.lock();
-        let of_unit = handled.get(&unit).filter(|seen| !seen.contains(&place.1));
-        of_unit.and_then(|seen| seen.last().copied())
-    };
-    if later.is_some_and(|later| later > place.1) && shared.plan.flushed && record.is_owned() {
-        shared.violated(format!(
-            "G7 {record} comes to {name} after {later:?} was handled"
-        ));
-    }
-    // The group must catch up in a limited time once nothing is published any more: then every record is handled at once.
-    let is_calm = shared.stopped();
-    if random.chance(20) && !is_calm {
-        tokio::time::sleep(Duration::from_millis(random.within(0..3_000))).await;
-    }
-    let owned = record.is_owned();
-    if owned && handled.begun.lock().get(&unit) != Some(&number) {
-        shared.violated(format!(
-            "G2 another member has begun {record}, or its partition, which {name} has"
-        ));
-    }
-    if (random.chance(100) && !is_calm) || !copies::publish(client, &record, shared).await {
-        record.nack(None);
-        return;
-    }
-    if record.is_owned() {
-        let mut handled = handled.handled.lock();
-        handled.entry(unit).or_default().insert(place.1);
-    }
-    if random.chance(500) {
-        if record.ack_wait().await.is_ok() {
-            handled.settled.lock().insert(place);
-        }
-    } else {
-        record.ack();
-    }
+/// The record, for its answer. The checker has only weak references.
+fn take(record: Arc<GroupRecord>) -> GroupRecord {
+    Arc::into_inner(record).unwrap()
 }
 
-/// Waits until the group has handled everything. Returns false if it stays behind: an order of partitions allows one record at a
-/// time, so a long backlog takes longer.
-pub(crate) async fn catches_up(client: Client) -> bool {
+fn confirm(shared: &Shared, acked: Acknowledged) {
+    let broken = shared.handled.lock().confirm(acked);
+    shared.violated_if(broken);
+}
+
+/// Waits until the group has handled everything, and checks what became of each record. Returns false if the group stays behind.
+pub(crate) async fn check(client: Client, shared: Shared) -> bool {
+    let Some(group) = catch_up(&client, &shared).await else {
+        return false;
+    };
+    for at in &group.partitions {
+        let (partition, end) = (at.partition.get(), at.tail.get());
+        // Retention may have removed a record before the group got it.
+        let first = match shared.plan.retention_bytes {
+            Some(_) => first_kept(&client, partition).await.unwrap_or(end),
+            None => 0,
+        };
+        let broken = shared
+            .handled
+            .lock()
+            .check_end(partition, (first, end), at.aside);
+        shared.violated_if(broken);
+    }
+    true
+}
+
+/// The description of the group once it has no lag. An order of partitions allows one record at a time, so a long backlog takes
+/// longer.
+async fn catch_up(client: &Client, shared: &Shared) -> Option<GroupDescription> {
     let (mut most, mut since) = (u64::MAX, clock::now());
-    loop {
+    while clock::now() <= since + HALVED {
         match client.admin().group(GROUP).await {
             Ok(group) => {
                 let lag = group.partitions.iter().map(|at| at.lag).sum();
                 trace::log("member", &format!("the group has {lag} records to handle"));
+                let whole = group.partitions.len() == shared.plan.partitions as usize;
                 match lag {
-                    0 => return true,
-                    lag if lag <= most / 2 => (most, since) = (lag, clock::now()),
+                    0 if whole => return Some(group),
+                    lag if whole && lag <= most / 2 => (most, since) = (lag, clock::now()),
                     _ => {}
                 }
             }
             Err(error) => trace::log("member", &format!("no description: {error}")),
         }
-        if clock::now() > since + HALVED {
-            return false;
+        tokio::time::sleep(PAUSE).await;
+    }
+    None
+}
+
+/// The offset of the oldest record of a partition.
+async fn first_kept(client: &Client, partition: u32) -> Option<u64> {
+    loop {
+        let mut records = client.read(TOPIC).partition(partition).stream();
+        match records.next().await? {
+            Ok(record) => return Some(record.offset.get()),
+            Err(error) => trace::log("checker", &format!("no first record: {error}")),
         }
         tokio::time::sleep(PAUSE).await;
     }

@@ -72,6 +72,11 @@ impl Nemesis {
         }
     }
 
+    /// Whether this seed has any faults.
+    pub(crate) const fn has_faults(&self) -> bool {
+        !self.kinds.is_empty()
+    }
+
     /// Injects the next fault if it is due, and ends expired ones.
     pub(crate) fn act(&mut self, world: &mut World) {
         let now = clock::now();

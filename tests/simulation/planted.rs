@@ -266,6 +266,18 @@ const CORE: &[Planted] = &[
         right: "let late = self.last.is_some_and(|last| place < last);",
         wrong: "let late = !PLANTED && self.last.is_some_and(|last| place < last);",
     },
+    Planted {
+        name: "all-marked-late",
+        file: "sdk/src/consumer/partition_reader.rs",
+        right: "reader.late = self.late;",
+        wrong: "reader.late = PLANTED || self.late;",
+    },
+    Planted {
+        name: "deletion-dropped-early",
+        file: "storage/src/compacted/pass.rs",
+        right: "newest.deleted && newest.offset < self.order.drop_below {",
+        wrong: "newest.deleted && (PLANTED || newest.offset < self.order.drop_below) {",
+    },
 ];
 
 fn all() -> impl Iterator<Item = &'static Planted> {

@@ -32,6 +32,7 @@ use crate::counters;
 use crate::counters::COUNTERS;
 use crate::coverage;
 use crate::dates::Dates;
+use crate::deletions;
 use crate::fault::Fault;
 use crate::host::Host;
 use crate::host::Slot;
@@ -174,6 +175,10 @@ pub(crate) fn run(options: &Options, folder: &Path) -> Outcome {
         (format!("{task:?}"), count.copied().unwrap_or(0))
     });
     let mut reached: Vec<_> = faults.into_iter().chain(tasks).collect();
+    reached.push((
+        "checkpoints-compared".to_owned(),
+        run.comparison.checkpoints,
+    ));
     reached.extend(coverage::seen().map(|(event, count)| (event.to_owned(), count)));
     let datagrams = run.world.network.counts();
     let datagrams = [
@@ -218,7 +223,7 @@ impl Run {
     /// Runs all phases, until one fails.
     fn whole(&mut self, options: &Options) {
         let done = self.create_cluster().and_then(|()| {
-            self.work();
+            self.work(options.scenario.is_none() && !self.nemesis.has_faults());
             match options.scenario {
                 Some(scenario) => self.play(scenario)?,
                 None => self.inject_faults(options.time),
@@ -279,6 +284,8 @@ impl Run {
                     topic.if_not_exists().await?;
                     let window = "topic.dedup_window_ms";
                     copies.set(window, copies::REMEMBERED).await?;
+                    let counters =
+                        counters.set("topic.retention_time_ms", deletions::kept_ms(&plan));
                     counters.set("topic.storage", "compacted").await
                 };
                 match created.await {
@@ -292,8 +299,9 @@ impl Run {
     }
 
     /// Starts the applications and the operator.
-    fn work(&mut self) {
-        self.shared = Some(Shared::new(self.plan.clone(), self.stop.subscribe()));
+    fn work(&mut self, faultless: bool) {
+        let stop = self.stop.subscribe();
+        self.shared = Some(Shared::new(self.plan.clone(), stop, faultless));
         self.produce();
         self.consume();
         self.operate();
@@ -310,9 +318,13 @@ impl Run {
             let client = connecting.connect().await;
             // This process also has a member of the consumer group, as long as it publishes.
             let member = members::work(client.clone(), format!("member p{life}"), shared.clone());
-            let counting = counters::raise(client.clone(), format!("counter p{life}"), shared.clone());
+            let counting =
+                counters::raise(client.clone(), format!("counter p{life}"), shared.clone());
+            let deleting =
+                deletions::write(client.clone(), format!("writer {life}"), shared.clone());
+            let producing = workload::produce_all(&client, life, &shared);
             tokio::select! {
-                ((), ()) = async { tokio::join!(workload::produce_all(&client, life, &shared), counting) } => {}
+                ((), (), ()) = async { tokio::join!(producing, counting, deleting) } => {}
                 () = member => {}
             }
             workload::close(&client, &shared).await;
@@ -338,7 +350,9 @@ impl Run {
             let counting =
                 counters::raise(client.clone(), format!("counter c{life}"), shared.clone());
             let merged = merged::follow(client.clone(), shared.clone());
-            tokio::join!(following, merged, reading, members, counting);
+            let replaying =
+                deletions::replay(client.clone(), format!("replay {life}"), shared.clone());
+            tokio::join!(following, merged, reading, members, counting, replaying);
         });
         drop(consuming);
     }
@@ -406,14 +420,28 @@ impl Run {
         Some(())
     }
 
-    /// L1: once all faults have ended, a new client is served within [`RECOVERY`].
+    /// L1: once all faults have ended, a new client is served within [`RECOVERY`]. L: the consumer group continues.
     fn recover(&mut self) -> Option<Client> {
         let up = |world: &World| world.members().all(BrokerHost::is_ready);
         if !self.world.wait_until(CALM, up) {
             self.violated("L1 not all brokers become ready");
             return None;
         }
-        self.serve()
+        let (since, partitions) = (clock::now(), self.plan.partitions);
+        // The probe gives the group a record to handle in each partition.
+        let probe = self.serve()?;
+        let handled = Arc::clone(&self.shared.as_ref()?.handled);
+        let left = (since + members::RESUMED).saturating_sub(clock::now());
+        let moves = |_: &World| handled.lock().moves_since(partitions, since);
+        if !self.world.wait_until(left, moves) {
+            self.violated("L the consumer group does not continue in time");
+        }
+        let took = clock::now() - since;
+        trace::log(
+            "checker",
+            &format!("waited {took:?} for the consumer group"),
+        );
+        Some(probe)
     }
 
     /// L1: a new client can publish to each partition.
@@ -495,15 +523,38 @@ impl Run {
         let checking = counters::check(client.clone(), self.shared.clone()?);
         let checked = self.world.clients[PROBING].host.spawn(checking);
         self.expect("K1 the counters cannot be read", CALM, &checked)?;
-        let catching_up = members::catches_up(client.clone());
+        let catching_up = members::check(client.clone(), self.shared.clone()?);
         let caught_up = self.world.clients[PROBING].host.spawn(catching_up);
         let what = "L the consumer group does not handle everything";
         if !self.expect(what, members::HALVED * 20, &caught_up)? {
             self.violated(what);
         }
-        let checking = copies::check(client, self.shared.clone()?, kept);
+        let checking = copies::check(client.clone(), self.shared.clone()?, kept);
         let checked = self.world.clients[PROBING].host.spawn(checking);
-        self.expect("G8 the copies cannot be read", CALM, &checked)
+        self.expect("G8 the copies cannot be read", CALM, &checked)?;
+        let checking = deletions::check(client.clone(), self.shared.clone()?);
+        let checked = self.world.clients[PROBING].host.spawn(checking);
+        self.expect("C14 the compacted topic cannot be read", CALM, &checked)?;
+        self.compare_orders(client)
+    }
+
+    /// C12: two clients read the end of two topics in the same order.
+    fn compare_orders(&mut self, probe: Client) -> Option<()> {
+        self.world.clients[PRODUCING].host.kill();
+        let connected = self.connect(PRODUCING);
+        let other = self.expect("L1 no new client can connect", RECOVERY, &connected)?;
+        let shared = self.shared.clone()?;
+        let [one, other] = [(PROBING, probe), (PRODUCING, other)].map(|(at, client)| {
+            let reading = merged::read_history(client, shared.clone());
+            self.world.clients[at].host.spawn(reading)
+        });
+        let what = "C12 a closed range cannot be read in order";
+        let (one, other) = (
+            self.expect(what, CALM, &one)?,
+            self.expect(what, CALM, &other)?,
+        );
+        shared.violated_if(merged::difference(&one, &other));
+        Some(())
     }
 
     /// R1: the logs of all replicas are equal.

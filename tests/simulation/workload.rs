@@ -25,7 +25,8 @@ use tokio::task::JoinSet;
 
 use crate::clock;
 use crate::counters::Counters;
-use crate::members::Handled;
+use crate::deletions::KeyChanges;
+use crate::handled::Handled;
 use crate::operator::Task;
 use crate::random::Random;
 use crate::trace;
@@ -118,15 +119,19 @@ pub(crate) struct Shared {
     /// The same of the subscriber that gets the records of several topics in order.
     pub(crate) merged: Arc<Mutex<BTreeMap<u32, u64>>>,
     /// What the members of the consumer group have done.
-    pub(crate) handled: Handled,
+    pub(crate) handled: Arc<Mutex<Handled>>,
     pub(crate) counters: Counters,
+    /// The keys of the compacted topic that are set and deleted.
+    pub(crate) keys: Arc<Mutex<KeyChanges>>,
     /// The number of messages that each producer has started to send.
     sent: Arc<Mutex<BTreeMap<u32, u64>>>,
 }
 
 impl Shared {
-    pub(crate) fn new(plan: Plan, stop: watch::Receiver<bool>) -> Self {
+    /// `faultless`: no fault will be injected.
+    pub(crate) fn new(plan: Plan, stop: watch::Receiver<bool>, faultless: bool) -> Self {
         Self {
+            handled: Arc::new(Mutex::new(Handled::new(&plan, faultless))),
             plan,
             history: Arc::new(History::new()),
             violations: Arc::default(),
@@ -134,7 +139,7 @@ impl Shared {
             acked: Arc::default(),
             followed: Arc::default(),
             merged: Arc::default(),
-            handled: Handled::default(),
+            keys: Arc::default(),
             counters: Counters::default(),
             sent: Arc::default(),
         }
@@ -144,6 +149,13 @@ impl Shared {
     pub(crate) fn violated(&self, what: String) {
         trace::log("checker", &what);
         self.violations.lock().push(what);
+    }
+
+    /// Reports a violated guarantee, if there is one.
+    pub(crate) fn violated_if(&self, what: Option<String>) {
+        if let Some(what) = what {
+            self.violated(what);
+        }
     }
 
     /// Which subscriber has not received all stored records, given the first and the last offset of each partition.

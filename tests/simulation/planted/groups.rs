@@ -79,4 +79,10 @@ pub(super) const ALL: &[Planted] = &[
             false => self.open.encode(writer),
         }",
     },
+    Planted {
+        name: "set-aside-early",
+        file: "sdk/src/group/progress.rs",
+        right: "rules.attempts_max > 0 && attempt >= rules.attempts_max;",
+        wrong: "rules.attempts_max > 0 && attempt + u32::from(PLANTED) >= rules.attempts_max;",
+    },
 ];
