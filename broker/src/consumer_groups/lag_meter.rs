@@ -13,7 +13,7 @@ use quorate_protocol::Offset;
 use quorate_protocol::TopicName;
 
 use crate::consumer_groups::describe::appended;
-use crate::consumer_groups::describe::positions;
+use crate::consumer_groups::lag::positions;
 use crate::consumer_groups::service::ConsumerGroups;
 use crate::metadata::ConsumerGroup;
 use crate::metrics::GroupFigures;

@@ -15,6 +15,7 @@ mod failed_attempts;
 mod free_records;
 mod holder;
 mod key_order;
+mod lag;
 mod lag_meter;
 mod lending;
 mod members;

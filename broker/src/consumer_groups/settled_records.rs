@@ -2,8 +2,8 @@
 
 use quorate_protocol::Offset;
 
-use crate::consumer_groups::describe::GroupPosition;
-use crate::consumer_groups::describe::range;
+use crate::consumer_groups::lag::GroupPosition;
+use crate::consumer_groups::lag::range;
 use crate::metadata::ConsumerGroup;
 use crate::metrics::GroupMeter;
 use crate::metrics::Metrics;
