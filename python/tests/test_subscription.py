@@ -72,8 +72,6 @@ def test_record_of_a_topic_that_joins_afterwards_is_late() -> None:
             client.publish(first, "later")
             records = [next(subscription)]
             client.admin.delete_topic(crowd)
-            # The next new topic makes the subscription count its partitions again.
-            client.admin.create_topic("p.third")
             records.append(next(subscription))
     assert [(one.text(), one.late) for one in records] == [("later", False), ("earlier", True)]
 

@@ -166,7 +166,7 @@ impl Topology {
 
     /// Removes a topic that does not exist any more, or whose name belongs to a new one.
     pub(crate) fn forget(&self, name: &str) {
-        self.known.lock().topics.remove(name);
+        self.change(|known, changes| changes.changed |= known.topics.remove(name).is_some());
     }
 
     /// Merges the answer of a broker.
@@ -191,7 +191,9 @@ impl Topology {
             if update.epoch >= known.epoch {
                 known.epoch = update.epoch;
                 let gone = |entry: &TopicEntry| update.deleted.contains(&entry.info.id);
+                let before = known.topics.len();
                 known.topics.retain(|_, entry| !gone(entry));
+                changes.changed |= known.topics.len() < before;
             }
             for topic in &update.topics {
                 let name = topic.name.as_str();

@@ -59,8 +59,6 @@ static void pattern(quorate_client_t *client) {
   publish(client, "audit", "later");
   expect(consumer, "later", 0);
   OK(quorate_topic_delete(client, "p.crowd", 30000));
-  /* The next new topic makes the subscription count its partitions again. */
-  OK(quorate_topic_create(client, "p.third", NULL, 30000));
   expect(consumer, "earlier", QUORATE_RECORD_LATE);
   OK(quorate_consumer_close(consumer, 0));
   quorate_config_free(crowd);

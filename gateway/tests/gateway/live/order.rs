@@ -76,8 +76,6 @@ async fn event_of_a_topic_that_joins_afterwards_is_late() {
     publish(&mut admin, "p.first", 0, 2).await;
     assert_eq!(socket.next().await["message"]["payload"], 2);
     assert_eq!(admin.delete("/v1/topics/p.crowd").await.status, 200);
-    // The next new topic makes the subscription count its partitions again.
-    create(&mut admin, "p.third", "{}").await;
     let event = socket.next().await;
     assert_eq!(event["message"]["payload"], 1, "{event}");
     assert_eq!(event["late"], true, "{event}");
