@@ -25,8 +25,8 @@ pub(super) struct PartitionReader {
     topic_id: TopicId,
     reader: Option<BatchReader>,
     position: Option<Offset>,
-    /// The time of the last batch.
-    last_time: HybridTime,
+    /// Every further batch is later than this time. It is before that of the last batch, which the next one may have too.
+    passed: HybridTime,
     /// Whether the next batch comes after a later one of another partition.
     late: bool,
     /// What becomes of records that have expired; `None`: nothing.
@@ -53,7 +53,7 @@ impl PartitionReader {
             topic_id,
             reader: None,
             position: None,
-            last_time: HybridTime::default(),
+            passed: HybridTime::default(),
             late: false,
             expiry: None,
             done: false,
@@ -115,7 +115,7 @@ impl PartitionReader {
                     broker,
                 };
                 let (len, next) = (batch.len(), batch.next_offset());
-                self.last_time = batch.append_time();
+                self.passed = HybridTime::new(batch.append_time().get().saturating_sub(1));
                 match BatchReader::new(origin, batch, from, until) {
                     Ok(mut reader) => {
                         reader.late = self.late;
@@ -161,7 +161,7 @@ impl PartitionReader {
             }
             Some(None) => Upcoming::Other,
             None => Upcoming::Nothing(SilentPartition {
-                mark: self.queue.mark().max(self.last_time),
+                mark: self.queue.mark().max(self.passed),
                 is_behind: self.lag() != Some(0) && self.queue.last_failure.lock().is_none(),
             }),
         }
@@ -248,7 +248,11 @@ mod tests {
         let taken = reader.take_one();
         assert!(matches!(taken, Some(NextRecord::Ready(item)) if item.is_ok()));
         assert!(reader.queue.free_bytes() < SHARE);
-        assert!(matches!(reader.upcoming(), Upcoming::Nothing(_)));
+        let last = HybridTime::from_parts(6, 0);
+        assert!(
+            matches!(reader.upcoming(), Upcoming::Nothing(silent) if silent.mark < last),
+            "the next batch may have the time of the last one"
+        );
         assert_eq!(reader.queue.free_bytes(), SHARE);
     }
 }
