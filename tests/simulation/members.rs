@@ -1,7 +1,6 @@
 //! Members of a consumer group, which share the topic while faults are injected: its partitions, its records, or
 //! its keys, depending on the seed. [`crate::handled`] checks what they get.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -54,8 +53,6 @@ struct Member<'a> {
     /// Whether it asks when its plain acknowledgements are stored. That makes it send them at once.
     watches: bool,
     watching: JoinSet<()>,
-    /// The offset after the highest record or gap that it got, by partition.
-    ends: BTreeMap<u32, u64>,
 }
 
 /// How the handling of a record has ended.
@@ -95,7 +92,6 @@ pub(crate) async fn work(client: Client, name: String, shared: Shared) {
                     watches: random.chance(5_000),
                     random: &mut random,
                     watching: JoinSet::new(),
-                    ends: BTreeMap::new(),
                 };
                 member.handle_some(collects).await;
                 if member.random.chance(5_000) {
@@ -131,8 +127,6 @@ impl Member<'_> {
         let ended = loop {
             let error = match self.group.next().await {
                 Some(Ok(record)) => {
-                    let (partition, offset) = id_of(&record);
-                    self.note_end(partition, offset + 1);
                     let record = Arc::new(record);
                     let broken = self.shared.handled.lock().deliver(&self.name, &record);
                     self.shared.violated_if(broken);
@@ -141,20 +135,14 @@ impl Member<'_> {
                 Some(Err(error)) => error,
                 None => break "without an error".to_owned(),
             };
-            let Some(gap) = error.gap() else {
+            if error.gap().is_none() {
                 break error.to_string();
-            };
-            self.note_end(gap.partition.get(), gap.to.get());
+            }
             trace::log("member", &format!("{}: {error}", self.name));
         };
         self.shared
             .violated(format!("G {} ended: {ended}", self.name));
         None
-    }
-
-    fn note_end(&mut self, partition: u32, end: u64) {
-        let known = self.ends.entry(partition).or_default();
-        *known = end.max(*known);
     }
 
     /// Takes as many records as it gets before it answers any.
@@ -219,9 +207,7 @@ impl Member<'_> {
         }
         let acked = shared.handled.lock().acknowledge(&self.name, &record);
         if !waits {
-            // `commit` waits for the highest acknowledged offset of each partition.
-            let is_highest = self.ends.get(&id.0) == Some(&(id.1 + 1));
-            let watches = self.watches && is_highest && record.is_owned();
+            let watches = self.watches && record.is_owned();
             take(record).ack();
             if watches {
                 self.watch(acked).await;

@@ -257,7 +257,7 @@ impl Assigned {
             let mut waiting = Vec::new();
             let mut brokers = Vec::new();
             for owned in state.partitions.values_mut() {
-                if let Some(last) = owned.progress.last_unconfirmed() {
+                for last in owned.progress.last_unconfirmed() {
                     waiting.push(owned.progress.wait_for(last));
                     brokers.push(owned.broker);
                 }

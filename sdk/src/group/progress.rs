@@ -541,15 +541,13 @@ impl PartitionProgress {
         sent.release
     }
 
-    /// The last record that is done and not confirmed.
-    pub(super) fn last_unconfirmed(&self) -> Option<Offset> {
+    /// The last record that waits to be sent, and the last one that was sent. With them, all that is done now is confirmed.
+    pub(super) fn last_unconfirmed(&self) -> Vec<Offset> {
         let sent = self.sent.as_ref().map(|sent| &sent.settled);
-        let ends = [Some(&self.settled), sent].into_iter().flatten();
-        let last = ends
-            .filter_map(|set| set.iter().last())
-            .map(|(_, end)| end)
-            .max()?;
-        Some(Offset::new(last.get().saturating_sub(1)))
+        let sets = [Some(&self.settled), sent].into_iter().flatten();
+        let ranges = sets.filter_map(|set| set.iter().last());
+        let last = ranges.map(|(_, end)| Offset::new(end.get().saturating_sub(1)));
+        last.collect()
     }
 
     /// The first record that is not done.

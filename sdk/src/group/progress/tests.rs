@@ -143,3 +143,22 @@ fn claim_gives_back_all_records_that_it_does_not_name() {
     // The broker may have lent them again when a request that gives them back arrives.
     assert!(progress.next_request(1, false).is_none());
 }
+
+#[test]
+fn commit_waits_for_an_earlier_record_that_was_done_later() {
+    let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::Partition);
+    for offset in [0, 1] {
+        progress.deliver(at(offset), NOW);
+    }
+    progress.answer(at(1), Answer::Done, RULES, NOW);
+    assert!(progress.next_request(1, false).is_some());
+    progress.answer(at(0), Answer::Done, RULES, NOW);
+    for last in progress.last_unconfirmed() {
+        drop(progress.wait_for(last));
+    }
+    progress.answered(1, ErrorCode::OK);
+    assert!(progress.is_waited_for());
+    assert!(progress.next_request(2, false).is_some());
+    progress.answered(2, ErrorCode::OK);
+    assert!(!progress.is_waited_for());
+}
