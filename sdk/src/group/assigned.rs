@@ -388,6 +388,12 @@ impl Assigned {
         }
     }
 
+    /// Waits until a partition of the member has lost its leader, unless one has since the last call. Cancel-safe.
+    pub(super) async fn leader_lost(&self) {
+        let lost = Arc::clone(&self.state.lock().leader_lost);
+        lost.notified().await;
+    }
+
     /// Gives up the partitions whose session has ended.
     pub(super) fn expire(&self) {
         let now = self.core.clock.monotonic();

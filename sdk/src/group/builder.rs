@@ -222,6 +222,8 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
         }
         tokio::select! {
             () = tokio::time::sleep(BROKERS_INTERVAL) => {}
+            // The next leader may be a new broker, which has to hear from the member within its session time.
+            () = assigned.leader_lost() => {}
             () = cancel.cancelled() => return,
             () = core.cancel.cancelled() => return,
         }

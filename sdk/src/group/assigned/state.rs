@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_protocol::Assign;
 use quorate_protocol::BrokerId;
 use quorate_protocol::GroupOrder;
+use tokio::sync::Notify;
 
 use crate::error::Error;
 use crate::group::outage::FAILURES_MAX;
@@ -44,6 +45,8 @@ pub(super) struct AssignedState {
     /// How many times a partition was assigned anew.
     pub(super) periods: u64,
     pub(super) ending: Ending,
+    /// Notified when a partition has lost its leader.
+    pub(super) leader_lost: Arc<Notify>,
 }
 
 /// Whether the member goes on.
@@ -75,6 +78,7 @@ impl AssignedState {
             last_request: 0,
             periods: 0,
             ending: Ending::No,
+            leader_lost: Arc::default(),
         }
     }
 
@@ -178,6 +182,9 @@ impl AssignedState {
     /// A broker does not confirm a partition any more. The member keeps it until its session would have ended.
     pub(super) fn suspend(&mut self, key: PartitionKey) {
         if let Some(owned) = self.partitions.get_mut(&key) {
+            if owned.suspended_until.is_none() {
+                self.leader_lost.notify_one();
+            }
             let until = owned.valid_until(self.brokers.get(&owned.broker));
             owned.suspended_until = Some(until);
             owned.progress.suspend();

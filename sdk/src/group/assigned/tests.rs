@@ -1,5 +1,6 @@
 //! Which records a member still owns, and when it gets the next one.
 
+use futures_util::FutureExt;
 use quorate_protocol::Bounded;
 use quorate_protocol::Generation;
 use quorate_protocol::Text;
@@ -10,37 +11,47 @@ use crate::group::outage::FAILURES_MAX;
 use crate::group::owned::BrokerSession;
 use crate::record::Record;
 
-#[test]
-fn records_from_before_a_loss_are_not_owned_again() {
-    let now = Duration::from_secs(1);
-    let (broker, topic) = (BrokerId::new(1), Arc::<str>::from("t"));
+const BROKER: BrokerId = BrokerId::new(1);
+const PARTITION: PartitionKey = (TopicId::new(1), PartitionId::new(0));
+
+/// The member gets the partition. Returns the period.
+fn own(state: &mut AssignedState) -> u64 {
+    let topic = Arc::<str>::from("t");
     let assign = Assign {
         assignment: 1,
-        topic: TopicId::new(1),
+        topic: PARTITION.0,
         name: Text::clipped(&topic),
-        partition: PartitionId::new(0),
+        partition: PARTITION.1,
         generation: Generation::new(1),
         next: Offset::ZERO,
         settled: Bounded::empty(),
         failed: Bounded::empty(),
     };
+    let lent = LentRecords::new(&topic, assign.partition, &Arc::default());
+    state.add(BROKER, &assign, topic, PartitionSource::Lent(lent));
+    state.periods
+}
+
+#[test]
+fn member_looks_for_new_brokers_once_when_a_leader_is_lost() {
     let mut state = AssignedState::new();
-    state.brokers.entry(broker).or_default().valid_until = now * 2;
-    let own = |state: &mut AssignedState| {
-        let lent = LentRecords::new(&topic, assign.partition, &Arc::default());
-        state.add(
-            broker,
-            &assign,
-            Arc::clone(&topic),
-            PartitionSource::Lent(lent),
-        );
-        state.periods
-    };
-    let partition = (assign.topic, assign.partition);
+    own(&mut state);
+    for is_first in [true, false] {
+        state.suspend(PARTITION);
+        let notified = state.leader_lost.notified().now_or_never();
+        assert_eq!(notified.is_some(), is_first);
+    }
+}
+
+#[test]
+fn records_from_before_a_loss_are_not_owned_again() {
+    let now = Duration::from_secs(1);
+    let mut state = AssignedState::new();
+    state.brokers.entry(BROKER).or_default().valid_until = now * 2;
     let delivered = |period| Delivered {
         record: Record::sample(0),
         attempt: 1,
-        partition,
+        partition: PARTITION,
         period,
     };
     let before = delivered(own(&mut state));
@@ -48,7 +59,7 @@ fn records_from_before_a_loss_are_not_owned_again() {
     // An answer counts although the session has lapsed: the broker may still confirm it.
     assert!(state.owned(&before, now * 3).is_none());
     assert!(state.kept(&before).is_some());
-    state.remove(partition);
+    state.remove(PARTITION);
     let after = delivered(own(&mut state));
     assert!(state.kept(&before).is_none());
     assert!(state.owned(&after, now).is_some());
