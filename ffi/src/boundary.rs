@@ -189,11 +189,17 @@ mod tests {
         );
     }
 
+    /// A message has its size in `struct_size`, and a program gets a record only as a pointer.
     #[test]
-    fn struct_sizes_never_change() {
+    fn messages_and_records_grow_only_at_their_end() {
+        use std::mem::offset_of;
+        assert_eq!(offset_of!(abi::quorate_message_t, expires_at_us), 80);
+        assert_eq!(offset_of!(abi::quorate_record_t, flags), 112);
+    }
+
+    #[test]
+    fn other_struct_sizes_never_change() {
         assert_eq!(size_of::<abi::quorate_delivery_t>(), 48);
-        assert_eq!(size_of::<abi::quorate_message_t>(), 80);
-        assert_eq!(size_of::<abi::quorate_record_t>(), 112);
         assert_eq!(size_of::<abi::quorate_header_t>(), 24);
         assert_eq!(size_of::<abi::quorate_close_report_t>(), 16);
     }
