@@ -24,7 +24,7 @@ type Test = (String, Box<dyn Fn() -> Result<(), String> + Send>);
 
 /// Seeds that once violated a guarantee when they were simulated for two minutes, with the number of brokers.
 /// Those that did so within one minute are among the first hundred, which are simulated for every change.
-const FOUND: [(u64, u16); 19] = [
+const FOUND: [(u64, u16); 20] = [
     (1_188, 3),
     (4_016, 3),
     (5_012, 3),
@@ -40,6 +40,7 @@ const FOUND: [(u64, u16); 19] = [
     (30_457, 3),
     (40_310, 3),
     (50_085, 3),
+    (50_185, 3),
     (80_091, 5),
     (101_050, 3),
     (110_767, 5),

@@ -67,6 +67,18 @@ impl FailedAttempts {
         Some(offset)
     }
 
+    /// Ends the wait of the records in a range, and returns them.
+    pub(super) fn take_waiting(&mut self, from: Offset, to: Offset) -> Vec<Offset> {
+        let mut taken = Vec::new();
+        for (offset, record) in self.records.range_mut(from..to) {
+            if let Some(due) = record.due.take() {
+                self.waiting.remove(&(due, *offset));
+                taken.push(*offset);
+            }
+        }
+        taken
+    }
+
     /// When the next wait is over.
     pub(super) fn next_due(&self) -> Option<Duration> {
         self.waiting.first().map(|(due, _)| *due)

@@ -377,6 +377,10 @@ impl QueuePartition {
         }
         let mut held = RangeSet::default();
         for (start, end) in claimed {
+            // By the clock of the last leader, the wait of such a record was over.
+            for offset in self.failed.take_waiting(*start, *end) {
+                self.free.insert(offset, offset.next());
+            }
             // What is not free is settled, or at another member.
             for (from, to) in self.free.remove(*start, *end) {
                 held.insert(from, to);

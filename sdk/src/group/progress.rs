@@ -164,6 +164,13 @@ impl PartitionProgress {
         self.recalled = false;
         self.take_back();
         self.confirm(assign);
+        if self.lent.is_some() {
+            // A record whose failure is stored may be at another member by now, so this one must not claim it.
+            self.failed.retain(|failed| {
+                let mut stored = assign.failed.iter();
+                !stored.any(|(at, attempts)| *at == failed.offset && *attempts >= failed.attempts)
+            });
+        }
     }
 
     /// No broker confirms the assignment at the moment.

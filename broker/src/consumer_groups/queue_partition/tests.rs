@@ -114,3 +114,23 @@ fn session_ends_in_time_when_it_was_too_late_for_a_note() {
     assert_eq!(partition.look_at_sessions(late, &none).next, Some(end));
     assert_eq!(partition.look_at_sessions(end, &none).over, [MEMBER]);
 }
+
+#[test]
+fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
+    let (mut log, offset) = (log(), Offset::ZERO);
+    let failure = CursorChange::Fail {
+        offset,
+        attempts: 1,
+        aside: false,
+        delay: RetryDelay {
+            since_us: 0,
+            delay_ms: 1_000,
+        },
+        reason: String::new(),
+    };
+    log.apply(&encode_changes(&[(GROUP, failure)])).unwrap();
+    let mut partition = lead(&mut log, START);
+    assert_eq!(partition.claim(MEMBER, &[(offset, offset.next())]), 1);
+    partition.end_waits(Duration::from_secs(2));
+    assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+}

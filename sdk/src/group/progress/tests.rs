@@ -162,3 +162,22 @@ fn commit_waits_for_an_earlier_record_that_was_done_later() {
     progress.answered(2, ErrorCode::OK);
     assert!(!progress.is_waited_for());
 }
+
+#[test]
+fn claim_leaves_out_a_record_whose_failure_is_stored() {
+    let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::None);
+    progress.take_claim();
+    progress.add_lent(&[(at(0), at(2))], &[]);
+    for offset in [0, 1] {
+        progress.deliver(at(offset), NOW);
+        progress.answer(at(offset), retry(offset), RULES, NOW);
+    }
+    assert!(progress.next_request(1, false).is_some());
+    progress.resume(&Assign {
+        failed: Bounded::clipped([(at(0), 1)]),
+        ..assign(0, &[])
+    });
+    let claim = progress.take_claim().unwrap();
+    let held: Vec<_> = offset_ranges(claim.from, &claim.held).collect();
+    assert_eq!(held, [(at(1), at(2))]);
+}
