@@ -347,7 +347,8 @@ impl QueuePartition {
         delay: RetryDelay,
     ) -> u64 {
         let (offset, attempts) = (failed.offset, failed.attempts);
-        if self.take_held(id, offset, offset.next()) == 0 {
+        let freed = self.take_held(id, offset, offset.next());
+        if freed == 0 && !self.may_have_had(id, failed) {
             return 0;
         }
         match failed.aside {
@@ -364,7 +365,18 @@ impl QueuePartition {
             delay,
             reason: failed.reason.as_str().to_owned(),
         });
-        1
+        freed
+    }
+
+    /// Whether a record may have failed at a member that has got it from an earlier leader. That leader may have lent it again:
+    /// then another member has claimed it, or takes it out of its wait with a later claim.
+    fn may_have_had(&self, id: MemberId, failed: &FailedRecord) -> bool {
+        let offset = failed.offset;
+        let waits = self.failed.waiting_in(offset, offset.next()).count() > 0;
+        !self.knows_loans_of(id)
+            && offset < self.unknown_below
+            && (waits || self.free.all().contains(offset))
+            && failed.attempts >= self.failed.attempts(offset)
     }
 
     /// Takes what a member says that it has. Returns the number of records that it keeps.

@@ -270,11 +270,18 @@ impl MemberStream {
             true => Capacity { records: 0 },
             false => self.assigned.capacity(self.broker),
         });
-        for claim in self.assigned.claims(self.broker) {
-            stream.sender.send(&claim).await?;
-        }
-        for request in self.assigned.requests(self.broker, release) {
-            stream.sender.send(&request).await?;
+        // A claim comes after failures, and before other answers.
+        loop {
+            for request in self.assigned.requests(self.broker, release) {
+                stream.sender.send(&request).await?;
+            }
+            let claims = self.assigned.claims(self.broker);
+            if claims.is_empty() {
+                break;
+            }
+            for claim in claims {
+                stream.sender.send(&claim).await?;
+            }
         }
         if let Some(capacity) = capacity
             && schedule.capacity != Some(capacity)

@@ -164,13 +164,6 @@ impl PartitionProgress {
         self.recalled = false;
         self.take_back();
         self.confirm(assign);
-        if self.lent.is_some() {
-            // A record whose failure is stored may be at another member by now, so this one must not claim it.
-            self.failed.retain(|failed| {
-                let mut stored = assign.failed.iter();
-                !stored.any(|(at, attempts)| *at == failed.offset && *attempts >= failed.attempts)
-            });
-        }
     }
 
     /// No broker confirms the assignment at the moment.
@@ -199,6 +192,10 @@ impl PartitionProgress {
                 // Counts from before a redrive do not hold any more.
                 let lent = *from..*to;
                 self.attempts.retain(|offset, _| !lent.contains(offset));
+                // The broker has taken such a failure. Sent again, it would count for the new attempt.
+                if let Some(sent) = &mut self.sent {
+                    sent.failed.retain(|failed| !lent.contains(&failed.offset));
+                }
             }
             self.attempts.extend(failed.iter().copied());
         }
@@ -230,18 +227,16 @@ impl PartitionProgress {
             .extend(std::mem::replace(&mut lent.open, kept));
     }
 
-    /// What the member has, if the broker has to be told.
+    /// What the member has, if the broker has to be told. Failures are sent before, and their records are not claimed: an earlier
+    /// leader may have lent them to other members.
     pub(super) fn take_claim(&mut self) -> Option<Claim> {
-        let assignment = self.number?;
+        let assignment = self.number.filter(|_| self.failed.is_empty())?;
         let lent = self.lent.as_mut().filter(|lent| lent.claim_due)?;
         lent.claim_due = false;
         // The broker takes back what the claim does not name, and may lend it to this member again at once.
         lent.returned = RangeSet::default();
         let mut held = lent.open.clone();
         held.extend(self.settled.clone());
-        for failed in &self.failed {
-            held.insert(failed.offset, failed.offset.next());
-        }
         let from = held.first().unwrap_or(Offset::ZERO);
         // What is left out is delivered again.
         let runs = offset_runs(from, held.iter(), RUNS_MAX);
@@ -463,7 +458,7 @@ impl PartitionProgress {
     pub(super) fn next_request(&mut self, request: u64, release: bool) -> Option<Settle> {
         let number = self.number?;
         let release = (release || self.recalled) && self.delivered.is_empty();
-        if self.lent.as_ref().is_some_and(|lent| lent.claim_due) {
+        if self.failed.is_empty() && self.lent.as_ref().is_some_and(|lent| lent.claim_due) {
             return None;
         }
         let returned = self.lent.as_ref().map(|lent| &lent.returned);

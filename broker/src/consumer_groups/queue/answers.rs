@@ -113,7 +113,12 @@ impl WorkQueue {
             };
             freed += partition.fail(id, failed, due, delay);
         }
-        freed
+        // The records of a member count for its stream from its claim on.
+        let holder = partition.holders.get(&id);
+        match holder.is_some_and(|holder| holder.answered) {
+            true => freed,
+            false => 0,
+        }
     }
 
     /// What becomes of a failed record, by the settings of the group.

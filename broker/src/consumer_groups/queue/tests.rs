@@ -265,6 +265,7 @@ impl World {
             let client = &mut self.clients[at];
             (client.held, client.done) = (BTreeSet::new(), BTreeSet::new());
             client.handed_on.clear();
+            client.unconfirmed.clear();
             // A member that has given up its records joins again.
             if client.stream.is_some() {
                 self.hang_up(at, false);
@@ -376,13 +377,7 @@ impl World {
             assignment: *number,
             from: Offset::ZERO,
             settled: Bounded::clipped(runs),
-            failed: Bounded::clipped(failed.iter().map(|((_, offset), aside)| FailedRecord {
-                offset: *offset,
-                attempts: 1,
-                aside: *aside,
-                delay_ms: 700,
-                reason: Text::default(),
-            })),
+            failed: Bounded::clipped(failed.iter().map(failure)),
             returned: Bounded::clipped(quorate_protocol::offset_runs(
                 Offset::ZERO,
                 returned.iter(),
@@ -391,6 +386,7 @@ impl World {
             release: false,
         };
         client.sent = Some((client.request, done));
+        client.unconfirmed.extend(failed);
         let leader = &mut self.leaders[client.leader].state;
         leader.settle(self.now, stream, &settle, &|_| high_watermark);
     }
@@ -510,6 +506,7 @@ impl World {
             && code.is_ok()
         {
             self.clients[at].done.retain(|place| !done.contains(place));
+            self.clients[at].unconfirmed.clear();
             self.confirmed.extend(done);
         }
     }
@@ -531,16 +528,42 @@ impl World {
         let client = &mut self.clients[at];
         client.assignments.retain(|_, held| *held != partition);
         client.assignments.insert(assignment, partition);
+        let stream = client.stream.unwrap();
+        let failed = client.unconfirmed.iter().map(|(at, aside)| (*at, *aside));
+        let failed = failed.filter(|((key, _), _)| *key == partition);
+        let failures = Settle {
+            request: 0,
+            assignment,
+            from: Offset::ZERO,
+            settled: Bounded::empty(),
+            failed: Bounded::clipped(failed.map(|failed| failure(&failed))),
+            returned: Bounded::empty(),
+            release: false,
+        };
+        if !failures.failed.is_empty() {
+            let state = &mut self.leaders[leader].state;
+            state.settle(self.now, stream, &failures, &|_| Offset::new(self.end));
+        }
         let has = client.held.iter().chain(&client.done);
         let has = has.chain(&client.handed_on);
         let has = has.filter(|(key, _)| *key == partition);
         let held = has.map(|(_, offset)| (*offset, offset.next())).collect();
         let claim = QueueEvent::Claim {
-            stream: client.stream.unwrap(),
+            stream,
             assignment,
             held,
         };
         self.leaders[leader].state.take_event(self.now, claim);
+    }
+}
+
+fn failure(((_, offset), aside): &(Place, bool)) -> FailedRecord {
+    FailedRecord {
+        offset: *offset,
+        attempts: 1,
+        aside: *aside,
+        delay_ms: 700,
+        reason: Text::default(),
     }
 }
 

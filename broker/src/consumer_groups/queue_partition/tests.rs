@@ -23,15 +23,20 @@ fn log() -> Cursors {
     log
 }
 
-/// A new leader of three records, with one member.
-fn lead(log: &mut Cursors, now: Duration) -> QueuePartition {
+/// A new leader of three records.
+fn take_over(log: &Cursors, now: Duration) -> QueuePartition {
     let led = Led {
         term: 1,
         since: now,
         ownership: Ownership::of(log.get(GROUP)),
         high_watermark: Offset::new(3),
     };
-    let mut partition = QueuePartition::new(&led, log.get(GROUP), now, START);
+    QueuePartition::new(&led, log.get(GROUP), now, START)
+}
+
+/// A new leader that knows what its one member has.
+fn lead(log: &mut Cursors, now: Duration) -> QueuePartition {
+    let mut partition = take_over(log, now);
     partition.add_holder(MEMBER, Duration::from_secs(10));
     write(&mut partition, log);
     partition.claim(MEMBER, &[]);
@@ -133,4 +138,57 @@ fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
     assert_eq!(partition.claim(MEMBER, &[(offset, offset.next())]), 1);
     partition.end_waits(Duration::from_secs(2));
     assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+}
+
+/// The last leader has lent a failed record to another member, and has not stored the failure.
+#[test]
+fn record_that_was_lent_again_stays_with_its_second_member() {
+    let (second, offset) = (MemberId::new(8), Offset::ZERO);
+    let failed = FailedRecord {
+        offset,
+        attempts: 1,
+        aside: false,
+        delay_ms: 0,
+        reason: Text::default(),
+    };
+    for failure_comes_first in [true, false] {
+        let mut log = log();
+        let mut last = lead(&mut log, START);
+        last.add_holder(second, Duration::from_secs(10));
+        write(&mut last, &mut log);
+        let mut partition = take_over(&log, START);
+        let claim = |partition: &mut QueuePartition| {
+            assert_eq!(partition.claim(second, &[(offset, offset.next())]), 1);
+        };
+        if !failure_comes_first {
+            claim(&mut partition);
+        }
+        let due = Duration::from_secs(1);
+        partition.fail(MEMBER, &failed, due, RetryDelay::default());
+        partition.claim(MEMBER, &[]);
+        if failure_comes_first {
+            claim(&mut partition);
+        }
+        partition.end_waits(Duration::from_secs(2));
+        assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+    }
+}
+
+#[test]
+fn next_leader_takes_a_failure_that_the_last_did_not_store() {
+    let (mut log, offset, due) = (log(), Offset::ZERO, Duration::from_secs(60));
+    lead(&mut log, START);
+    let mut partition = take_over(&log, START);
+    let failed = FailedRecord {
+        offset,
+        attempts: 1,
+        aside: false,
+        delay_ms: 60_000,
+        reason: Text::default(),
+    };
+    partition.fail(MEMBER, &failed, due, RetryDelay::default());
+    partition.claim(MEMBER, &[]);
+    assert_eq!(lend(&mut partition, 3), (vec![1, 2], vec![]));
+    partition.end_waits(due);
+    assert_eq!(lend(&mut partition, 3), (vec![0], vec![(offset, 1)]));
 }

@@ -163,21 +163,37 @@ fn commit_waits_for_an_earlier_record_that_was_done_later() {
     assert!(!progress.is_waited_for());
 }
 
-#[test]
-fn claim_leaves_out_a_record_whose_failure_is_stored() {
+/// A member of a work queue that has three records. The failure of the first one is sent and not confirmed.
+fn with_unconfirmed_failure() -> PartitionProgress {
     let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::None);
     progress.take_claim();
-    progress.add_lent(&[(at(0), at(2))], &[]);
-    for offset in [0, 1] {
-        progress.deliver(at(offset), NOW);
-        progress.answer(at(offset), retry(offset), RULES, NOW);
-    }
+    progress.add_lent(&[(at(0), at(3))], &[]);
+    progress.deliver(at(0), NOW);
+    progress.answer(at(0), retry(0), RULES, NOW);
     assert!(progress.next_request(1, false).is_some());
-    progress.resume(&Assign {
-        failed: Bounded::clipped([(at(0), 1)]),
-        ..assign(0, &[])
-    });
-    let claim = progress.take_claim().unwrap();
-    let held: Vec<_> = offset_ranges(claim.from, &claim.held).collect();
-    assert_eq!(held, [(at(1), at(2))]);
+    progress
+}
+
+fn claimed(progress: &mut PartitionProgress) -> Option<Vec<(Offset, Offset)>> {
+    let claim = progress.take_claim()?;
+    Some(offset_ranges(claim.from, &claim.held).collect())
+}
+
+#[test]
+fn next_leader_gets_a_failure_before_a_claim_without_it() {
+    let mut progress = with_unconfirmed_failure();
+    progress.resume(&assign(0, &[]));
+    assert_eq!(claimed(&mut progress), None);
+    let request = progress.next_request(2, false).unwrap();
+    assert_eq!(request.failed.len(), 1);
+    assert_eq!(claimed(&mut progress), Some(vec![(at(1), at(3))]));
+}
+
+#[test]
+fn failure_is_not_sent_again_once_its_record_is_back() {
+    let mut progress = with_unconfirmed_failure();
+    progress.add_lent(&[(at(0), at(1))], &[(at(0), 1)]);
+    progress.resume(&assign(0, &[]));
+    assert_eq!(claimed(&mut progress), Some(vec![(at(0), at(3))]));
+    assert!(progress.next_request(2, false).is_none());
 }

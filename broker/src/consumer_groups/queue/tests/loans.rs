@@ -31,6 +31,7 @@ impl World {
             let sent = |offset| offset < to && loan.records.contains(offset);
             let lent = |place: &Place| place.0 == loan.partition && sent(place.1);
             client.failed.retain(|place, _| !lent(place));
+            client.unconfirmed.retain(|place, _| !lent(place));
             let failed = loan.failed.iter().filter(|(offset, _)| sent(*offset));
             let failed = failed.map(|(offset, attempts)| ((loan.partition, *offset), *attempts));
             client.failed.extend(failed);

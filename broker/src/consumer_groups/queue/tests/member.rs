@@ -29,6 +29,8 @@ pub(super) struct FakeMember {
     pub(super) handed_on: BTreeSet<Place>,
     /// How many attempts have failed for records that the member has.
     pub(super) failed: BTreeMap<Place, u32>,
+    /// Failures that no leader has confirmed; `true`: the record is set aside.
+    pub(super) unconfirmed: BTreeMap<Place, bool>,
     /// The records of the request that has no answer.
     pub(super) sent: Option<(u64, BTreeSet<Place>)>,
 }
