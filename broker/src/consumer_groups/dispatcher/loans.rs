@@ -1,0 +1,132 @@
+//! What a work queue asks of the log: records to lend, their keys, and news of more records.
+
+use bytes::Bytes;
+use quorate_protocol::Offset;
+
+use crate::consumer_groups::balance::PartitionKey;
+use crate::consumer_groups::dispatcher::Dispatcher;
+use crate::consumer_groups::events::KeysRead;
+use crate::consumer_groups::events::Loan;
+use crate::consumer_groups::events::LoanResult;
+use crate::consumer_groups::events::QueueEvent;
+use crate::consumer_groups::lending;
+
+/// What a work queue has asked for.
+pub(super) enum Lent {
+    Read {
+        loan: Loan,
+        term: u64,
+        result: LoanResult,
+        frames: Vec<Bytes>,
+    },
+    Keys {
+        partition: PartitionKey,
+        term: u64,
+        from: Offset,
+        read: KeysRead,
+    },
+    Committed {
+        partition: PartitionKey,
+        term: u64,
+    },
+}
+
+impl Dispatcher {
+    pub(super) fn handle_lent(&mut self, lent: Result<Lent, tokio::task::JoinError>) {
+        let now = self.now();
+        match lent {
+            Ok(Lent::Read {
+                loan,
+                term,
+                result,
+                frames,
+            }) => {
+                if self.state.term(loan.partition) == Some(term) {
+                    for frame in frames {
+                        self.send_frame(loan.stream, frame);
+                    }
+                }
+                let event = QueueEvent::Lent { loan, term, result };
+                self.state.take_event(now, event);
+            }
+            Ok(Lent::Keys {
+                partition,
+                term,
+                from,
+                read,
+            }) => {
+                let event = QueueEvent::Keys {
+                    partition,
+                    term,
+                    from,
+                    read,
+                };
+                self.state.take_event(now, event);
+            }
+            Ok(Lent::Committed { partition, term }) => {
+                let known = self.partition(partition);
+                let high_watermark = known.map(|known| *known.high_watermark().borrow());
+                if let Some(high_watermark) = high_watermark {
+                    let event = QueueEvent::Committed {
+                        partition,
+                        term,
+                        high_watermark,
+                    };
+                    self.state.take_event(now, event);
+                }
+            }
+            // A read panics only if the broker has a defect, which the panic reports.
+            Err(_) => {}
+        }
+    }
+
+    /// Reads the records of a loan in a task of its own, so that a slow disk delays no other member.
+    pub(super) fn lend(&mut self, loan: Loan) {
+        let key = loan.partition;
+        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+            // The partition has left this broker, and the member may get records of others.
+            let term = self.state.term(key).unwrap_or_default();
+            let result = LoanResult::Failed;
+            let event = QueueEvent::Lent { loan, term, result };
+            return self.state.take_event(self.now(), event);
+        };
+        self.loans.spawn(async move {
+            let (result, frames) = lending::read(&partition, &loan).await;
+            Lent::Read {
+                loan,
+                term,
+                result,
+                frames,
+            }
+        });
+    }
+
+    pub(super) fn read_keys(&mut self, key: PartitionKey, from: Offset) {
+        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+            return;
+        };
+        self.loans.spawn(async move {
+            Lent::Keys {
+                partition: key,
+                term,
+                from,
+                read: lending::read_keys(&partition, from).await,
+            }
+        });
+    }
+
+    pub(super) fn wait_for_records(&mut self, key: PartitionKey, above: Offset) {
+        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+            return;
+        };
+        let mut high_watermark = partition.high_watermark();
+        self.loans.spawn(async move {
+            // Ends with an error when the partition is closed here.
+            let _closed = high_watermark.wait_for(|end| *end > above).await.is_err();
+            Lent::Committed {
+                partition: key,
+                term,
+            }
+        });
+    }
+}
