@@ -18,6 +18,7 @@ use crate::ids::MemberId;
 use crate::ids::Offset;
 use crate::ids::PartitionId;
 use crate::ids::ProducerEpoch;
+use crate::ids::Term;
 use crate::ids::TopicId;
 use crate::message::bodies;
 use crate::message::messages;
@@ -60,6 +61,13 @@ pub struct GroupSetting {
 pub struct GroupJoined {
     /// All settings of the group.
     pub settings: Bounded<GroupSetting, 16>,
+}
+
+/// Comes before each [`Assign`]. A leader that is cut off may still assign a partition after the next one has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignTerm {
+    /// The term in which the broker leads the partition.
+    pub term: Term,
 }
 
 /// The member owns a partition until it releases it, loses it, or its session ends. In a work queue it may
@@ -202,6 +210,7 @@ messages! {
     Claim: CLAIM v 1,
     Lend: LEND v 1,
     Missed: MISSED v 1,
+    AssignTerm: ASSIGN_TERM v 1,
 }
 
 bodies! {

@@ -82,6 +82,8 @@ wire_code! {
         LOANS_ANSWERED = 0x5A,
         /// Records of a work queue were removed before a member got them.
         MISSED = 0x5B,
+        /// The term of the leader that sends the next assignment.
+        ASSIGN_TERM = 0x5C,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

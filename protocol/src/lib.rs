@@ -120,6 +120,7 @@ pub use cluster::ClusterStatusRequest;
 pub use cluster::PartitionCursor;
 pub use cluster::PartitionHealth;
 pub use consumer_group::Assign;
+pub use consumer_group::AssignTerm;
 pub use consumer_group::Capacity;
 pub use consumer_group::Claim;
 pub use consumer_group::FailedRecord;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::Assign;
+use quorate_protocol::AssignTerm;
 use quorate_protocol::Bounded;
 use quorate_protocol::End;
 use quorate_protocol::ErrorCode;
@@ -19,6 +20,7 @@ use quorate_protocol::Recall;
 use quorate_protocol::Settle;
 use quorate_protocol::SettleLoans;
 use quorate_protocol::Settled;
+use quorate_protocol::Term;
 use quorate_protocol::Text;
 use quorate_protocol::Unassign;
 use quorate_protocol::offset_runs;
@@ -376,7 +378,9 @@ impl Dispatcher {
                 assignment,
                 partition,
             } => {
-                if let Some(assign) = self.assign(assignment, partition) {
+                let term = self.state.term(partition).map(Term::new);
+                if let Some((assign, term)) = self.assign(assignment, partition).zip(term) {
+                    self.send(stream, &AssignTerm { term });
                     self.send(stream, &assign);
                 }
             }

@@ -298,6 +298,7 @@ structs! {
     LoansSettled { decided lost }
     LoansAnswered { assignment passed failed extended }
     Missed { assignment from to }
+    AssignTerm { term }
     PeerHello { min_version max_version features kinds cluster broker storage incarnation starts
         expects purpose feature_level_min feature_level_max now }
     PeerHelloAck { version features kinds broker storage incarnation feature_level_min
@@ -415,6 +416,7 @@ wire_types! {
         Lend: "lend",
         LoansAnswered: "loans_answered",
         Missed: "missed",
+        AssignTerm: "assign_term",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",

@@ -269,5 +269,6 @@ const KNOWN: &[Kind] = &[
     Kind::SETTLED,
     Kind::LEND,
     Kind::LOANS_ANSWERED,
+    Kind::ASSIGN_TERM,
     Kind::MISSED,
 ];

@@ -23,6 +23,7 @@ use quorate_protocol::Offset;
 use quorate_protocol::PartitionId;
 use quorate_protocol::Settle;
 use quorate_protocol::Settled;
+use quorate_protocol::Term;
 use tokio::sync::watch;
 
 use crate::client_handle::ClientHandle;
@@ -302,16 +303,18 @@ impl Assigned {
         state.brokers.entry(broker).or_default().work.subscribe()
     }
 
-    /// A broker assigns a partition.
-    pub(super) fn assign(&self, broker: BrokerId, assign: &Assign) {
+    /// A broker assigns a partition that it leads in this term. After an error the member has to join this broker again.
+    pub(super) fn assign(&self, broker: BrokerId, term: Term, assign: &Assign) -> Result<()> {
         let key = (assign.topic, assign.partition);
         let mut state = self.state.lock();
         if !matches!(state.ending, Ending::No) {
-            return;
+            return Ok(());
         }
+        state.check_term(key, term)?;
         let same = |owned: &&mut OwnedPartition| owned.progress.generation == assign.generation;
         if let Some(owned) = state.partitions.get_mut(&key).filter(same) {
             owned.progress.resume(assign);
+            owned.term = term;
             owned.broker = broker;
             owned.suspended_until = None;
         } else {
@@ -325,11 +328,12 @@ impl Assigned {
                     PartitionSource::Lent(LentRecords::new(&topic, assign.partition, &self.signals))
                 }
             };
-            state.add(broker, assign, topic, source);
+            state.add((broker, term), assign, topic, source);
         }
         state.add_work(broker);
         drop(state);
         self.signals.wake();
+        Ok(())
     }
 
     /// Starts to read a partition. The member owns `others` already, which need buffers too.

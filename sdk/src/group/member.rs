@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::Assign;
+use quorate_protocol::AssignTerm;
 use quorate_protocol::Body;
 use quorate_protocol::Bounded;
 use quorate_protocol::BrokerId;
@@ -27,6 +28,7 @@ use quorate_protocol::Recall;
 use quorate_protocol::Settled;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::StreamType;
+use quorate_protocol::Term;
 use quorate_protocol::Text;
 use quorate_protocol::TopicId;
 use quorate_protocol::Unassign;
@@ -93,6 +95,8 @@ struct Schedule {
     /// When the unanswered ping was sent.
     pinged: Option<Duration>,
     nonce: u64,
+    /// The term of the next Assign frame.
+    term: Term,
     /// What the next Records frame holds.
     lend: Option<Lend>,
     broker_name: Arc<str>,
@@ -205,6 +209,7 @@ impl MemberStream {
             flush_at: None,
             pinged: Some(began),
             nonce: 0,
+            term: Term::default(),
             lend: None,
             broker_name: Arc::clone(&stream.name),
             capacity: None,
@@ -321,9 +326,11 @@ impl MemberStream {
                     self.assigned.confirm_session(self.broker, sent);
                 }
             }
-            Kind::ASSIGN => self
-                .assigned
-                .assign(self.broker, &frame.decode::<Assign>()?),
+            Kind::ASSIGN_TERM => schedule.term = frame.decode::<AssignTerm>()?.term,
+            Kind::ASSIGN => {
+                let assign: Assign = frame.decode()?;
+                self.assigned.assign(self.broker, schedule.term, &assign)?;
+            }
             Kind::RECALL => {
                 let Recall { assignment } = frame.decode()?;
                 self.assigned.recall(self.broker, assignment);

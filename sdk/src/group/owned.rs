@@ -7,6 +7,7 @@ use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Offset;
 use quorate_protocol::PartitionId;
+use quorate_protocol::Term;
 use quorate_protocol::TopicId;
 use tokio::sync::watch;
 
@@ -64,6 +65,8 @@ pub(super) struct OwnedPartition {
     pub(super) source: PartitionSource,
     /// The broker that assigned the partition last.
     pub(super) broker: BrokerId,
+    /// The term in which that broker led the partition.
+    pub(super) term: Term,
     /// Until when the assignment holds if that broker does not confirm it any more. Later signs of life do
     /// not extend it.
     pub(super) suspended_until: Option<Duration>,

@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use quorate_protocol::Assign;
 use quorate_protocol::BrokerId;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupOrder;
+use quorate_protocol::Term;
 use tokio::sync::Notify;
 
 use crate::error::Error;
+use crate::error::Result;
 use crate::group::outage::FAILURES_MAX;
 use crate::group::outage::Outage;
 use crate::group::owned::BrokerSession;
@@ -82,10 +85,22 @@ impl AssignedState {
         }
     }
 
+    /// Refuses an assignment of a leader that another one has replaced. The member would get records that the newer leader gives to
+    /// others, and that leader would not assign the partition a second time.
+    pub(super) fn check_term(&self, key: PartitionKey, term: Term) -> Result<()> {
+        match self.partitions.get(&key).filter(|owned| owned.term > term) {
+            Some(owned) => {
+                let message = format!("{}/{} has a newer leader", owned.topic, key.1);
+                Err(Error::new(ErrorCode::NOT_LEADER, message))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// The member gets a partition that it does not have.
     pub(super) fn add(
         &mut self,
-        broker: BrokerId,
+        (broker, term): (BrokerId, Term),
         assign: &Assign,
         topic: Arc<str>,
         source: PartitionSource,
@@ -97,6 +112,7 @@ impl AssignedState {
             progress: PartitionProgress::new(assign, self.rules.order),
             source,
             broker,
+            term,
             suspended_until: None,
             skipped: false,
         };

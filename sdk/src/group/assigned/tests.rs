@@ -28,7 +28,12 @@ fn own(state: &mut AssignedState) -> u64 {
         failed: Bounded::empty(),
     };
     let lent = LentRecords::new(&topic, assign.partition, &Arc::default());
-    state.add(BROKER, &assign, topic, PartitionSource::Lent(lent));
+    state.add(
+        (BROKER, Term::new(5)),
+        &assign,
+        topic,
+        PartitionSource::Lent(lent),
+    );
     state.periods
 }
 
@@ -41,6 +46,18 @@ fn member_looks_for_new_brokers_once_when_a_leader_is_lost() {
         let notified = state.leader_lost.notified().now_or_never();
         assert_eq!(notified.is_some(), is_first);
     }
+}
+
+#[test]
+fn late_assignment_of_an_earlier_leader_is_refused() {
+    let mut state = AssignedState::new();
+    own(&mut state);
+    let check = |state: &AssignedState, term| state.check_term(PARTITION, Term::new(term));
+    assert!(check(&state, 5).is_ok() && check(&state, 6).is_ok());
+    state.suspend(PARTITION);
+    assert_eq!(check(&state, 4).unwrap_err().code(), ErrorCode::NOT_LEADER);
+    state.remove(PARTITION);
+    assert!(check(&state, 4).is_ok());
 }
 
 #[test]
