@@ -83,6 +83,17 @@ pub(super) struct FaultStep {
     pub(super) pause: Duration,
 }
 
+impl FaultStep {
+    /// Whether none of this many brokers runs during the step.
+    pub(super) fn stops_all(&self, brokers: usize) -> bool {
+        self.faults.iter().any(|fault| match fault {
+            InjectedFault::Kill(some) | InjectedFault::Pause(some) => some.len() == brokers,
+            InjectedFault::Stop(_) => brokers == 1,
+            _ => false,
+        })
+    }
+}
+
 /// Generates steps.
 #[derive(Debug)]
 pub(super) struct FaultPlan {

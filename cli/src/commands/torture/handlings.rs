@@ -43,8 +43,10 @@ pub(super) struct HandledCounts {
     pub(super) again_after_kill: u64,
     /// Handled again because the first member was paused for longer than its session.
     pub(super) again_after_pause: u64,
-    /// Handled again because the first member reached no leader of the partition for its session time.
+    /// Handled again because all brokers were down for most of the first member's session time.
     pub(super) again_after_outage: u64,
+    /// Handled again because the first member reached no leader for its session time, although brokers ran.
+    pub(super) again_without_leader: u64,
 }
 
 /// One time that a member handled a record.
@@ -63,6 +65,8 @@ pub(super) struct Handlings {
     killed: Vec<u32>,
     /// When members were continued after a pause.
     continued: Vec<(u32, Duration)>,
+    /// When all brokers were down.
+    outages: Vec<Range<Duration>>,
 }
 
 impl Handlings {
@@ -90,6 +94,10 @@ impl Handlings {
     /// A member that was paused continues now.
     pub(super) fn note_pause(&mut self, member: u32, now: Duration) {
         self.continued.push((member, now));
+    }
+
+    pub(super) fn note_outage(&mut self, outage: Range<Duration>) {
+        self.outages.push(outage);
     }
 
     /// Adds to the counts, and returns the violations. `kept` has the records that the group must have handled.
@@ -133,9 +141,15 @@ impl Handlings {
         *match first.answer {
             None if self.killed.contains(&first.member) => &mut counts.again_after_kill,
             _ if self.was_paused(first.member, &waited) => &mut counts.again_after_pause,
-            _ => &mut counts.again_after_outage,
+            _ if self.had_outage(&waited) => &mut counts.again_after_outage,
+            _ => &mut counts.again_without_leader,
         } += 1;
         Ok(())
+    }
+
+    fn had_outage(&self, during: &Range<Duration>) -> bool {
+        let mut outages = self.outages.iter();
+        outages.any(|outage| outage.start < during.end && during.start < outage.end)
     }
 
     fn was_paused(&self, member: u32, during: &Range<Duration>) -> bool {
@@ -152,9 +166,11 @@ mod tests {
     use super::*;
 
     /// Checks what members did with the only record, and in which second. Member 1 was killed, member 2 paused until second 12.
-    fn check(events: &[(u32, MemberEvent, u64)]) -> ([u64; 3], Vec<String>) {
+    /// All brokers were down from second 30 to 38.
+    fn check(events: &[(u32, MemberEvent, u64)]) -> ([u64; 4], Vec<String>) {
         let mut handlings = Handlings::default();
         handlings.note_kill(1);
+        handlings.note_outage(Duration::from_secs(30)..Duration::from_secs(38));
         handlings.note_pause(2, Duration::from_secs(12));
         for (member, event, second) in events {
             let line = MemberLine {
@@ -172,6 +188,7 @@ mod tests {
             counts.again_after_kill,
             counts.again_after_pause,
             counts.again_after_outage,
+            counts.again_without_leader,
         ];
         (again, violations)
     }
@@ -179,12 +196,14 @@ mod tests {
     #[test]
     fn repeat_after_a_session_is_counted_by_its_cause() {
         let again = (4, Handled, 11);
-        assert_eq!(check(&[again]), ([0, 0, 0], vec![]));
-        assert_eq!(check(&[again, (1, Handled, 0)]), ([1, 0, 0], vec![]));
-        for (member, counts) in [(2, [0, 1, 0]), (3, [0, 0, 1])] {
+        assert_eq!(check(&[again]), ([0, 0, 0, 0], vec![]));
+        assert_eq!(check(&[again, (1, Handled, 0)]), ([1, 0, 0, 0], vec![]));
+        for (member, counts) in [(2, [0, 1, 0, 0]), (3, [0, 0, 0, 1])] {
             let events = [(member, Handled, 0), again, (member, Lost, 13)];
             assert_eq!(check(&events), (counts, vec![]));
         }
+        let events = [(3, Handled, 29), (3, Lost, 37), (4, Handled, 40)];
+        assert_eq!(check(&events), ([0, 0, 1, 0], vec![]));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Runs the members of a consumer group as processes, and lets them leave, kills them and pauses them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -204,6 +205,11 @@ impl TestGroup {
             Exit::Failed,
             text,
         ))
+    }
+
+    /// All brokers were down during this time since the machine's start.
+    pub(super) fn note_outage(&self, outage: Range<Duration>) {
+        self.history.lock().handlings.note_outage(outage);
     }
 
     /// The faults of the members, by kind.

@@ -162,7 +162,7 @@ impl<'a> RoundRunner<'a> {
             producers.tasks.spawn(producer.run());
         }
         let copies = self.copy_data().await?;
-        self.inject_faults([&mut producers, &mut consumers], time)
+        self.inject_faults([&mut producers, &mut consumers], group.as_ref(), time)
             .await?;
         self.steps.step(
             "settle",
@@ -221,12 +221,14 @@ impl<'a> RoundRunner<'a> {
     async fn inject_faults(
         &mut self,
         mut clients: [&mut ClientTasks; 2],
+        group: Option<&TestGroup>,
         time: Duration,
     ) -> Result<(), Failure> {
         let begin = clock::now();
         while clock::since(begin) < time {
             self.change_version().await?;
             let step = self.plan.step();
+            let since = clock::since_boot();
             for fault in &step.faults {
                 self.report(fault, step.duration)?;
                 self.injector.inject(fault).await?;
@@ -234,6 +236,9 @@ impl<'a> RoundRunner<'a> {
             tokio::time::sleep(step.duration).await;
             for fault in step.faults.iter().rev() {
                 self.injector.undo(fault).await?;
+            }
+            if let Some(group) = group.filter(|_| step.stops_all(self.injector.brokers.len())) {
+                group.note_outage(since..clock::since_boot());
             }
             tokio::time::sleep(step.pause).await;
             self.injector.check()?;

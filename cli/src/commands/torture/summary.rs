@@ -139,8 +139,8 @@ impl Summary {
         output.table(&columns.map(|(name, _)| name), vec![row])?;
         let group = &self.group;
         output.line(format_args!(
-            "consumer groups handled {} messages; again: {} of killed members, {} of paused ones, {} of those that reached no leader",
-            group.handled, group.again_after_kill, group.again_after_pause, group.again_after_outage
+            "consumer groups handled {} messages; again: {} of killed members, {} of paused ones, {} after all brokers were down, {} of members that reached no leader otherwise",
+            group.handled, group.again_after_kill, group.again_after_pause, group.again_after_outage, group.again_without_leader
         ))?;
         for violation in self.violations.iter().take(SHOWN_MAX) {
             output.line(format_args!("  {violation}"))?;
