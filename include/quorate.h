@@ -1028,6 +1028,20 @@ quorate_status_t quorate_batch_derived_id_at(const struct quorate_batch_t *batch
                                              uint8_t *id);
 
 /**
+ * Writes the id of the topic of the record at `index`, counted from 0, to the 16 bytes at `id`. With partition and offset it is
+ * the place of a consumer group's record: a topic that is deleted and created again has another id.
+ * Does not block. Use a batch from one thread at a time.
+ *
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, the batch is not of a consumer group, or `id` is NULL.
+ *
+ * The caller promises:
+ * `id` is NULL or points to 16 bytes.
+ */
+quorate_status_t quorate_batch_topic_id_at(const struct quorate_batch_t *batch,
+                                           size_t index,
+                                           uint8_t *id);
+
+/**
  * Moves a position past the record at `index`, counted from 0, and returns the new text in `*advanced`. Free it with
  * `quorate_string_free`. `position` is a text of this function, or of `quorate_consumer_position` before the batch was taken
  * from that consumer. So a program that has handled a part of a batch can store where it stands. Only the record's partition
@@ -1288,6 +1302,67 @@ quorate_status_t quorate_group_describe(struct quorate_client_t *client,
                                         const char *group,
                                         int32_t timeout_ms,
                                         char **json);
+
+/**
+ * Creates a consumer group before its first member joins, with the `group.*` options of `config`
+ * that all members share, such as "group.order". `config` may be NULL. A group that exists with
+ * these settings is left as it is. If `json` is not NULL, it receives the settings in the format of
+ * `quorate group create --json`. Free it with `quorate_string_free`.
+ * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_ALREADY_EXISTS`: the group has other settings;
+ * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. The
+ * call can be repeated.
+ *
+ * The caller promises:
+ * `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
+ */
+quorate_status_t quorate_group_create(struct quorate_client_t *client,
+                                      const char *group,
+                                      const struct quorate_config_t *config,
+                                      int32_t timeout_ms,
+                                      char **json);
+
+/**
+ * Changes the settings of a consumer group that `config` names, such as "group.retry_attempts_max".
+ * Members that are connected go on with the new ones. "group.order" and "group.from" cannot change.
+ * If `json` is not NULL, it receives the settings in the format of `quorate group set --json`. Free
+ * it with `quorate_string_free`.
+ * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`,
+ * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. The
+ * call can be repeated.
+ *
+ * The caller promises:
+ * `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
+ */
+quorate_status_t quorate_group_alter(struct quorate_client_t *client,
+                                     const char *group,
+                                     const struct quorate_config_t *config,
+                                     int32_t timeout_ms,
+                                     char **json);
+
+/**
+ * Returns where the records are that a consumer group has set aside in `*json`, in the format of
+ * `quorate group aside --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
+ * all topics.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
+ * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+ *
+ * The caller promises:
+ * `group` and `topic` are NULL or NUL-terminated. `json` is NULL or points to memory for a string.
+ */
+quorate_status_t quorate_group_aside(struct quorate_client_t *client,
+                                     const char *group,
+                                     const char *topic,
+                                     int32_t timeout_ms,
+                                     char **json);
 
 /**
  * Lets a consumer group continue at another position: "earliest", "latest", "offset:N", "time:T" or

@@ -11,6 +11,7 @@ use std::time::UNIX_EPOCH;
 
 use quorate::Position;
 use quorate::Record;
+use quorate::TopicId;
 
 use crate::abi::QUORATE_RECORD_LATE;
 use crate::abi::quorate_batch_t;
@@ -37,6 +38,8 @@ pub(crate) struct Batch {
     _texts: Vec<CString>,
     /// None if the records are not of a consumer group.
     open_records: Option<Arc<OpenRecords>>,
+    /// Empty if the records are not of a consumer group.
+    topic_ids: Vec<TopicId>,
 }
 
 // SAFETY: the views point into the other fields, which never change and are dropped together with
@@ -79,6 +82,7 @@ impl Batch {
             _headers: headers,
             _texts: texts.texts,
             open_records: None,
+            topic_ids: Vec::new(),
         }
     }
 
@@ -89,6 +93,7 @@ impl Batch {
         for (view, attempt) in batch.views.iter_mut().zip(attempts) {
             view.attempt = attempt;
         }
+        batch.topic_ids = open_records.topic_ids();
         batch.open_records = Some(open_records);
         batch
     }
@@ -217,14 +222,46 @@ pub unsafe extern "C" fn quorate_batch_derived_id_at(
         let batch = BATCHES.get(batch)?;
         let record = batch.records.get(index);
         let record = record.ok_or_else(|| no_record(index, batch.records.len()))?;
-        if id.is_null() {
-            return Err(Failure::invalid("id is NULL; it must point to 16 bytes"));
-        }
-        let derived = record.derived_id(number).get().to_be_bytes();
         // SAFETY: as the caller promises.
-        unsafe { id.cast::<[u8; 16]>().write_unaligned(derived) };
-        Ok(())
+        unsafe { write_id(id, record.derived_id(number).get()) }
     })
+}
+
+/// Writes the id of the topic of the record at `index`, counted from 0, to the 16 bytes at `id`. With partition and offset it is
+/// the place of a consumer group's record: a topic that is deleted and created again has another id.
+/// Does not block. Use a batch from one thread at a time.
+///
+/// Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, the batch is not of a consumer group, or `id` is NULL.
+///
+/// # Safety
+/// `id` is NULL or points to 16 bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_batch_topic_id_at(
+    batch: *const quorate_batch_t,
+    index: usize,
+    id: *mut u8,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        let batch = BATCHES.get(batch)?;
+        if batch.open_records.is_none() {
+            return Err(Failure::invalid("the batch is not of a consumer group"));
+        }
+        let topic = batch.topic_ids.get(index);
+        let topic = topic.ok_or_else(|| no_record(index, batch.records.len()))?;
+        // SAFETY: as the caller promises.
+        unsafe { write_id(id, topic.get()) }
+    })
+}
+
+/// # Safety
+/// `id` is NULL or points to 16 bytes.
+unsafe fn write_id(id: *mut u8, value: u128) -> Result<(), Failure> {
+    if id.is_null() {
+        return Err(Failure::invalid("id is NULL; it must point to 16 bytes"));
+    }
+    // SAFETY: as the caller promises.
+    unsafe { id.cast::<[u8; 16]>().write_unaligned(value.to_be_bytes()) };
+    Ok(())
 }
 
 /// Moves a position past the record at `index`, counted from 0, and returns the new text in `*advanced`. Free it with

@@ -1,13 +1,18 @@
-//! Lists, describes, moves, redrives and deletes consumer groups.
+//! Creates, lists, describes, changes, moves, redrives and deletes consumer groups.
 
 use std::ffi::c_char;
 
+use quorate::Admin;
+use quorate::ConfigureGroup;
 use quorate::Start;
+use quorate_json::AsideView;
+use quorate_json::ConfiguredGroupView;
 use quorate_json::GroupDescriptionView;
 use quorate_json::GroupsView;
 use quorate_json::ResetView;
 
 use crate::abi::quorate_client_t;
+use crate::abi::quorate_config_t;
 use crate::abi::quorate_status_t;
 use crate::admin::lend_json;
 use crate::admin::mark_unknown_if_abandoned;
@@ -15,6 +20,7 @@ use crate::boundary;
 use crate::boundary::Wait;
 use crate::client::CLIENTS;
 use crate::failure::Failure;
+use crate::settings;
 
 /// Returns all consumer groups in `*json`, in the format of `quorate group list --json`. Free it
 /// with `quorate_string_free`.
@@ -73,6 +79,150 @@ pub unsafe extern "C" fn quorate_group_describe(
         let described = admin.group(group);
         let described = client.executor.wait(wait, &client.closed, described)?;
         out.set(lend_json(&GroupDescriptionView::from(&described))?);
+        Ok(())
+    })
+}
+
+/// # Safety
+/// As for [`quorate_group_create`].
+unsafe fn configure(
+    begin: fn(&Admin, &str) -> ConfigureGroup,
+    (client, group, config): (
+        *mut quorate_client_t,
+        *const c_char,
+        *const quorate_config_t,
+    ),
+    timeout_ms: i32,
+    json: *mut *mut c_char,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        // SAFETY: as the caller promises.
+        let out = unsafe { boundary::out(json, "json") }.ok();
+        if let Some(out) = &out {
+            out.set(std::ptr::null_mut());
+        }
+        let wait = Wait::new(timeout_ms)?.refuse_try()?;
+        let client = CLIENTS.get(client)?;
+        // SAFETY: as the caller promises.
+        let group = unsafe { boundary::text(group, "group") }?;
+        let mut wanted = begin(&client.sdk.admin(), group);
+        for (key, value) in settings::section_options(config, "group")? {
+            wanted = wanted.set(&key, &value);
+        }
+        let stored = client
+            .executor
+            .wait(wait, &client.closed, wanted.into_future());
+        let stored = stored.map_err(|failure| {
+            let hint = "the settings may have been stored; repeat the call";
+            mark_unknown_if_abandoned(failure, hint)
+        })?;
+        if let Some(out) = out {
+            out.set(lend_json(&ConfiguredGroupView::from(&stored))?);
+        }
+        Ok(())
+    })
+}
+
+/// Creates a consumer group before its first member joins, with the `group.*` options of `config`
+/// that all members share, such as "group.order". `config` may be NULL. A group that exists with
+/// these settings is left as it is. If `json` is not NULL, it receives the settings in the format of
+/// `quorate group create --json`. Free it with `quorate_string_free`.
+/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+/// from any thread, but not from a callback.
+///
+/// Errors, with `*json` NULL: `QUORATE_E_ALREADY_EXISTS`: the group has other settings;
+/// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. The
+/// call can be repeated.
+///
+/// # Safety
+/// `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_group_create(
+    client: *mut quorate_client_t,
+    group: *const c_char,
+    config: *const quorate_config_t,
+    timeout_ms: i32,
+    json: *mut *mut c_char,
+) -> quorate_status_t {
+    // SAFETY: as the caller promises.
+    unsafe {
+        configure(
+            Admin::create_group,
+            (client, group, config),
+            timeout_ms,
+            json,
+        )
+    }
+}
+
+/// Changes the settings of a consumer group that `config` names, such as "group.retry_attempts_max".
+/// Members that are connected go on with the new ones. "group.order" and "group.from" cannot change.
+/// If `json` is not NULL, it receives the settings in the format of `quorate group set --json`. Free
+/// it with `quorate_string_free`.
+/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+/// from any thread, but not from a callback.
+///
+/// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`,
+/// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. The
+/// call can be repeated.
+///
+/// # Safety
+/// `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_group_alter(
+    client: *mut quorate_client_t,
+    group: *const c_char,
+    config: *const quorate_config_t,
+    timeout_ms: i32,
+    json: *mut *mut c_char,
+) -> quorate_status_t {
+    // SAFETY: as the caller promises.
+    unsafe {
+        configure(
+            Admin::alter_group,
+            (client, group, config),
+            timeout_ms,
+            json,
+        )
+    }
+}
+
+/// Returns where the records are that a consumer group has set aside in `*json`, in the format of
+/// `quorate group aside --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
+/// all topics.
+/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+/// from any thread, but not from a callback.
+///
+/// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
+/// `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+///
+/// # Safety
+/// `group` and `topic` are NULL or NUL-terminated. `json` is NULL or points to memory for a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_group_aside(
+    client: *mut quorate_client_t,
+    group: *const c_char,
+    topic: *const c_char,
+    timeout_ms: i32,
+    json: *mut *mut c_char,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        // SAFETY: as the caller promises.
+        let out = unsafe { boundary::out(json, "json") }?;
+        out.set(std::ptr::null_mut());
+        let wait = Wait::new(timeout_ms)?.refuse_try()?;
+        let client = CLIENTS.get(client)?;
+        // SAFETY: as the caller promises.
+        let group = unsafe { boundary::text(group, "group") }?;
+        let topic = match topic.is_null() {
+            true => None,
+            // SAFETY: as the caller promises.
+            false => Some(unsafe { boundary::text(topic, "topic") }?),
+        };
+        let admin = client.sdk.admin();
+        let listing = admin.list_aside(group, topic);
+        let aside = client.executor.wait(wait, &client.closed, listing)?;
+        out.set(lend_json(&AsideView::new(group, &aside))?);
         Ok(())
     })
 }

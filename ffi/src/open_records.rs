@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use quorate::ErrorCode;
 use quorate::GroupRecord;
 use quorate::Record;
+use quorate::TopicId;
 use tokio_util::sync::CancellationToken;
 
 use crate::boundary::Wait;
@@ -47,6 +48,13 @@ impl OpenRecords {
         let open = records.iter().flatten();
         open.map(|record| (Record::clone(record), record.attempt()))
             .collect()
+    }
+
+    /// The id of each record's topic.
+    pub(crate) fn topic_ids(&self) -> Vec<TopicId> {
+        let records = self.records.lock();
+        let open = records.iter().flatten();
+        open.map(|record| record.place().topic_id).collect()
     }
 
     /// The record at `index`, for its answer.

@@ -1,5 +1,7 @@
 //! Consumer groups.
 
+use quorate::AsideRecords;
+use quorate::ConfiguredGroup;
 use quorate::GroupDescription;
 use quorate::GroupPartition;
 use quorate::GroupSummary;
@@ -87,6 +89,39 @@ pub struct GroupPartitionView {
     pub member: Option<String>,
     /// Number of records that were set aside.
     pub aside: u64,
+}
+
+/// The output of `quorate group create --json` and `quorate group set --json`.
+#[derive(Debug, Serialize)]
+pub struct ConfiguredGroupView<'a> {
+    /// The group.
+    pub name: &'a str,
+    /// Whether it was created or changed.
+    pub changed: bool,
+    /// What all members share.
+    pub settings: &'a std::collections::BTreeMap<String, String>,
+}
+
+/// The output of `quorate group aside --json`.
+#[derive(Debug, Serialize)]
+pub struct AsideView<'a> {
+    /// The group.
+    pub name: &'a str,
+    /// The number of records that it has set aside.
+    pub total: u64,
+    /// The first 1,024 of them.
+    pub records: Vec<AsideRecordView<'a>>,
+}
+
+/// A record that a group has set aside.
+#[derive(Debug, Serialize)]
+pub struct AsideRecordView<'a> {
+    /// The topic.
+    pub topic: &'a str,
+    /// The partition.
+    pub partition: u32,
+    /// The offset.
+    pub offset: u64,
 }
 
 /// The output of `quorate group reset --json`.
@@ -188,6 +223,33 @@ impl From<&GroupPartition> for GroupPartitionView {
             lag_seconds: at.lag_time.as_secs_f64(),
             member: at.member.map(|member| member.to_string()),
             aside: at.aside,
+        }
+    }
+}
+
+impl<'a> From<&'a ConfiguredGroup> for ConfiguredGroupView<'a> {
+    fn from(group: &'a ConfiguredGroup) -> Self {
+        Self {
+            name: &group.name,
+            changed: group.changed,
+            settings: &group.settings,
+        }
+    }
+}
+
+impl<'a> AsideView<'a> {
+    /// The records that a group has set aside.
+    #[must_use]
+    pub fn new(name: &'a str, aside: &'a AsideRecords) -> Self {
+        let records = aside.records.iter().map(|record| AsideRecordView {
+            topic: &record.topic,
+            partition: record.partition.get(),
+            offset: record.offset.get(),
+        });
+        Self {
+            name,
+            total: aside.total,
+            records: records.collect(),
         }
     }
 }

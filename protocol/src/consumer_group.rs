@@ -56,7 +56,7 @@ pub struct GroupSetting {
     pub value: Text<160>,
 }
 
-/// The member has joined.
+/// The member has joined. The broker sends this again when the settings change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupJoined {
     /// All settings of the group.

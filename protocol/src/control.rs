@@ -48,6 +48,10 @@ wire_code! {
         CHANGE_GROUP = 26,
         /// Answer for records of a work queue that another program has, by their receipts.
         SETTLE_LOANS = 27,
+        /// Create a consumer group, or change its settings.
+        SET_GROUP = 28,
+        /// The records that a consumer group has set aside in the partitions that the broker leads.
+        LIST_ASIDE = 29,
         /// Status of the cluster.
         CLUSTER_STATUS = 32,
         /// Change the cluster.

@@ -156,6 +156,44 @@ pub struct MovedPosition {
     pub to: Offset,
 }
 
+/// Creates a consumer group, or changes its settings. Any broker accepts this.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetGroup {
+    /// Name of the group.
+    pub name: Text<128>,
+    /// The settings that differ from the defaults, or that change.
+    pub settings: Bounded<GroupSetting, 16>,
+    /// Whether to create the group. If it exists, it must have these settings.
+    pub create: bool,
+}
+
+/// The reply to [`SetGroup`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupSet {
+    /// Whether the group was created or changed.
+    pub changed: bool,
+    /// All settings of the group.
+    pub settings: Bounded<GroupSetting, 16>,
+}
+
+/// Asks for the records that a consumer group has set aside.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListAside {
+    /// Name of the group.
+    pub name: Text<128>,
+    /// The topic; empty = all that the group has consumed.
+    pub topic: Text<128>,
+}
+
+/// The reply to [`ListAside`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AsideList {
+    /// The first records, in the order of topic, partition and offset.
+    pub records: Bounded<(PartitionCursor, Offset), 1024>,
+    /// The number of all such records.
+    pub total: u64,
+}
+
 bodies! {
     ListGroups,
     GroupList,
@@ -163,4 +201,8 @@ bodies! {
     GroupDescription,
     ChangeGroup,
     GroupChanged,
+    SetGroup,
+    GroupSet,
+    ListAside,
+    AsideList,
 }

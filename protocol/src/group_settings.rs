@@ -51,6 +51,8 @@ pub struct GroupSettings {
     pub dead_letter: Text<{ TopicName::LEN_MAX }>,
     /// Delete records from the topic once all groups that have a position there are done with them.
     pub release: bool,
+    /// Whether each member prefers its topics in the order in which it has named them.
+    pub priority: bool,
 }
 
 impl Default for GroupSettings {
@@ -62,6 +64,7 @@ impl Default for GroupSettings {
             retry_backoff_ms: 1_000,
             dead_letter: Text::clipped(""),
             release: false,
+            priority: false,
         }
     }
 }
@@ -74,14 +77,17 @@ pub struct GroupSettingError {
     why: String,
 }
 
-const NAMES: [&str; 6] = [
+const NAMES: [&str; 7] = [
     "order",
     "from",
     "retry_attempts_max",
     "retry_backoff_ms",
     "dead_letter",
     "release",
+    "priority",
 ];
+/// What a group keeps as long as it exists: its positions were stored with these.
+const FIXED: [&str; 2] = ["order", "from"];
 const ATTEMPTS_MAX: u64 = 1_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -130,13 +136,8 @@ impl GroupSettings {
                         .to_text(),
                 };
             }
-            "release" => {
-                self.release = match value {
-                    "true" => true,
-                    "false" => false,
-                    _ => return Err(refused(format!("`{value}` is neither `true` nor `false`"))),
-                };
-            }
+            "release" => self.release = flag(value).map_err(refused)?,
+            "priority" => self.priority = flag(value).map_err(refused)?,
             _ => {
                 let similar = similar_names(name, NAMES);
                 let hint = match similar.first() {
@@ -158,14 +159,16 @@ impl GroupSettings {
             "retry_backoff_ms" => self.retry_backoff_ms.to_string(),
             "dead_letter" => self.dead_letter.to_string(),
             "release" => self.release.to_string(),
+            "priority" => self.priority.to_string(),
             _ => return None,
         })
     }
 
-    /// All settings as texts, but `dead_letter` and `release` only if they are set.
+    /// All settings as texts, but `dead_letter`, `release` and `priority` only if they are set.
     pub fn to_texts(&self) -> Bounded<GroupSetting, 16> {
         let texts = NAMES.iter().filter_map(|name| {
-            let is_set = |value: &String| !value.is_empty() && (*name != "release" || self.release);
+            let is_set =
+                |value: &String| !value.is_empty() && (*name == "dead_letter" || value != "false");
             let value = self.get(name).filter(is_set)?;
             Some(GroupSetting {
                 name: Text::clipped(name),
@@ -184,6 +187,34 @@ impl GroupSettings {
             self.set(name.as_str(), value.as_str())?;
         }
         Ok(())
+    }
+
+    /// Whether `quorate group set` can change the setting of this name.
+    pub fn can_change(name: &str) -> bool {
+        !FIXED.contains(&name)
+    }
+
+    /// The settings of an existing group after these changes.
+    ///
+    /// # Errors
+    /// One of them is unknown or not valid, or cannot change.
+    pub fn changed(&self, changes: &[GroupSetting]) -> Result<Self, GroupSettingError> {
+        let mut changed = self.clone();
+        changed.apply(changes)?;
+        let differs = |name: &&str| changed.get(name) != self.get(name);
+        let Some(name) = FIXED.into_iter().find(differs) else {
+            return Ok(changed);
+        };
+        let why = match name {
+            "from" => {
+                "it matters only when a group is created; `quorate group reset` moves the group"
+            }
+            _ => "it cannot change; delete the group, or use another name",
+        };
+        Err(GroupSettingError {
+            name: name.to_owned(),
+            why: why.to_owned(),
+        })
     }
 }
 
@@ -236,6 +267,11 @@ fn parse_start(value: &str) -> Result<GroupStart, String> {
     })
 }
 
+fn flag(value: &str) -> Result<bool, String> {
+    let refused = |_| format!("`{value}` is neither `true` nor `false`");
+    value.parse().map_err(refused)
+}
+
 fn number(value: &str, min: u64, max: u64) -> Result<u64, String> {
     let parsed: Option<u64> = value.parse().ok();
     parsed
@@ -265,6 +301,7 @@ mod tests {
             ("retry_attempts_max", "3"),
             ("retry_backoff_ms", "2s"),
             ("release", "true"),
+            ("priority", "true"),
         ] {
             settings.set(name, value).unwrap();
         }
@@ -272,6 +309,19 @@ mod tests {
         let mut again = GroupSettings::default();
         again.apply(&settings.to_texts()).unwrap();
         assert_eq!(again, settings);
+    }
+
+    #[test]
+    fn order_and_start_of_a_group_do_not_change() {
+        let changed = |name, value| {
+            let (name, value) = (Text::clipped(name), Text::clipped(value));
+            let changed = GroupSettings::default().changed(&[GroupSetting { name, value }]);
+            changed.map_err(|error| error.to_string())
+        };
+        assert!(changed("priority", "true").unwrap().priority);
+        assert_eq!(changed("order", "partition"), Ok(GroupSettings::default()));
+        assert!(changed("order", "key").unwrap_err().contains("cannot"));
+        assert!(changed("from", "latest").unwrap_err().contains("reset"));
     }
 
     #[test]

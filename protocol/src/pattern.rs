@@ -2,6 +2,9 @@
 
 use crate::name::TopicName;
 
+/// One in so many choices of a member with `group.priority` prefers a topic other than its first.
+const PRIORITY_ROUND: u64 = 16;
+
 /// Names and patterns of topics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicPatterns(Vec<String>);
@@ -26,6 +29,25 @@ impl TopicPatterns {
     /// Whether one of them matches the name of a topic.
     pub fn match_topic(&self, topic: &str) -> bool {
         self.0.iter().any(|pattern| matches_pattern(pattern, topic))
+    }
+
+    /// The index of the first one that matches the name of a topic.
+    pub fn position(&self, topic: &str) -> Option<usize> {
+        let mut patterns = self.0.iter();
+        patterns.position(|pattern| matches_pattern(pattern, topic))
+    }
+
+    /// How a member with `group.priority` ranks the topics at this [position](Self::position), from 0 for those that it takes first.
+    /// `turn` counts its choices. Each sixteenth one prefers a later position, so that no topic waits for ever.
+    pub fn rank(&self, position: usize, turn: u64) -> usize {
+        let count = self.0.len().max(1);
+        let round = usize::try_from(turn / PRIORITY_ROUND).unwrap_or_default();
+        let later = round.checked_rem(count - 1).map(|later| later + 1);
+        let preferred = later.filter(|_| turn % PRIORITY_ROUND == PRIORITY_ROUND - 1);
+        match preferred == Some(position) {
+            true => 0,
+            false => position + usize::from(preferred.is_some()),
+        }
     }
 
     /// The texts.
@@ -83,6 +105,19 @@ mod tests {
         ] {
             assert!(!matches_pattern(pattern, name), "{pattern} {name}");
         }
+    }
+
+    #[test]
+    fn later_topics_share_each_sixteenth_turn() {
+        let topics = TopicPatterns::new(["urgent", "mail.*", "*"].into_iter()).unwrap();
+        assert_eq!(topics.position("mail.eu"), Some(1));
+        let mut chosen = [0; 3];
+        for turn in 0..64 {
+            chosen[(0..3).min_by_key(|at| topics.rank(*at, turn)).unwrap()] += 1;
+        }
+        assert_eq!(chosen, [60, 2, 2]);
+        let only = TopicPatterns::new(["jobs"].into_iter()).unwrap();
+        assert_eq!(only.rank(0, 15), 0);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_protocol::AsideList;
 use quorate_protocol::Bounded;
 use quorate_protocol::ChangeGroup;
 use quorate_protocol::ConsumerGroupId;
@@ -17,9 +18,11 @@ use quorate_protocol::GroupList;
 use quorate_protocol::GroupMember;
 use quorate_protocol::GroupPartition;
 use quorate_protocol::GroupSummary;
+use quorate_protocol::ListAside;
 use quorate_protocol::ListGroups;
 use quorate_protocol::MovedPosition;
 use quorate_protocol::Offset;
+use quorate_protocol::PartitionCursor;
 use quorate_protocol::PartitionId;
 use quorate_protocol::Start;
 use quorate_protocol::Text;
@@ -36,8 +39,9 @@ use crate::metadata::ConsumerGroup;
 use crate::metadata::Metadata;
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
+use crate::partition::cursors::GroupCursor;
 
-/// Groups, and partitions, in one reply.
+/// Groups, partitions or records in one reply.
 const PAGE: usize = 1_024;
 
 impl ConsumerGroups {
@@ -123,6 +127,36 @@ impl ConsumerGroups {
             partitions: Bounded::clipped(partitions),
             more,
         })
+    }
+
+    /// The records that a group has set aside and that are still in their topics.
+    ///
+    /// # Errors
+    /// There is no such group.
+    pub(crate) fn list_aside(&self, wanted: &ListAside) -> Result<AsideList, GroupError> {
+        let group = self.group(wanted.name.as_str())?;
+        let topic = wanted.topic.as_str();
+        let mut led = self.shared.parts.partitions.led();
+        led.retain(|partition| topic.is_empty() || place(partition).0 == topic);
+        led.sort_by(|one, other| place(one).cmp(&place(other)));
+        let (mut records, mut total) = (Vec::new(), 0);
+        for partition in led {
+            let (log_start, _) = range(&partition);
+            let at = PartitionCursor {
+                topic: partition.spec().name.to_text(),
+                partition: partition.spec().partition,
+            };
+            let cursors = partition.cursors().read();
+            let cursor = cursors.get(group.id).into_iter();
+            for (from, to) in cursor.flat_map(GroupCursor::aside_ranges) {
+                let from = from.max(log_start);
+                total += to.distance_from(from);
+                let listed = (from.get()..to.get()).take(PAGE - records.len());
+                records.extend(listed.map(|offset| (at.clone(), Offset::new(offset))));
+            }
+        }
+        let records = Bounded::clipped(records);
+        Ok(AsideList { records, total })
     }
 
     /// Deletes a group through `metadata`, or lets it continue at another position.

@@ -13,6 +13,7 @@ use quorate_protocol::AssignTerm;
 use quorate_protocol::Bounded;
 use quorate_protocol::End;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupJoined;
 use quorate_protocol::GroupOrder;
 use quorate_protocol::Message;
 use quorate_protocol::Offset;
@@ -190,8 +191,32 @@ impl Dispatcher {
         while self.inputs.recv().await.is_some() {}
     }
 
-    /// Reads which partitions there are, and which of them this broker leads.
+    fn settings(&self) -> GroupJoined {
+        let settings = self.group.settings.to_texts();
+        GroupJoined { settings }
+    }
+
+    /// Takes over the settings of the group if they were changed, and tells the members.
+    fn refresh_settings(&mut self) {
+        let topology = self.groups.shared.parts.metadata.topology();
+        let current = topology.consumer_group(&self.group.name);
+        let is_changed = |group: &&Arc<ConsumerGroup>| {
+            group.id == self.group.id && group.settings != self.group.settings
+        };
+        let Some(group) = current.filter(is_changed) else {
+            return;
+        };
+        self.group = Arc::clone(group);
+        self.state.set_settings(&group.settings);
+        let frame = self.settings().to_frame();
+        for stream in self.frames.keys().copied().collect::<Vec<_>>() {
+            self.send_frame(stream, frame.clone());
+        }
+    }
+
+    /// Reads the settings, which partitions there are, and which of them this broker leads.
     fn refresh(&mut self) {
+        self.refresh_settings();
         let parts = &self.groups.shared.parts;
         let topology = parts.metadata.topology();
         let mut cluster = Vec::new();
@@ -260,14 +285,7 @@ impl Dispatcher {
                 frames,
                 answer,
             } => {
-                let (member, client) = (joining.member, joining.client.clone());
-                let joined = self.state.join(now, joining);
-                if let Ok(stream) = joined {
-                    self.frames.insert(stream, frames);
-                    let group = &self.group.name;
-                    tracing::info!(group, %member, client, "member joined the consumer group");
-                    self.refresh();
-                }
+                let joined = self.join(now, joining, frames);
                 // The client may have gone meanwhile.
                 if answer.send(joined).is_err()
                     && let Ok(stream) = joined
@@ -326,6 +344,22 @@ impl Dispatcher {
                 self.state.change(self.last_move, partition, change);
             }
         }
+    }
+
+    fn join(
+        &mut self,
+        now: Duration,
+        joining: Joining,
+        frames: mpsc::Sender<Bytes>,
+    ) -> Result<StreamNumber, JoinRefusal> {
+        let (member, client) = (joining.member, joining.client.clone());
+        let stream = self.state.join(now, joining)?;
+        self.refresh();
+        self.frames.insert(stream, frames);
+        self.send(stream, &self.settings());
+        let group = &self.group.name;
+        tracing::info!(group, %member, client, "member joined the consumer group");
+        Ok(stream)
     }
 
     /// Returns the records that the member does not have, if that is known. `stored` gets the result then.

@@ -7,10 +7,10 @@
 
 mod answers;
 mod sessions;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
@@ -36,15 +36,12 @@ use crate::consumer_groups::members::Members;
 use crate::consumer_groups::queue_partition::OpenWork;
 use crate::consumer_groups::queue_partition::QueuePartition;
 use crate::consumer_groups::sharing::Sharing;
-use crate::consumer_groups::workers::LoanLimits;
 use crate::consumer_groups::workers::Worker;
 use crate::partition::cursors::CursorChange;
 
 /// The work queue of one group on one broker.
 #[derive(Debug)]
 pub(super) struct WorkQueue {
-    /// After how many failed attempts this broker sets a record aside; 0 = never.
-    attempts_max: u32,
     settings: GroupSettings,
     members: Members,
     workers: BTreeMap<StreamNumber, Worker>,
@@ -67,11 +64,6 @@ pub(super) struct WorkQueue {
 impl WorkQueue {
     pub(super) fn new(settings: &GroupSettings) -> Self {
         Self {
-            // With a dead-letter topic, the next member publishes the copy and sets the record aside.
-            attempts_max: match settings.dead_letter.is_empty() {
-                true => settings.retry_attempts_max,
-                false => 0,
-            },
             settings: settings.clone(),
             members: Members::default(),
             workers: BTreeMap::new(),
@@ -86,6 +78,15 @@ impl WorkQueue {
         }
     }
 
+    /// After how many failed attempts this broker sets a record aside; 0 = never. With a dead-letter topic, the next member publishes
+    /// the copy and sets the record aside.
+    fn attempts_max(&self) -> u32 {
+        match self.settings.dead_letter.is_empty() {
+            true => self.settings.retry_attempts_max,
+            false => 0,
+        }
+    }
+
     fn answer(&mut self, stream: StreamNumber, request: u64, code: ErrorCode) {
         self.actions.push(Action::Answer {
             stream,
@@ -96,8 +97,9 @@ impl WorkQueue {
 
     /// A member has left in order, and has no records any more.
     fn forget(&mut self, id: MemberId) {
+        let attempts_max = self.attempts_max();
         for (key, partition) in &mut self.partitions {
-            if partition.forget(id, true, self.attempts_max) {
+            if partition.forget(id, true, attempts_max) {
                 self.changed.insert(*key);
             }
         }
@@ -125,12 +127,13 @@ impl WorkQueue {
             return Err(ErrorCode::INVALID_ARGUMENT);
         }
         let freed = self.take_answers(now, (id, key), settle);
+        let attempts_max = self.attempts_max();
         let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
         if let Some(worker) = self.workers.get_mut(&stream) {
             worker.give_back(freed);
         }
         if settle.release {
-            partition.forget(id, true, self.attempts_max);
+            partition.forget(id, true, attempts_max);
             if let Some(member) = self.members.of_mut(stream) {
                 member.assignments.remove(&settle.assignment);
             }
@@ -221,88 +224,6 @@ impl WorkQueue {
             self.timers.insert((due, key));
         }
     }
-
-    /// Lends what is ready to the members that have room.
-    fn lend(&mut self, now: Duration) {
-        if self.ready.is_empty() {
-            return;
-        }
-        let hungry = self.workers.iter().filter(|(_, worker)| worker.room() > 0);
-        let hungry = hungry.map(|(stream, worker)| (worker.turn(), *stream));
-        let mut hungry: Vec<_> = hungry.collect();
-        hungry.sort_unstable();
-        let shares = u64::try_from(hungry.len() * 2).unwrap_or(u64::MAX);
-        for (_, stream) in hungry {
-            if self.ready.is_empty() {
-                break;
-            }
-            let last = self.workers.get(&stream).map(|worker| worker.last);
-            let last = last.unwrap_or_default();
-            let later = self.ready.range((Bound::Excluded(last), Bound::Unbounded));
-            let keys = later.chain(self.ready.range(..=last));
-            let keys: Vec<PartitionKey> = keys.copied().collect();
-            for key in keys {
-                if self.lend_to(now, stream, key, shares) {
-                    break;
-                }
-            }
-        }
-    }
-
-    /// Lends records of one partition to a member. Returns whether that was possible.
-    fn lend_to(
-        &mut self,
-        now: Duration,
-        stream: StreamNumber,
-        key: PartitionKey,
-        shares: u64,
-    ) -> bool {
-        let id = self.members.id_of(stream);
-        let member = id.and_then(|id| Some((id, self.members.get(id)?)));
-        let (Some((id, member)), Some(partition), Some(worker)) = (
-            member,
-            self.partitions.get_mut(&key),
-            self.workers.get_mut(&stream),
-        ) else {
-            return false;
-        };
-        if !member.joining.topics.match_topic(&partition.topic) {
-            return false;
-        }
-        let Some(holder) = partition.holders.get(&id).filter(|holder| holder.stored) else {
-            if partition.add_holder(id, member.joining.session) {
-                self.changed.insert(key);
-            }
-            return false;
-        };
-        let Some(told) = holder.told.filter(|_| holder.answered) else {
-            return false;
-        };
-        let limits = LoanLimits {
-            room: worker.room(),
-            share: (partition.shared() / shares).max(1),
-            has_none: worker.lent == 0,
-        };
-        let Some((records, alone)) = partition.next_loan(limits) else {
-            return false;
-        };
-        let failed = partition.lend(id, &records);
-        self.last_loan += 1;
-        worker.lend(self.last_loan, key, records.len(), alone);
-        self.actions.push(Action::Lend(Loan {
-            stream,
-            assignment: told.number,
-            partition: key,
-            records,
-            failed,
-            bytes_max: worker.bytes_left(),
-        }));
-        if !partition.has_work(now) {
-            self.ready.remove(&key);
-            self.changed.insert(key);
-        }
-        true
-    }
 }
 
 impl Sharing for WorkQueue {
@@ -357,6 +278,10 @@ impl Sharing for WorkQueue {
         wanted: &SettleLoans,
     ) -> Option<Vec<Offset>> {
         self.settle_received(now, request, wanted)
+    }
+
+    fn set_settings(&mut self, settings: &GroupSettings) {
+        self.settings.clone_from(settings);
     }
 
     fn take_event(&mut self, now: Duration, event: QueueEvent) {

@@ -57,6 +57,8 @@ pub(super) struct OpenWork {
 pub(super) struct QueuePartition {
     pub(super) topic: String,
     pub(super) term: u64,
+    /// The number of the last loan of its records.
+    pub(super) last_loan: u64,
     /// None until the group has a position.
     pub(super) generation: Option<Generation>,
     /// Records that no member has and that do not wait.
@@ -93,6 +95,7 @@ impl QueuePartition {
         let mut partition = Self {
             topic: String::new(),
             term: led.term,
+            last_loan: 0,
             generation: cursor.map(GroupCursor::generation),
             free: FreeRecords::default(),
             aside: RangeSet::default(),

@@ -14,10 +14,8 @@ use quorate_protocol::ConsumerGroupId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupId;
 use quorate_protocol::GroupJoin;
-use quorate_protocol::GroupJoined;
 use quorate_protocol::GroupOrder;
 use quorate_protocol::GroupParams;
-use quorate_protocol::Message;
 use quorate_protocol::Settle;
 use quorate_protocol::TopicPatterns;
 use quorate_protocol::offset_ranges;
@@ -197,11 +195,6 @@ impl ConsumerGroups {
         if group.settings.order != GroupOrder::Partition {
             self.refuse_compacted(&topics)?;
         }
-        let joined = GroupJoined {
-            settings: group.settings.to_texts(),
-        };
-        // The channel is new, so this is the first frame.
-        let _closed = frames.try_send(joined.to_frame()).is_err();
         let joining = Joining {
             member: params.member,
             epoch: params.epoch,

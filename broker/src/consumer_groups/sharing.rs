@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupSettings;
 use quorate_protocol::Offset;
 use quorate_protocol::Settle;
 use quorate_protocol::SettleLoans;
@@ -57,6 +58,9 @@ pub(super) trait Sharing: Send {
     ) -> Option<Vec<Offset>> {
         None
     }
+
+    /// The settings of the group were changed. The order stays.
+    fn set_settings(&mut self, _settings: &GroupSettings) {}
 
     /// Takes an event that only a work queue has.
     fn take_event(&mut self, _now: Duration, _event: QueueEvent) {}

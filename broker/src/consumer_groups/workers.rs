@@ -32,6 +32,8 @@ pub(super) struct Worker {
     pub(super) last: PartitionKey,
     /// The number of its last loan.
     last_loan: u64,
+    /// How many loans it has got.
+    pub(super) loans: u64,
 }
 
 impl Worker {
@@ -56,6 +58,7 @@ impl Worker {
     /// It gets records, which are now read, as the loan with this number. `alone`: it must have no others.
     pub(super) fn lend(&mut self, loan: u64, key: PartitionKey, records: u64, alone: bool) {
         self.lent += records;
+        self.loans += 1;
         (self.reading, self.alone) = (true, alone);
         (self.last, self.last_loan) = (key, loan);
     }

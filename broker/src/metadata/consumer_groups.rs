@@ -1,10 +1,12 @@
-//! Creates and deletes consumer groups.
+//! Creates, changes and deletes consumer groups.
 
 use std::sync::Arc;
 
 use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupSet;
 use quorate_protocol::GroupSetting;
 use quorate_protocol::GroupSettings;
+use quorate_protocol::SetGroup;
 use quorate_protocol::TopicName;
 
 use crate::metadata::error::MetadataError;
@@ -13,6 +15,7 @@ use crate::metadata::state::command::Command;
 use crate::metadata::state::consumer_groups::ConsumerGroup;
 use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::consumer_groups::unknown_group;
+use crate::metadata::state::effect::Effect;
 
 impl Metadata {
     /// The consumer group of this name; creates it with these settings if there is none.
@@ -51,6 +54,44 @@ impl Metadata {
         };
         check_settings(&group, expected)?;
         Ok(group)
+    }
+
+    /// Creates a consumer group, or changes its settings.
+    ///
+    /// # Errors
+    /// A setting is not valid or cannot change, the group to change does not exist, the one to create exists with other settings, or
+    /// the change was not committed.
+    pub async fn set_consumer_group(&self, wanted: &SetGroup) -> Result<GroupSet, MetadataError> {
+        let name = wanted.name.as_str();
+        let before = self.topology().consumer_group(name).cloned();
+        let after = match wanted.create {
+            true => self.consumer_group(name, &wanted.settings).await?,
+            false => self.alter_consumer_group(name, &wanted.settings).await?,
+        };
+        Ok(GroupSet {
+            changed: before.as_ref() != Some(&after),
+            settings: after.settings.to_texts(),
+        })
+    }
+
+    async fn alter_consumer_group(
+        &self,
+        name: &str,
+        changes: &[GroupSetting],
+    ) -> Result<Arc<ConsumerGroup>, MetadataError> {
+        self.require_feature_level(2).await?;
+        let command = Command::Group(GroupCommand::Alter {
+            name: name.to_owned(),
+            changes: changes.to_vec(),
+        });
+        if let Effect::Applied { epoch } = self.propose(command).await? {
+            let mut topology = self.watch();
+            // The sender lives as long as `self`, so the wait cannot fail.
+            let applied = topology.wait_for(|topology| topology.epoch() >= epoch);
+            drop(applied.await);
+        }
+        let group = self.topology().consumer_group(name).cloned();
+        group.ok_or_else(|| unknown_group(name))
     }
 
     /// Deletes a consumer group. Its positions are removed from the partitions afterwards.
@@ -97,9 +138,12 @@ fn check_settings(group: &ConsumerGroup, expected: &[GroupSetting]) -> Result<()
             .map_err(|error| MetadataError::invalid(error.to_string()))?;
         let (has, wants) = (group.settings.get(name.as_str()), wanted.get(name.as_str()));
         if has != wants {
+            let other_way = match GroupSettings::can_change(name.as_str()) {
+                true => "change it with `quorate group set`",
+                false => "use another group",
+            };
             let detail = format!(
-                "the consumer group {} has {name} = {}, not {}: join without this setting, or use \
-                 another group",
+                "the consumer group {} has {name} = {}, not {}: leave this setting out, or {other_way}",
                 group.name,
                 has.unwrap_or_default(),
                 wants.unwrap_or_default()

@@ -15,6 +15,7 @@ use quorate_protocol::EndAccessTrial;
 use quorate_protocol::JoinAsBroker;
 use quorate_protocol::Op;
 use quorate_protocol::Request;
+use quorate_protocol::SetGroup;
 use quorate_protocol::TryAccessRules;
 use quorate_protocol::WithdrawJoinToken;
 use quorate_protocol::quantity::counted;
@@ -52,12 +53,7 @@ pub(super) fn requested_change(request: &Request) -> Option<RequestedChange> {
             let name = wanted.name.as_str();
             (!wanted.dry_run).then(|| RequestedChange::new("topic.delete_records", name, ""))
         }
-        Op::CHANGE_GROUP => {
-            let wanted: ChangeGroup = parse(request)?;
-            let action = format!("group.{:?}", wanted.kind).to_ascii_lowercase();
-            let (group, topic) = (wanted.name.as_str(), wanted.topic.as_str());
-            (!wanted.dry_run).then(|| RequestedChange::new(action, group, topic))
-        }
+        Op::CHANGE_GROUP | Op::SET_GROUP => group_change(request),
         Op::CLUSTER_CHANGE => cluster_change(&parse(request)?),
         Op::JOIN_CLUSTER => Some(RequestedChange::new("certificate.issue", "", "")),
         Op::RENEW_CERTIFICATE => Some(RequestedChange::new("certificate.renew", "", "")),
@@ -109,6 +105,24 @@ fn topic_change(request: &Request) -> Option<RequestedChange> {
         }
     };
     (!dry_run).then_some(change)
+}
+
+fn group_change(request: &Request) -> Option<RequestedChange> {
+    if request.op == Op::CHANGE_GROUP {
+        let wanted: ChangeGroup = parse(request)?;
+        let action = format!("group.{:?}", wanted.kind).to_ascii_lowercase();
+        let (group, topic) = (wanted.name.as_str(), wanted.topic.as_str());
+        return (!wanted.dry_run).then(|| RequestedChange::new(action, group, topic));
+    }
+    let wanted: SetGroup = parse(request)?;
+    let action = match wanted.create {
+        true => "group.create",
+        false => "group.alter",
+    };
+    let settings = wanted.settings.iter();
+    let settings = settings.map(|one| format!("{}={}", one.name.as_str(), one.value.as_str()));
+    let detail = settings.collect::<Vec<_>>().join(" ");
+    Some(RequestedChange::new(action, wanted.name.as_str(), detail))
 }
 
 fn credential_change(request: &Request) -> Option<RequestedChange> {

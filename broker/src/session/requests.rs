@@ -20,6 +20,7 @@ use quorate_protocol::DescribeGroup;
 use quorate_protocol::DescribeTopic;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::InitProducer;
+use quorate_protocol::ListAside;
 use quorate_protocol::ListGroups;
 use quorate_protocol::ListTopics;
 use quorate_protocol::MetadataReply;
@@ -30,6 +31,7 @@ use quorate_protocol::RecordsDeleted;
 use quorate_protocol::RenewCertificate;
 use quorate_protocol::Reply;
 use quorate_protocol::Request;
+use quorate_protocol::SetGroup;
 use quorate_protocol::SettleLoans;
 use quorate_protocol::Start;
 use quorate_protocol::Text;
@@ -98,6 +100,7 @@ pub(super) async fn answer(
                 | Op::DELETE_RECORDS
                 | Op::CLUSTER_CHANGE
                 | Op::CHANGE_GROUP
+                | Op::SET_GROUP
                 | Op::SETTLE_LOANS
                 | Op::CHANGE_ACCESS_RULES
                 | Op::CREATE_JOIN_TOKEN
@@ -156,6 +159,8 @@ async fn execute(running: &Running<'_>, request: &Request) -> Result<Bytes, Refu
         Op::LIST_GROUPS => list_groups(session, &parse(request)?).await,
         Op::DESCRIBE_GROUP => describe_group(session, &parse(request)?).await,
         Op::CHANGE_GROUP => change_group(running, &parse(request)?).await,
+        Op::SET_GROUP => set_group(running, &parse(request)?).await,
+        Op::LIST_ASIDE => list_aside(session, &parse(request)?),
         Op::SETTLE_LOANS => settle_loans(session, parse(request)?).await,
         Op::CLUSTER_STATUS => cluster_status(session, &parse(request)?).await,
         Op::CLUSTER_CHANGE => change_cluster(running, &parse(request)?).await,
@@ -392,6 +397,24 @@ async fn describe_group(session: &Arc<Session>, wanted: &DescribeGroup) -> Resul
     session.check_permission(Operation::DescribeCluster)?;
     let groups = session.service().consumer_groups();
     Ok(groups.describe(wanted).await?.to_bytes())
+}
+
+fn list_aside(session: &Arc<Session>, wanted: &ListAside) -> Result<Bytes, Refusal> {
+    session.check_permission(Operation::DescribeCluster)?;
+    let groups = session.service().consumer_groups();
+    Ok(groups.list_aside(wanted)?.to_bytes())
+}
+
+async fn set_group(running: &Running<'_>, wanted: &SetGroup) -> Result<Bytes, Refusal> {
+    let (session, request) = (running.session, running.number);
+    // The settings hold for every topic that the group consumes.
+    session.check_topic(Operation::ManageGroup, "*")?;
+    let set = running.metadata.set_consumer_group(wanted).await?;
+    if set.changed {
+        let group = wanted.name.as_str();
+        tracing::info!(session = %session.id(), request, group, "settings of the consumer group stored");
+    }
+    Ok(set.to_bytes())
 }
 
 async fn change_group(running: &Running<'_>, wanted: &ChangeGroup) -> Result<Bytes, Refusal> {

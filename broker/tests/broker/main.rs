@@ -21,6 +21,7 @@ mod faults;
 mod filter;
 mod folder;
 mod greeting;
+mod group_settings;
 mod groups;
 mod joining;
 mod journal;

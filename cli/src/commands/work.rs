@@ -202,6 +202,7 @@ impl Handler {
         Command::new(program)
             .args(arguments)
             .env("QUORATE_TOPIC", &*record.topic)
+            .env("QUORATE_TOPIC_ID", record.place().topic_id.to_string())
             .env("QUORATE_PARTITION", record.partition.to_string())
             .env("QUORATE_OFFSET", record.offset.to_string())
             .env("QUORATE_ATTEMPT", record.attempt().to_string())

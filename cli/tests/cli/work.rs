@@ -1,4 +1,4 @@
-//! `quorate work` and `quorate group redrive` with a real broker.
+//! `quorate work` and the commands for its group, with a real broker.
 
 use rustix::process::Signal;
 
@@ -50,6 +50,8 @@ fn exit_status_of_a_command_decides_about_its_message() {
     let expected = expected.map(|(offset, attempt, result)| (offset, attempt, result.to_owned()));
     assert_eq!(handled, expected);
     assert_eq!(worker.end(Signal::TERM), Some(0));
+    let aside = home.json(&["group", "aside", "g"]);
+    assert_eq!(aside["records"][0]["offset"], 1);
     let redrive = ["group", "redrive", "g"];
     let counted = home.json(&[&redrive[..], &["--dry-run"]].concat());
     assert_eq!(
@@ -61,6 +63,28 @@ fn exit_status_of_a_command_decides_about_its_message() {
         (&redriven["records"], &redriven["changed"]),
         (&1.into(), &true.into())
     );
+}
+
+#[test]
+fn group_is_created_and_changed_by_commands() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    let created = home.json(&["group", "create", "g", "order=none", "from=time:-1h"]);
+    assert_eq!(created["settings"]["order"], "none");
+    for changed in [true, false] {
+        let set = home.json(&["group", "set", "g", "retry_backoff_ms=2s"]);
+        assert_eq!(set["changed"], changed);
+        assert_eq!(set["settings"]["retry_backoff_ms"], "2000");
+    }
+    for (setting, cause) in [
+        ("order=key", "cannot change"),
+        ("priority", "a name and a value"),
+        ("priorty=true", "priority"),
+    ] {
+        let refused = home.run(&["group", "set", "g", setting]);
+        assert_ne!(refused.code, 0);
+        assert!(refused.stderr.contains(cause), "{}", refused.stderr);
+    }
 }
 
 #[test]

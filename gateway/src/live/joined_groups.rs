@@ -213,8 +213,9 @@ fn write_event(out: &mut Vec<u8>, group: &str, record: &GroupRecord, receipt: u6
     let mut event = EventFormat::Socket.encode(record);
     // Names of groups need no escaping.
     let (attempt, id) = (record.attempt(), record.derived_id(0));
+    let topic_id = record.place().topic_id;
     let end = format!(
-        ",\"group\":\"{group}\",\"attempt\":{attempt},\"derived_id\":\"{id}\",\"receipt\":\"{receipt}\"}}"
+        ",\"group\":\"{group}\",\"attempt\":{attempt},\"derived_id\":\"{id}\",\"topic_id\":\"{topic_id}\",\"receipt\":\"{receipt}\"}}"
     );
     event.extend_from_slice(end.as_bytes());
     frame::begin(out, Opcode::Text, event.len());

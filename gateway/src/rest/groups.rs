@@ -1,4 +1,4 @@
-//! Lists, describes, resets, redrives and deletes consumer groups.
+//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups.
 
 use std::str::FromStr;
 
@@ -6,11 +6,16 @@ use axum::Json;
 use axum::Router;
 use axum::extract::Request;
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::response::Response;
 use axum::routing::get;
 use axum::routing::post;
+use quorate::ConfigureGroup;
+use quorate::ConfiguredGroup;
 use quorate::Start;
+use quorate_json::AsideView;
+use quorate_json::ConfiguredGroupView;
 use quorate_json::GroupDescriptionView;
 use quorate_json::GroupsView;
 use quorate_json::RedriveView;
@@ -25,6 +30,8 @@ use crate::problem::Problem;
 use crate::rest::body;
 use crate::rest::body::DOCUMENT_BYTES_MAX;
 use crate::rest::parameters::GroupPath;
+use crate::rest::parameters::QueryParameters;
+use crate::rest::settings::Settings;
 
 /// A pattern that matches every topic.
 pub(super) const ALL_TOPICS: &str = "*";
@@ -32,7 +39,11 @@ pub(super) const ALL_TOPICS: &str = "*";
 pub(super) fn routes() -> Router<App> {
     Router::new()
         .route("/v1/groups", get(list))
-        .route("/v1/groups/{name}", get(describe).delete(remove))
+        .route(
+            "/v1/groups/{name}",
+            get(describe).put(create).patch(alter).delete(remove),
+        )
+        .route("/v1/groups/{name}/aside", get(aside))
         .route("/v1/groups/{name}/reset", post(reset))
         .route("/v1/groups/{name}/redrive", post(redrive))
 }
@@ -51,6 +62,67 @@ async fn describe(
     app.authorize(&caller, Operation::DescribeCluster)?;
     let group = app.client().admin().group(&group).await?;
     Ok(Json(GroupDescriptionView::from(&group)))
+}
+
+/// Repeating the request is harmless: it answers 201 first, then 200. If the group exists with other settings, it answers 409.
+async fn create(
+    State(app): State<App>,
+    caller: Caller,
+    GroupPath(group): GroupPath,
+    request: Request,
+) -> Result<Response, Problem> {
+    let wanted = app.admin_for(&caller).create_group(&group);
+    let group = configure(&app, &caller, wanted, request).await?;
+    let status = match group.changed {
+        true => StatusCode::CREATED,
+        false => StatusCode::OK,
+    };
+    Ok((status, Json(ConfiguredGroupView::from(&group))).into_response())
+}
+
+/// Changes the settings that the body names.
+async fn alter(
+    State(app): State<App>,
+    caller: Caller,
+    GroupPath(group): GroupPath,
+    request: Request,
+) -> Result<Response, Problem> {
+    let wanted = app.admin_for(&caller).alter_group(&group);
+    let group = configure(&app, &caller, wanted, request).await?;
+    Ok(Json(ConfiguredGroupView::from(&group)).into_response())
+}
+
+async fn configure(
+    app: &App,
+    caller: &Caller,
+    mut wanted: ConfigureGroup,
+    request: Request,
+) -> Result<ConfiguredGroup, Problem> {
+    app.authorize_topic(caller, Operation::ManageGroup, ALL_TOPICS)?;
+    let settings: Settings = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    for (name, value) in settings {
+        wanted = wanted.set(&name, &value.into_text());
+    }
+    Ok(wanted.await?)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AsideQuery {
+    topic: Option<String>,
+}
+
+/// Lists the records that the group has set aside.
+async fn aside(
+    State(app): State<App>,
+    caller: Caller,
+    GroupPath(group): GroupPath,
+    QueryParameters(wanted): QueryParameters<AsideQuery>,
+) -> Result<Response, Problem> {
+    app.authorize(&caller, Operation::DescribeCluster)?;
+    let topic = named(wanted.topic.as_deref())?;
+    let aside = app.client().admin().list_aside(&group, topic).await?;
+    Ok(Json(AsideView::new(&group, &aside)).into_response())
 }
 
 #[derive(Serialize)]

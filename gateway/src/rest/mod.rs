@@ -13,6 +13,7 @@ mod parameters;
 mod publish;
 mod read;
 mod read_range;
+mod settings;
 mod topics;
 mod work;
 mod work_stream;

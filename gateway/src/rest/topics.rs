@@ -1,7 +1,5 @@
 //! Lists, describes, creates, changes and deletes topics.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::Router;
 use axum::extract::Request;
@@ -17,7 +15,6 @@ use quorate_json::AlteredView;
 use quorate_json::CreatedView;
 use quorate_json::DescriptionView;
 use quorate_json::TopicsView;
-use serde::Deserialize;
 use serde::Serialize;
 
 use crate::app::App;
@@ -28,6 +25,7 @@ use crate::rest::body;
 use crate::rest::body::DOCUMENT_BYTES_MAX;
 use crate::rest::parameters::TopicPath;
 use crate::rest::parameters::check_reachable;
+use crate::rest::settings::Settings;
 
 pub(super) fn routes() -> Router<App> {
     Router::new().route("/v1/topics", get(list)).route(
@@ -67,25 +65,6 @@ async fn remove(
     app.admin_for(&caller).delete_topic(&topic).await?;
     let deleted = true;
     Ok(Json(Deleted { topic, deleted }))
-}
-
-/// `topic.*` settings: a number in the unit of the key, or text with a unit.
-type Settings = BTreeMap<String, Setting>;
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Setting {
-    Number(u64),
-    Text(String),
-}
-
-impl Setting {
-    fn into_text(self) -> String {
-        match self {
-            Self::Number(number) => number.to_string(),
-            Self::Text(text) => text,
-        }
-    }
 }
 
 /// Creates a topic. Repeating the request is harmless: it answers 201 first, then 200. If the topic

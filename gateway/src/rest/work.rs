@@ -86,8 +86,9 @@ impl Take {
         let hold = (HOLD_MIN_MS, HOLD_MAX_MS);
         let hold = between("hold_ms", self.hold_ms, 60_000, hold)?;
         let mut topics = self.topics;
-        topics.sort();
-        topics.dedup();
+        // Their order is the priority, if the group has that setting.
+        let mut named = BTreeSet::new();
+        topics.retain(|topic| named.insert(topic.clone()));
         let member = MemberKey {
             group,
             topics,
@@ -104,6 +105,7 @@ pub(super) struct TakenView<'a> {
     record: RecordView<'a>,
     attempt: u32,
     derived_id: String,
+    topic_id: String,
     receipt: String,
 }
 
@@ -113,6 +115,7 @@ impl<'a> From<&'a TakenRecord> for TakenView<'a> {
             record: RecordView(&taken.record),
             attempt: taken.attempt,
             derived_id: taken.record.derived_id(0).to_string(),
+            topic_id: taken.receipt.topic().to_string(),
             receipt: taken.receipt.to_string(),
         }
     }

@@ -89,6 +89,10 @@ async fn record_set_aside_is_delivered_again() {
     let mut admin = HttpClient::admin(&server).await;
     let client = client(&server).await;
     let mut group = billing(&mut admin, &client).await;
+    let aside = admin.get("/v1/groups/billing/aside?topic=orders").await;
+    let records = json!([{"topic":"orders","partition":0,"offset":2}]);
+    let expected = json!({"name":"billing","total":1,"records":records});
+    assert_eq!(aside.json(), expected);
     let path = "/v1/groups/billing/redrive";
     let counted = admin.post(path, r#"{"dry_run":true}"#).await.json();
     assert_eq!(
@@ -105,6 +109,30 @@ async fn record_set_aside_is_delivered_again() {
     within(again).await;
     assert_eq!(admin.post(path, r#"{"topic":""}"#).await.status, 400);
     assert_eq!(admin.post(path, r#"{"topic":"nuts"}"#).await.status, 404);
+}
+
+#[tokio::test]
+async fn group_is_created_and_changed_over_http() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let path = "/v1/groups/resize";
+    assert_eq!(admin.patch(path, r#"{"priority":true}"#).await.status, 404);
+    for (body, status) in [
+        (r#"{"order":"none"}"#, 201),
+        (r#"{"order":"none"}"#, 200),
+        (r#"{"order":"key"}"#, 409),
+    ] {
+        assert_eq!(admin.put(path, body).await.status, status);
+    }
+    let changes = r#"{"priority":true,"retry_attempts_max":3}"#;
+    let changed = admin.patch(path, changes).await.json();
+    assert_eq!(changed["changed"], true);
+    let settings = &admin.get(path).await.json()["settings"];
+    assert_eq!(settings, &changed["settings"]);
+    assert_eq!(settings["retry_attempts_max"], "3");
+    for refused in [r#"{"order":"key"}"#, r#"{"member":"a"}"#, "{}"] {
+        assert_eq!(admin.patch(path, refused).await.status, 400, "{refused}");
+    }
 }
 
 #[tokio::test]

@@ -107,6 +107,10 @@ impl HttpClient {
         self.with_headers("PUT", path, &[JSON], body).await
     }
 
+    pub(crate) async fn patch(&mut self, path: &str, body: impl Into<Body>) -> HttpResponse {
+        self.with_headers("PATCH", path, &[JSON], body).await
+    }
+
     pub(crate) async fn with_headers(
         &mut self,
         method: &str,

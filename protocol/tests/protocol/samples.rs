@@ -291,6 +291,10 @@ structs! {
     GroupPartition { topic partition next high_watermark lag lag_ms member generation aside }
     ChangeGroup { kind name topic start dry_run }
     GroupChanged { changed positions redriven }
+    SetGroup { name settings create }
+    GroupSet { changed settings }
+    ListAside { name topic }
+    AsideList { records total }
     MovedPosition { topic partition from to }
     LentRecord { offset attempt }
     FailedLoan { record reject delay_ms reason }
@@ -490,6 +494,10 @@ wire_types! {
         GroupDescription: "group_description",
         ChangeGroup: "change_group",
         GroupChanged: "group_changed",
+        SetGroup: "set_group",
+        GroupSet: "group_set",
+        ListAside: "list_aside",
+        AsideList: "aside_list",
         SettleLoans: "settle_loans",
         LoansSettled: "loans_settled",
         PeerForward: "peer_forward",

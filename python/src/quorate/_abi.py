@@ -207,5 +207,8 @@ WAITING: dict[str, Signature] = {
         c_int32,
         [HANDLE, c_char_p, c_char_p, c_int32, c_int32, POINTER(c_uint64)],
     ),
+    "quorate_group_create": (c_int32, [HANDLE, c_char_p, HANDLE, c_int32, _TEXT_OUT]),
+    "quorate_group_alter": (c_int32, [HANDLE, c_char_p, HANDLE, c_int32, _TEXT_OUT]),
+    "quorate_group_aside": (c_int32, [HANDLE, c_char_p, c_char_p, c_int32, _TEXT_OUT]),
     "quorate_group_delete": (c_int32, [HANDLE, c_char_p, c_int32]),
 }

@@ -114,6 +114,24 @@ class Admin:
         """The brokers and their health."""
         return await self._json(waiting.quorate_cluster_status)
 
+    async def create_group(self, /, group: str, **options: _options.Value | None) -> Json:
+        """Creates a consumer group before its first member joins. Returns its settings.
+
+        Args:
+            group: its name. A group that exists with these settings is left as it is.
+            options: those of the section `group` that all members share, such as `order="none"`.
+        """
+        return await self._configure_group(waiting.quorate_group_create, group, options)
+
+    async def alter_group(self, /, group: str, **options: _options.Value | None) -> Json:
+        """Changes the named settings of a consumer group, such as `retry_attempts_max=3`."""
+        return await self._configure_group(waiting.quorate_group_alter, group, options)
+
+    async def list_aside(self, group: str, *, topic: str | None = None) -> Json:
+        """Where the records are that a consumer group has set aside: the first 1,024."""
+        only = None if topic is None else topic.encode()
+        return await self._json(waiting.quorate_group_aside, group.encode(), only)
+
     async def list_groups(self) -> list[Json]:
         """All consumer groups."""
         return (await self._json(waiting.quorate_group_list))["groups"]  # type: ignore[no-any-return]
@@ -166,6 +184,17 @@ class Admin:
         await self._run(
             lambda client: _errors.check(waiting.quorate_group_delete(client, group.encode(), -1))
         )
+
+    async def _configure_group(
+        self, function: Any, group: str, options: dict[str, _options.Value | None]
+    ) -> Json:
+        named = _options.of_section("group", options)
+
+        def configure(client: int) -> Json:
+            with _options.config(named) as config:
+                return described(function, client, group.encode(), config.handle)
+
+        return await self._run(configure)
 
     async def _run(self, work: Callable[[int], T]) -> T:
         await self._client._ensure_open()

@@ -361,4 +361,7 @@ class Admin:
     describe_group = _waiting(_admin.Admin.describe_group)
     reset_group = _waiting(_admin.Admin.reset_group)
     redrive_group = _waiting(_admin.Admin.redrive_group)
+    create_group = _waiting(_admin.Admin.create_group)
+    alter_group = _waiting(_admin.Admin.alter_group)
+    list_aside = _waiting(_admin.Admin.list_aside)
     delete_group = _waiting(_admin.Admin.delete_group)

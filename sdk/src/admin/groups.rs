@@ -30,6 +30,7 @@ use quorate_protocol::Text;
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
 use crate::admin::Repeat;
+use crate::admin::group_settings::by_name;
 use crate::clock::time_of;
 use crate::error::Error;
 use crate::error::Result;
@@ -190,15 +191,7 @@ impl Admin {
                 let answer = broker.request(Op::DESCRIBE_GROUP, &question, limit);
                 let page: DescriptionBody = answer.await?;
                 described.created = time_of(page.created_us);
-                let settings = page.settings.iter();
-                described.settings = settings
-                    .map(|setting| {
-                        (
-                            setting.name.as_str().to_owned(),
-                            setting.value.as_str().to_owned(),
-                        )
-                    })
-                    .collect();
+                described.settings = by_name(&page.settings);
                 for member in &page.members {
                     let known = members.entry(member.id).or_insert_with(|| GroupMember {
                         id: member.id,

@@ -2,9 +2,11 @@
 
 mod access;
 mod alter_topic;
+mod aside;
 mod cluster;
 mod delete_records;
 mod description;
+mod group_settings;
 mod groups;
 mod history;
 mod join;
@@ -19,6 +21,8 @@ pub use access::UsedAccess;
 pub use access::UsedAccessReport;
 pub use alter_topic::AlterTopic;
 pub use alter_topic::AlteredTopic;
+pub use aside::AsideRecord;
+pub use aside::AsideRecords;
 pub use cluster::Alarm;
 pub use cluster::BrokerState;
 pub use cluster::BrokerStatus;
@@ -38,6 +42,8 @@ pub use description::PartitionDescription;
 pub use description::TopicDescription;
 pub use description::TopicSettings;
 pub use description::TopicSummary;
+pub use group_settings::ConfigureGroup;
+pub use group_settings::ConfiguredGroup;
 pub use groups::GroupDescription;
 pub use groups::GroupMember;
 pub use groups::GroupPartition;
@@ -367,6 +373,7 @@ fn answer_limit(op: Op) -> Duration {
         | Op::DELETE_RECORDS
         | Op::CLUSTER_CHANGE
         | Op::CHANGE_GROUP
+        | Op::SET_GROUP
         | Op::CHANGE_ACCESS_RULES
         | Op::TRY_ACCESS_RULES
         | Op::END_ACCESS_TRIAL

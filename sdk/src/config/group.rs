@@ -137,6 +137,11 @@ impl GroupOptions {
             "false",
             "`true`: delete messages once all groups are done with them",
         ),
+        OptionKey::new(
+            "priority",
+            "false",
+            "`true`: each member prefers its topics in the order in which it has named them",
+        ),
     ];
     const COMMITS: &[(&str, Commit)] = &[
         ("on_ack", Commit::OnAck),

@@ -5,11 +5,10 @@ mod lent;
 mod loan_answers;
 mod next;
 mod state;
+mod turns;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -18,12 +17,14 @@ use quorate_protocol::Assign;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupOrder;
+use quorate_protocol::GroupSettings;
 use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 use quorate_protocol::PartitionId;
 use quorate_protocol::Settle;
 use quorate_protocol::Settled;
 use quorate_protocol::Term;
+use quorate_protocol::TopicPatterns;
 use tokio::sync::watch;
 
 use crate::client_handle::ClientHandle;
@@ -50,8 +51,6 @@ use crate::group::progress::RetryRules;
 
 /// The least that one partition may buffer.
 const SHARE_MIN: usize = 64 << 10;
-/// Records of one partition that are delivered before those of the next one.
-const TURN: u32 = 256;
 
 /// The partitions of one member.
 #[derive(Debug)]
@@ -62,7 +61,7 @@ pub(super) struct Assigned {
     pub(super) options: GroupOptions,
     /// Wakes the task that waits for records.
     pub(super) signals: Arc<SubscriptionSignals>,
-    dead_letter: OnceLock<DeadLetter>,
+    dead_letter: Mutex<Option<DeadLetter>>,
     /// Publishes to the dead-letter topic.
     handle: Weak<ClientHandle>,
     state: Mutex<AssignedState>,
@@ -72,6 +71,7 @@ impl Assigned {
     pub(super) fn new(
         handle: &Arc<ClientHandle>,
         (name, member): (String, MemberId),
+        topics: TopicPatterns,
         options: GroupOptions,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -80,15 +80,23 @@ impl Assigned {
             member,
             options,
             signals: Arc::default(),
-            dead_letter: OnceLock::new(),
+            dead_letter: Mutex::default(),
             handle: Arc::downgrade(handle),
-            state: Mutex::new(AssignedState::new()),
+            state: Mutex::new(AssignedState::new(topics)),
         })
     }
 
     /// What the group's members agree on.
-    pub(super) fn set_rules(&self, rules: RetryRules) {
-        self.state.lock().rules = rules;
+    pub(super) fn set_settings(&self, settings: &GroupSettings) {
+        *self.dead_letter.lock() = DeadLetter::of(settings);
+        let mut state = self.state.lock();
+        state.rules = RetryRules {
+            attempts_max: settings.retry_attempts_max,
+            backoff: Duration::from_millis(settings.retry_backoff_ms),
+            order: settings.order,
+            has_dead_letter: !settings.dead_letter.is_empty(),
+        };
+        state.has_priority = settings.priority;
     }
 
     /// The member cannot go on.
@@ -133,35 +141,14 @@ impl Assigned {
             Some(at) if at > now => return NextDelivery::Wait(Some(at)),
             _ => {}
         }
-        let last = state.turn;
-        if let Some((key, taken)) = last
-            && taken < TURN
-            && let NextDelivery::Item(item) = state.next_of(key, now, one_per_partition)
-        {
-            state.turn = Some((key, taken + 1));
-            return NextDelivery::Item(item);
+        let next = match state.has_priority {
+            true => state.next_by_priority(now, one_per_partition, self.options.lent_max()),
+            false => state.next_in_turn(now, one_per_partition),
+        };
+        if matches!(next, NextDelivery::Wait(_)) {
+            state.starve();
         }
-        let last = last.map(|(key, _)| key).unwrap_or_default();
-        let later = state
-            .partitions
-            .range((Bound::Excluded(last), Bound::Unbounded));
-        let keys = later.chain(state.partitions.range(..=last));
-        let keys: Vec<PartitionKey> = keys.map(|(key, _)| *key).collect();
-        let mut wake: Option<Duration> = None;
-        for key in keys {
-            match state.next_of(key, now, one_per_partition) {
-                NextDelivery::Item(item) => {
-                    state.turn = Some((key, 1));
-                    return NextDelivery::Item(item);
-                }
-                NextDelivery::Wait(Some(due)) => {
-                    wake = Some(wake.map_or(due, |wake| wake.min(due)))
-                }
-                NextDelivery::Wait(None) | NextDelivery::Ended => {}
-            }
-        }
-        state.starve();
-        NextDelivery::Wait(wake)
+        next
     }
 
     pub(super) fn owns(&self, delivered: &Delivered) -> bool {

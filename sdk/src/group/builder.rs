@@ -12,6 +12,7 @@ use quorate_protocol::MemberId;
 use quorate_protocol::MessageId;
 use quorate_protocol::ProducerEpoch;
 use quorate_protocol::Text;
+use quorate_protocol::TopicPatterns;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -63,7 +64,7 @@ impl JoinGroup {
     }
 
     /// The topics to consume, at most 64. `*` stands for any characters, also of topics that are created
-    /// later.
+    /// later. With `group.priority`, the member prefers them in this order.
     pub fn topics<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
         self.topics.extend(topics.into_iter().map(Into::into));
         self
@@ -152,13 +153,15 @@ impl JoinGroup {
         let topics: Vec<Text<128>> = topics
             .collect::<Result<_, _>>()
             .map_err(|error| Error::invalid(format!("name of a topic: {error}")))?;
+        let patterns = TopicPatterns::new(self.topics.iter().map(String::as_str));
+        let patterns = patterns.map_err(Error::invalid)?;
         let core = Arc::clone(&self.handle.core);
         let named = self.options.member.clone();
         let (member, epoch) = match &named {
             Some(member) => claim(&self.handle, &self.name, member).await?,
             None => (random_member(), ProducerEpoch::new(0)),
         };
-        let assigned = Assigned::new(&self.handle, (self.name, member), self.options);
+        let assigned = Assigned::new(&self.handle, (self.name, member), patterns, self.options);
         let (cancel, leave) = (CancellationToken::new(), CancellationToken::new());
         let (decided, mut decision) = watch::channel(false);
         let template = MemberStream {
@@ -173,6 +176,7 @@ impl JoinGroup {
             cancel: cancel.clone(),
             leave: leave.clone(),
             decided,
+            expects_all: true,
         };
         let tasks = TaskTracker::new();
         let streams = follow_brokers(template, tasks.clone());

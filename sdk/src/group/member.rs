@@ -44,7 +44,6 @@ use crate::connection::milliseconds;
 use crate::error::Error;
 use crate::error::Result;
 use crate::group::assigned::Assigned;
-use crate::group::progress::RetryRules;
 use crate::retry::Retry;
 
 /// How long a broker may take to take the partitions back when the member leaves.
@@ -72,6 +71,8 @@ pub(super) struct MemberStream {
     pub(super) leave: CancellationToken,
     /// Set once a broker has accepted the member, or has refused it for good.
     pub(super) decided: watch::Sender<bool>,
+    /// False once the group's settings were changed while the member ran: it goes on with the new ones.
+    pub(super) expects_all: bool,
 }
 
 /// Why a stream has ended.
@@ -92,6 +93,8 @@ struct Schedule {
     ping_at: Duration,
     /// None while there is nothing to send.
     flush_at: Option<Duration>,
+    /// When the member asked to join, until that is answered.
+    joined_at: Option<Duration>,
     /// When the unanswered ping was sent.
     pinged: Option<Duration>,
     nonce: u64,
@@ -119,7 +122,7 @@ impl Schedule {
 
 impl MemberStream {
     /// Keeps the stream until the member leaves or cannot go on.
-    pub(super) async fn run(self) {
+    pub(super) async fn run(mut self) {
         let core = Arc::clone(&self.assigned.core);
         let _user = core.pool.register_user();
         let mut retry = Retry::new(core.options.client.reconnect_max);
@@ -137,6 +140,10 @@ impl MemberStream {
                 StreamEnd::Left => return,
                 StreamEnd::Failed(error) => error,
             };
+            let was_changed = error.code() == ErrorCode::ALREADY_EXISTS && *self.decided.borrow();
+            if was_changed && std::mem::take(&mut self.expects_all) {
+                continue;
+            }
             if is_final(&error) && !core.pool.may_recover(&error) {
                 let error = error.at(format_args!("group {}", self.assigned.name));
                 self.assigned.fail(error);
@@ -197,9 +204,13 @@ impl MemberStream {
         let clock = self.assigned.core.clock;
         let options = &self.assigned.options;
         let began = clock.monotonic();
+        let expected = options.expected(clock.wall_micros());
+        let expected = expected.iter().filter(|setting| {
+            self.expects_all || !GroupSettings::can_change(setting.name.as_str())
+        });
         let join = GroupJoin {
             topics: self.identity.topics.clone(),
-            settings: options.expected(clock.wall_micros()),
+            settings: Bounded::clipped(expected.cloned()),
         };
         stream.sender.send(&join).await?;
         let mut work = self.assigned.work_for(self.broker);
@@ -207,7 +218,8 @@ impl MemberStream {
         let mut schedule = Schedule {
             ping_at: began + options.session_timeout / 6,
             flush_at: None,
-            pinged: Some(began),
+            joined_at: Some(began),
+            pinged: None,
             nonce: 0,
             term: Term::default(),
             lend: None,
@@ -306,14 +318,9 @@ impl MemberStream {
                     Error::new(ErrorCode::UNSUPPORTED_VERSION, error.to_string())
                 })?;
                 self.check_order(settings.order)?;
-                self.assigned.set_rules(RetryRules {
-                    attempts_max: settings.retry_attempts_max,
-                    backoff: Duration::from_millis(settings.retry_backoff_ms),
-                    order: settings.order,
-                    has_dead_letter: !settings.dead_letter.is_empty(),
-                });
-                self.assigned.set_dead_letter(&settings);
-                if let Some(sent) = schedule.pinged.take() {
+                self.assigned.set_settings(&settings);
+                // The first of these frames answers the join. Later ones have changed settings.
+                if let Some(sent) = schedule.joined_at.take() {
                     self.assigned.confirm_session(self.broker, sent);
                 }
                 self.decided.send_replace(true);

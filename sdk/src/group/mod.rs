@@ -10,6 +10,7 @@ mod member;
 mod outage;
 mod owned;
 mod pace;
+mod priority;
 mod progress;
 mod receipt;
 mod record;
@@ -20,6 +21,7 @@ pub use receipt::LoanReceipt;
 pub use receipt::SettleRecords;
 pub use receipt::SettledRecords;
 pub use record::GroupRecord;
+pub use record::RecordPlace;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

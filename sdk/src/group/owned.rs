@@ -59,6 +59,10 @@ pub(super) enum PartitionSource {
 #[derive(Debug)]
 pub(super) struct OwnedPartition {
     pub(super) topic: Arc<str>,
+    /// Where the member has named the topic.
+    pub(super) position: usize,
+    /// With `group.priority`: the number of the last record that the program got of this partition.
+    pub(super) last_turn: u64,
     /// Changes when the member loses the partition and gets it again. Records from before are delivered again.
     pub(super) period: u64,
     pub(super) progress: PartitionProgress,

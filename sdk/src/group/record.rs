@@ -5,12 +5,27 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::Offset;
+use quorate_protocol::PartitionId;
+use quorate_protocol::TopicId;
+
 use crate::error::Result;
 use crate::group::assigned::Assigned;
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
 use crate::group::receipt::LoanReceipt;
 use crate::record::Record;
+
+/// Where a record is stored. No other record has the same place, also if its topic is deleted and created again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RecordPlace {
+    /// The id of the topic.
+    pub topic_id: TopicId,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The position in the partition.
+    pub offset: Offset,
+}
 
 /// A record that was delivered to this member of a consumer group. Dereferences to [`Record`].
 ///
@@ -25,6 +40,7 @@ pub struct GroupRecord {
     record: Record,
     /// Whether asking for the next record acknowledges this one.
     acked_by_next: bool,
+    topic_id: TopicId,
 }
 
 impl GroupRecord {
@@ -32,6 +48,7 @@ impl GroupRecord {
         Self {
             assigned: Arc::clone(assigned),
             record: delivered.record.clone(),
+            topic_id: delivered.partition.0,
             delivered: Some(delivered),
             acked_by_next,
         }
@@ -43,6 +60,18 @@ impl GroupRecord {
         self.delivered
             .as_ref()
             .map_or(1, |delivered| delivered.attempt)
+    }
+
+    /// Where the record is stored. A program whose group keeps the order of partitions writes this to its database in the same
+    /// transaction as its result, one row per partition, and skips records up to that offset. In a work queue, see
+    /// [`Record::derived_id`].
+    #[must_use]
+    pub const fn place(&self) -> RecordPlace {
+        RecordPlace {
+            topic_id: self.topic_id,
+            partition: self.record.partition,
+            offset: self.record.offset,
+        }
     }
 
     /// Whether this member still owns the partition. If not, the record is delivered to another member,

@@ -145,7 +145,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         test: "record_is_at_one_member_and_none_is_forgotten",
         bug: Planted {
             name: "lent-before-holder-is-stored",
-            file: "broker/src/consumer_groups/queue.rs",
+            file: "broker/src/consumer_groups/queue/turns.rs",
             right: "if partition.add_holder(id, member.joining.session) {",
             wrong: "if partition.add_holder(id, member.joining.session) {
                 if let Some(holder) = partition.holders.get_mut(&id).filter(|_| PLANTED) {

@@ -54,10 +54,11 @@ impl WorkQueue {
     /// Looks at the sessions of members that are away, and takes back what those have whose session is over.
     pub(super) fn look_at_sessions(&mut self, now: Duration) {
         self.sessions_at = now + Duration::from_secs(60);
+        let attempts_max = self.attempts_max();
         for (key, partition) in &mut self.partitions {
             let sessions = partition.look_at_sessions(now, &self.members);
             for id in sessions.over {
-                partition.forget(id, false, self.attempts_max);
+                partition.forget(id, false, attempts_max);
             }
             self.sessions_at = self
                 .sessions_at

@@ -45,6 +45,23 @@ impl State {
                 });
                 Ok(Effect::Applied { epoch })
             }
+            GroupCommand::Alter { name, changes } => {
+                let known = self.topology.consumer_groups.get(&name);
+                let known = known.ok_or_else(|| unknown_group(&name))?;
+                let settings = known.settings.changed(&changes);
+                let group = Arc::new(ConsumerGroup {
+                    settings: settings
+                        .map_err(|error| MetadataError::invalid(error.to_string()))?,
+                    ..ConsumerGroup::clone(known)
+                });
+                if group == *known {
+                    return Ok(self.unchanged());
+                }
+                let epoch = self.update_topology(|topology| {
+                    topology.consumer_groups.insert(name, group);
+                });
+                Ok(Effect::Applied { epoch })
+            }
             GroupCommand::Delete { name } => {
                 if !self.topology.consumer_groups.contains_key(&name) {
                     return Err(unknown_group(&name));

@@ -158,7 +158,7 @@ pub(crate) enum Command {
     Plan(PlanCommand),
     /// Raises the cluster's feature level. Does nothing if the level is not lower.
     RaiseLevel { level: u16 },
-    /// Creates or deletes a consumer group.
+    /// Creates, changes or deletes a consumer group.
     Group(GroupCommand),
     /// Changes a topic. Replicas on brokers that are `down` go first if there are fewer afterwards. Needs
     /// feature level 2.

@@ -17,6 +17,7 @@ use crate::partition::codec::Writer;
 
 const CREATE: u8 = 1;
 const DELETE: u8 = 2;
+const ALTER: u8 = 3;
 /// The most consumer groups of a cluster.
 pub(crate) const CONSUMER_GROUPS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;
@@ -49,6 +50,11 @@ pub(crate) enum GroupCommand {
     },
     /// Deletes a group.
     Delete { name: String },
+    /// Changes the settings that are named, and no others.
+    Alter {
+        name: String,
+        changes: Vec<GroupSetting>,
+    },
 }
 
 impl GroupCommand {
@@ -62,11 +68,16 @@ impl GroupCommand {
                 writer.u8(CREATE);
                 writer.text(name);
                 writer.u64(*created_us);
-                encode_settings(writer, settings);
+                encode_settings(writer, &settings.to_texts());
             }
             Self::Delete { name } => {
                 writer.u8(DELETE);
                 writer.text(name);
+            }
+            Self::Alter { name, changes } => {
+                writer.u8(ALTER);
+                writer.text(name);
+                encode_settings(writer, changes);
             }
         }
     }
@@ -80,6 +91,10 @@ impl GroupCommand {
             },
             DELETE => Self::Delete {
                 name: decode_name(reader)?,
+            },
+            ALTER => Self::Alter {
+                name: decode_name(reader)?,
+                changes: decode_texts(reader)?,
             },
             _ => return Err(CodecError::Invalid("unknown change of consumer groups")),
         })
@@ -99,7 +114,7 @@ pub(crate) fn encode_groups(writer: &mut Writer, last: u32, groups: &ConsumerGro
         writer.text(&group.name);
         writer.u32(group.id.get());
         writer.u64(group.created_us);
-        encode_settings(writer, &group.settings);
+        encode_settings(writer, &group.settings.to_texts());
     }
 }
 
@@ -129,22 +144,28 @@ fn decode_name(reader: &mut Reader<'_>) -> Result<String, CodecError> {
 }
 
 /// Settings are texts, so that a later version can add some.
-fn encode_settings(writer: &mut Writer, settings: &GroupSettings) {
-    let texts = settings.to_texts();
+fn encode_settings(writer: &mut Writer, texts: &[GroupSetting]) {
     writer.count(texts.len());
-    for GroupSetting { name, value } in &texts {
+    for GroupSetting { name, value } in texts {
         writer.text(name.as_str());
         writer.text(value.as_str());
     }
 }
 
+fn decode_texts(reader: &mut Reader<'_>) -> Result<Vec<GroupSetting>, CodecError> {
+    let mut texts = Vec::new();
+    for _ in 0..reader.count("settings of a consumer group", SETTINGS_MAX)? {
+        texts.push(GroupSetting {
+            name: Text::clipped(reader.text("bytes of a setting's name", 32)?),
+            value: Text::clipped(reader.text("bytes of a setting's value", 160)?),
+        });
+    }
+    Ok(texts)
+}
+
 fn decode_settings(reader: &mut Reader<'_>) -> Result<GroupSettings, CodecError> {
     let mut settings = GroupSettings::default();
-    for _ in 0..reader.count("settings of a consumer group", SETTINGS_MAX)? {
-        let name = Text::<32>::clipped(reader.text("bytes of a setting's name", 32)?);
-        let value = reader.text("bytes of a setting's value", 160)?;
-        let set = settings.set(name.as_str(), value);
-        set.map_err(|_| CodecError::Invalid("a setting of a consumer group is not known"))?;
-    }
+    let set = settings.apply(&decode_texts(reader)?);
+    set.map_err(|_| CodecError::Invalid("a setting of a consumer group is not known"))?;
     Ok(settings)
 }

@@ -7,8 +7,10 @@ use std::path::PathBuf;
 
 use quorate_protocol::BrokerId;
 use quorate_protocol::ByteSize;
+use quorate_protocol::GroupSetting;
 use quorate_protocol::ProducerId;
 use quorate_protocol::StorageId;
+use quorate_protocol::Text;
 use quorate_protocol::TopicId;
 use quorate_protocol::TopicName;
 use quorate_protocol::TopicSettings;
@@ -27,6 +29,7 @@ use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::command::CommandId;
 use crate::metadata::state::command::LoggedCommand;
+use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::history::HistoryEntry;
 use crate::metadata::state::join_tokens::JoinToken;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
@@ -135,6 +138,19 @@ fn command_that_raises_the_level_has_stable_bytes() {
     let logged = logged(40, Command::RaiseLevel { level: 2 });
     let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
     assert_eq!(stored("command.raise_level", &bytes), bytes);
+    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+}
+
+#[test]
+fn command_that_changes_a_group_has_stable_bytes() {
+    let (name, value) = (Text::clipped("priority"), Text::clipped("true"));
+    let alter = GroupCommand::Alter {
+        name: "billing".into(),
+        changes: vec![GroupSetting { name, value }],
+    };
+    let logged = logged(42, Command::Group(alter));
+    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+    assert_eq!(stored("command.alter_group", &bytes), bytes);
     assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
 }
 

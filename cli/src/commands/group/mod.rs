@@ -1,5 +1,7 @@
-//! `quorate group`: lists, describes, moves and deletes consumer groups.
+//! `quorate group`: creates, lists, describes, changes and deletes consumer groups.
 
+mod aside;
+mod configure;
 mod delete;
 mod describe;
 mod list;
@@ -14,12 +16,18 @@ use crate::logging;
 /// The subcommands of `group`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
+    /// Create a group before its first member joins
+    Create(configure::Arguments),
     /// List all consumer groups with their lag
     List(list::Arguments),
     /// Show the members of a group, and its position in each partition
     Describe(describe::Arguments),
+    /// Change settings of a group; its members may be connected
+    Set(configure::Arguments),
     /// Let a group continue at another position; its members may be connected
     Reset(reset::Arguments),
+    /// List the messages that a group has set aside
+    Aside(aside::Arguments),
     /// Deliver the messages again that the group has set aside
     Redrive(redrive::Arguments),
     /// Delete a group and its positions
@@ -30,6 +38,9 @@ pub(crate) enum Command {
 pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
     match command {
+        Command::Create(arguments) => configure::run(&configure::CREATE, &arguments, invocation),
+        Command::Set(arguments) => configure::run(&configure::SET, &arguments, invocation),
+        Command::Aside(arguments) => aside::run(&arguments, invocation),
         Command::List(arguments) => list::run(arguments, invocation),
         Command::Describe(arguments) => describe::run(arguments, invocation),
         Command::Reset(arguments) => reset::run(&arguments, invocation),

@@ -68,6 +68,26 @@ static void derived_ids(quorate_batch_t *batch) {
   CHECK(memcmp(ids[0], ids[3], 16) != 0);
   IS(quorate_batch_derived_id_at(batch, 6, 0, ids[0]), QUORATE_E_INVALID_ARGUMENT);
   IS(quorate_batch_derived_id_at(batch, 0, 0, NULL), QUORATE_E_INVALID_ARGUMENT);
+  OK(quorate_batch_topic_id_at(batch, 0, ids[0]));
+  OK(quorate_batch_topic_id_at(batch, 5, ids[1]));
+  CHECK(memcmp(ids[0], ids[1], 16) == 0);
+  IS(quorate_batch_topic_id_at(batch, 6, ids[0]), QUORATE_E_INVALID_ARGUMENT);
+}
+
+static void settings(quorate_client_t *client) {
+  quorate_config_t *config = quorate_config_new();
+  char *json;
+  OK(quorate_config_set(config, "group.retry_attempts_max", "3"));
+  IS(quorate_group_alter(client, "early", config, WAIT, &json), QUORATE_E_UNKNOWN_GROUP);
+  CHECK(json == NULL);
+  OK(quorate_group_create(client, "early", NULL, WAIT, NULL));
+  IS(quorate_group_create(client, "early", config, WAIT, NULL), QUORATE_E_ALREADY_EXISTS);
+  OK(quorate_group_alter(client, "early", config, WAIT, &json));
+  CHECK(strstr(json, "\"retry_attempts_max\":\"3\"") != NULL);
+  quorate_string_free(json);
+  IS(quorate_group_alter(client, "early", NULL, WAIT, NULL), QUORATE_E_INVALID_ARGUMENT);
+  OK(quorate_group_delete(client, "early", WAIT));
+  quorate_config_free(config);
 }
 
 static void answers(quorate_client_t *client, quorate_consumer_t *consumer) {
@@ -298,6 +318,10 @@ static void administration(quorate_client_t *client) {
   quorate_batch_reject_at(batch, 0, "not an order");
   quorate_batch_free(batch);
   OK(quorate_consumer_commit(consumer, WAIT));
+  settings(client);
+  OK(quorate_group_aside(client, "billing", NULL, WAIT, &json));
+  CHECK(strstr(json, "{\"topic\":\"orders\",\"partition\":0,\"offset\":2}") != NULL);
+  quorate_string_free(json);
   OK(quorate_group_redrive(client, "billing", "orders", 1, WAIT, &records));
   CHECK(records == 1);
   OK(quorate_group_redrive(client, "billing", NULL, 0, WAIT, NULL));

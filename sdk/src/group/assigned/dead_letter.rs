@@ -17,7 +17,7 @@ use crate::message::Message;
 use crate::producer::Publish;
 
 /// Where records go after their last attempt.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct DeadLetter {
     topic: Arc<str>,
     /// 0 = only rejected records.
@@ -25,6 +25,13 @@ pub(super) struct DeadLetter {
 }
 
 impl DeadLetter {
+    pub(super) fn of(settings: &GroupSettings) -> Option<Self> {
+        (!settings.dead_letter.is_empty()).then(|| Self {
+            topic: Arc::from(settings.dead_letter.as_str()),
+            attempts_max: settings.retry_attempts_max,
+        })
+    }
+
     /// Why a record with this answer is published to the topic; `None` if it is not.
     fn reason(&self, delivered: &Delivered, answer: &Answer) -> Option<String> {
         let is_last = self.attempts_max > 0 && delivered.attempt >= self.attempts_max;
@@ -75,25 +82,20 @@ fn copy(group: &str, delivered: &Delivered, reason: &str) -> Message {
 }
 
 impl Assigned {
-    pub(crate) fn set_dead_letter(&self, settings: &GroupSettings) {
-        if !settings.dead_letter.is_empty() {
-            // The settings of a group do not change.
-            self.dead_letter.get_or_init(|| DeadLetter {
-                topic: Arc::from(settings.dead_letter.as_str()),
-                attempts_max: settings.retry_attempts_max,
-            });
-        }
+    /// The dead-letter topic, if it `may_matter`: most records do without this lock.
+    fn dead_letter(&self, may_matter: bool) -> Option<DeadLetter> {
+        may_matter.then(|| self.dead_letter.lock().clone())?
     }
 
     /// Takes the program's answer for a record.
     pub(crate) fn take_answer(self: &Arc<Self>, delivered: Delivered, answer: Answer) {
-        let dead_letter = self.dead_letter.get();
+        let dead_letter = self.dead_letter(!matches!(answer, Answer::Done));
         let dead = dead_letter.and_then(|dead_letter| {
             let reason = dead_letter.reason(&delivered, &answer)?;
-            Some((&dead_letter.topic, reason))
+            Some((dead_letter.topic, reason))
         });
         match dead {
-            Some((topic, reason)) => self.publish_dead_letter(delivered, topic, reason),
+            Some((topic, reason)) => self.publish_dead_letter(delivered, &topic, reason),
             None => self.answer(&delivered, answer),
         }
     }
@@ -103,7 +105,7 @@ impl Assigned {
         self: &Arc<Self>,
         mut delivered: Delivered,
     ) -> Option<Delivered> {
-        let dead_letter = self.dead_letter.get();
+        let dead_letter = self.dead_letter(delivered.attempt > 1);
         let Some(dead_letter) = dead_letter.filter(|topic| topic.is_overdue(&delivered)) else {
             return Some(delivered);
         };

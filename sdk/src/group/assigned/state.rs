@@ -9,6 +9,7 @@ use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupOrder;
 use quorate_protocol::Term;
+use quorate_protocol::TopicPatterns;
 use tokio::sync::Notify;
 
 use crate::error::Error;
@@ -23,6 +24,7 @@ use crate::group::owned::PartitionKey;
 use crate::group::owned::PartitionSource;
 use crate::group::owned::lost;
 use crate::group::pace::Pace;
+use crate::group::priority::TopicPriority;
 use crate::group::progress::Answer;
 use crate::group::progress::PartitionProgress;
 use crate::group::progress::RetryRules;
@@ -33,6 +35,9 @@ pub(super) struct AssignedState {
     pub(super) partitions: BTreeMap<PartitionKey, OwnedPartition>,
     pub(super) brokers: BTreeMap<BrokerId, BrokerSession>,
     pub(super) rules: RetryRules,
+    /// Whether the group has `group.priority`.
+    pub(super) has_priority: bool,
+    pub(super) priority: TopicPriority,
     /// How fast the program handles records.
     pub(super) pace: Pace,
     /// How fast it takes records while it has many without an answer.
@@ -62,7 +67,7 @@ pub(super) enum Ending {
 }
 
 impl AssignedState {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(topics: TopicPatterns) -> Self {
         Self {
             partitions: BTreeMap::new(),
             brokers: BTreeMap::new(),
@@ -72,6 +77,8 @@ impl AssignedState {
                 order: GroupOrder::Partition,
                 has_dead_letter: false,
             },
+            has_priority: false,
+            priority: TopicPriority::new(topics),
             pace: Pace::default(),
             collecting: Pace::default(),
             starving: false,
@@ -107,6 +114,8 @@ impl AssignedState {
     ) {
         self.periods += 1;
         let owned = OwnedPartition {
+            position: self.priority.position(&topic),
+            last_turn: 0,
             topic,
             period: self.periods,
             progress: PartitionProgress::new(assign, self.rules.order),

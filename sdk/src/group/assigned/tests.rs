@@ -39,7 +39,7 @@ fn own(state: &mut AssignedState) -> u64 {
 
 #[test]
 fn member_looks_for_new_brokers_once_when_a_leader_is_lost() {
-    let mut state = AssignedState::new();
+    let mut state = AssignedState::new(TopicPatterns::default());
     own(&mut state);
     for is_first in [true, false] {
         state.suspend(PARTITION);
@@ -50,7 +50,7 @@ fn member_looks_for_new_brokers_once_when_a_leader_is_lost() {
 
 #[test]
 fn late_assignment_of_an_earlier_leader_is_refused() {
-    let mut state = AssignedState::new();
+    let mut state = AssignedState::new(TopicPatterns::default());
     own(&mut state);
     let check = |state: &AssignedState, term| state.check_term(PARTITION, Term::new(term));
     assert!(check(&state, 5).is_ok() && check(&state, 6).is_ok());
@@ -63,7 +63,7 @@ fn late_assignment_of_an_earlier_leader_is_refused() {
 #[test]
 fn records_from_before_a_loss_are_not_owned_again() {
     let now = Duration::from_secs(1);
-    let mut state = AssignedState::new();
+    let mut state = AssignedState::new(TopicPatterns::default());
     state.brokers.entry(BROKER).or_default().valid_until = now * 2;
     let delivered = |period| Delivered {
         record: Record::sample(0),
@@ -85,7 +85,7 @@ fn records_from_before_a_loss_are_not_owned_again() {
 #[test]
 fn failures_in_a_row_end_with_one_record_at_a_time() {
     let now = Duration::from_secs(1);
-    let mut state = AssignedState::new();
+    let mut state = AssignedState::new(TopicPatterns::default());
     let failure = |delay| Answer::Retry {
         record: Box::new(Record::sample(0)),
         delay,
@@ -118,7 +118,7 @@ fn member_with_a_slow_clock_gives_up_before_its_broker() {
 #[test]
 fn program_that_collects_records_gets_some_in_advance() {
     let now = Duration::from_secs(1);
-    let mut state = AssignedState::new();
+    let mut state = AssignedState::new(TopicPatterns::default());
     state.rules.order = GroupOrder::None;
     let mut take = |records| {
         for _ in 0..records {

@@ -37,6 +37,8 @@ pub const CALLS: [Call; 13] = [
     groups::describe,
     groups::reset,
     groups::redrive,
+    groups::configure,
+    groups::aside,
     groups::delete,
 ];
 

@@ -3,6 +3,10 @@
 use std::ptr::null;
 use std::ptr::null_mut;
 
+use library::batch::quorate_batch_topic_id_at;
+use library::group_admin::quorate_group_create;
+use library::group_admin::quorate_group_alter;
+use library::group_admin::quorate_group_aside;
 use library::answers::quorate_batch_ack;
 use library::answers::quorate_batch_ack_at;
 use library::answers::quorate_batch_ack_wait;
@@ -78,6 +82,8 @@ pub fn answer(given: &mut Given<'_>) {
         5 => {
             let mut id = [0; 16];
             // SAFETY: `id` has 16 bytes.
+            is_ok(unsafe { quorate_batch_topic_id_at(batch, index, id.as_mut_ptr()) });
+            // SAFETY: as above.
             unsafe { quorate_batch_derived_id_at(batch, index, 1, id.as_mut_ptr()) }
         }
         _ => {
@@ -100,6 +106,23 @@ pub fn describe(given: &mut Given<'_>) {
     call_for_text(given, |client, timeout, json| {
         // SAFETY: the group is NULL or NUL-terminated, `json` is NULL or writable.
         unsafe { quorate_group_describe(client, group.pointer(), timeout, json) }
+    });
+}
+
+pub fn configure(given: &mut Given<'_>) {
+    let (group, config) = (group(given), choose(given, HandleKind::Config));
+    let call = given.one_of(&[quorate_group_create, quorate_group_alter]);
+    call_for_text(given, |client, timeout, json| {
+        // SAFETY: the group is NULL or NUL-terminated, `json` is NULL or writable.
+        unsafe { call(client, group.pointer(), config, timeout, json) }
+    });
+}
+
+pub fn aside(given: &mut Given<'_>) {
+    let (group, topic) = (group(given), given.topic());
+    call_for_text(given, |client, timeout, json| {
+        // SAFETY: the texts are NULL or NUL-terminated, `json` is NULL or writable.
+        unsafe { quorate_group_aside(client, group.pointer(), topic.pointer(), timeout, json) }
     });
 }
 

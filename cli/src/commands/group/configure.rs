@@ -1,0 +1,93 @@
+//! `quorate group create NAME` and `quorate group set NAME`: store the settings that all members of a consumer group share.
+
+use quorate::Admin;
+use quorate::Client;
+use quorate::ConfigureGroup;
+use quorate_json::ConfiguredGroupView;
+
+use crate::failure::Exit;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::output::Output;
+use crate::runtime;
+use crate::settings::PrivateKey;
+use crate::settings::Settings;
+use crate::settings::Target;
+
+/// Arguments of `group create` and `group set`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Name of the group
+    name: String,
+    /// Settings such as retry_attempts_max=3: retry_backoff_ms, dead_letter, release, priority, and for a new group order and from
+    #[arg(value_name = "SETTING=VALUE", value_parser = setting)]
+    settings: Vec<(String, String)>,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    private_key: PrivateKey,
+}
+
+/// What differs between the two commands.
+pub(super) struct GroupAction {
+    begin: fn(&Admin, &str) -> ConfigureGroup,
+    done: &'static str,
+    unchanged: &'static str,
+}
+
+pub(super) const CREATE: GroupAction = GroupAction {
+    begin: Admin::create_group,
+    done: "created",
+    unchanged: "exists already",
+};
+pub(super) const SET: GroupAction = GroupAction {
+    begin: Admin::alter_group,
+    done: "changed",
+    unchanged: "has these settings already",
+};
+
+fn setting(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("write a name and a value, such as retry_attempts_max=3")?;
+    Ok((name.trim().to_owned(), value.to_owned()))
+}
+
+pub(super) fn run(
+    change: &GroupAction,
+    arguments: &Arguments,
+    invocation: &Invocation,
+) -> Result<Exit, Failure> {
+    let target = arguments.target.clone();
+    let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
+    runtime::run(configure(change, arguments, &settings, &invocation.output))
+}
+
+async fn configure(
+    change: &GroupAction,
+    arguments: &Arguments,
+    settings: &Settings,
+    output: &Output,
+) -> Result<Exit, Failure> {
+    let work = async |client: &Client| {
+        let mut request = (change.begin)(&client.admin(), &arguments.name);
+        for (name, value) in &arguments.settings {
+            request = request.set(name, value);
+        }
+        Ok(request.await?)
+    };
+    let group = settings.with_client(work).await?;
+    if output.is_json() {
+        output.object(&ConfiguredGroupView::from(&group))?;
+        return Ok(Exit::Done);
+    }
+    let result = match group.changed {
+        true => change.done,
+        false => change.unchanged,
+    };
+    output.line(format_args!("group {} {result}", group.name))?;
+    for (name, value) in &group.settings {
+        output.line(format_args!("  {name:<18} {value}"))?;
+    }
+    Ok(Exit::Done)
+}

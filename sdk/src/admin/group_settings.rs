@@ -1,0 +1,132 @@
+//! Creates consumer groups, and changes their settings.
+
+use std::collections::BTreeMap;
+use std::future::IntoFuture;
+use std::pin::Pin;
+
+use quorate_protocol::GroupSet;
+use quorate_protocol::GroupSetting;
+use quorate_protocol::GroupSettings;
+use quorate_protocol::Op;
+use quorate_protocol::SetGroup;
+
+use crate::admin::Admin;
+use crate::admin::LostAnswer;
+use crate::admin::Repeat;
+use crate::admin::group_name;
+use crate::config::Options;
+use crate::error::Error;
+use crate::error::Result;
+
+/// A consumer group after [`Admin::create_group`] or [`Admin::alter_group`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConfiguredGroup {
+    /// Its name.
+    pub name: String,
+    /// Whether it was created or changed.
+    pub changed: bool,
+    /// The settings that all members share, by the name of their `group.*` option.
+    pub settings: BTreeMap<String, String>,
+}
+
+impl Admin {
+    /// Creates a consumer group before its first member joins. It gets the `group.*` options of this client and those that the
+    /// returned builder names. A group that exists with these settings is left as it is. Await the builder.
+    pub fn create_group(&self, name: &str) -> ConfigureGroup {
+        ConfigureGroup {
+            create: true,
+            ..self.alter_group(name)
+        }
+    }
+
+    /// Changes the settings of a consumer group that the returned builder names. Members that are connected go on with the new ones.
+    /// `order` and `from` cannot change. Await the builder.
+    pub fn alter_group(&self, name: &str) -> ConfigureGroup {
+        ConfigureGroup {
+            admin: self.clone(),
+            name: name.to_owned(),
+            settings: Vec::new(),
+            create: false,
+        }
+    }
+}
+
+/// Creates or changes a consumer group when awaited.
+///
+/// Waits until the metadata leader has committed that. Fails if a setting is not valid or cannot change, the group to change does not
+/// exist, the one to create exists with other settings, or this client is not authorized. If no answer comes within
+/// `client.request_timeout_ms`, the outcome of the error is `Unknown`. If the future is dropped, the change may still be made.
+#[derive(Debug, Clone)]
+#[must_use = "a builder does nothing until it is awaited"]
+pub struct ConfigureGroup {
+    admin: Admin,
+    name: String,
+    settings: Vec<(String, String)>,
+    create: bool,
+}
+
+impl ConfigureGroup {
+    /// Sets a `group.*` option that all members share. An invalid name or value is reported when the builder is awaited.
+    pub fn set(mut self, name: &str, value: &str) -> Self {
+        let name = name.strip_prefix("group.").unwrap_or(name);
+        self.settings.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    async fn configure(self) -> Result<ConfiguredGroup> {
+        let core = &self.admin.handle.core;
+        let mut options = Options::default();
+        if self.create {
+            options.group = core.options.group.clone();
+        }
+        for (name, value) in &self.settings {
+            options.set(&format!("group.{name}"), value)?;
+            if !GroupSettings::has(name) {
+                let message = format!(
+                    "group.{name} belongs to a member, not to the group: set it where the member joins"
+                );
+                return Err(Error::invalid(message));
+            }
+        }
+        if self.settings.is_empty() && !self.create {
+            let message = "no setting to change is named, such as retry_attempts_max";
+            return Err(Error::invalid(message));
+        }
+        let now = core.clock.wall_micros();
+        let question = SetGroup {
+            name: group_name(&self.name)?,
+            settings: options.group.expected(now),
+            create: self.create,
+        };
+        let lost_answer = LostAnswer {
+            maybe_done: format!(
+                "the settings of the group {} may have been stored",
+                self.name
+            ),
+            check_with: format!("quorate group describe {}", self.name),
+        };
+        let admin = &self.admin;
+        let changing = admin.change(Op::SET_GROUP, &question, Repeat::Allowed, &lost_answer);
+        let GroupSet { changed, settings } = changing.await?;
+        Ok(ConfiguredGroup {
+            name: self.name,
+            changed,
+            settings: by_name(&settings),
+        })
+    }
+}
+
+pub(super) fn by_name(settings: &[GroupSetting]) -> BTreeMap<String, String> {
+    let texts = |one: &GroupSetting| (one.name.as_str().to_owned(), one.value.as_str().to_owned());
+    settings.iter().map(texts).collect()
+}
+
+impl IntoFuture for ConfigureGroup {
+    type Output = Result<ConfiguredGroup>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.configure())
+    }
+}

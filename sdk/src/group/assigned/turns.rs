@@ -1,0 +1,87 @@
+//! Which partition the next record for the program comes from.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use crate::group::assigned::state::AssignedState;
+use crate::group::owned::NextDelivery;
+use crate::group::owned::PartitionKey;
+use crate::group::priority::Reserve;
+
+/// Records of one partition that are delivered before those of the next one.
+const TURN: u32 = 256;
+/// With fewer records in advance, those of one broker can run out before it has sent more.
+const RESERVE_ENOUGH: usize = 64;
+
+fn earliest(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
+    one.into_iter().chain(other).min()
+}
+
+impl AssignedState {
+    /// The next record, of one partition after the other. `one`: only of partitions of which the program has none.
+    pub(super) fn next_in_turn(&mut self, now: Duration, one: bool) -> NextDelivery {
+        let last = self.turn;
+        if let Some((key, taken)) = last
+            && taken < TURN
+            && let NextDelivery::Item(item) = self.next_of(key, now, one)
+        {
+            self.turn = Some((key, taken + 1));
+            return NextDelivery::Item(item);
+        }
+        let last = last.map(|(key, _)| key).unwrap_or_default();
+        let later = (Bound::Excluded(last), Bound::Unbounded);
+        let keys = self.partitions.range(later);
+        let keys = keys.chain(self.partitions.range(..=last));
+        let keys: Vec<PartitionKey> = keys.map(|(key, _)| *key).collect();
+        let mut wake = None;
+        for key in keys {
+            match self.next_of(key, now, one) {
+                NextDelivery::Item(item) => {
+                    self.turn = Some((key, 1));
+                    return NextDelivery::Item(item);
+                }
+                NextDelivery::Wait(due) => wake = earliest(wake, due),
+                NextDelivery::Ended => {}
+            }
+        }
+        NextDelivery::Wait(wake)
+    }
+
+    /// The next record, of the topic that the member has named first among those that have one. A work queue lends the member at most
+    /// `lent_max` records.
+    pub(super) fn next_by_priority(
+        &mut self,
+        now: Duration,
+        one: bool,
+        lent_max: usize,
+    ) -> NextDelivery {
+        let reserve = match (self.speed(now) * 2).min(lent_max) {
+            _ if !self.is_work_queue() || self.brokers.len() == 1 => Reserve::Many,
+            0 => Reserve::None,
+            1..RESERVE_ENOUGH => Reserve::Few,
+            _ => Reserve::Many,
+        };
+        let ranked = self.partitions.iter();
+        let ranked =
+            ranked.map(|(key, owned)| (self.priority.rank(owned.position), owned.last_turn, *key));
+        let mut ranked: Vec<_> = ranked.collect();
+        ranked.sort_unstable();
+        let mut wake = None;
+        for (rank, _, key) in ranked {
+            if let Some(until) = self.priority.wait(rank, reserve, now) {
+                return NextDelivery::Wait(earliest(wake, Some(until)));
+            }
+            match self.next_of(key, now, one) {
+                NextDelivery::Item(item) => {
+                    if let Some(owned) = self.partitions.get_mut(&key) {
+                        owned.last_turn = self.priority.delivered(owned.position);
+                    }
+                    return NextDelivery::Item(item);
+                }
+                NextDelivery::Wait(due) => wake = earliest(wake, due),
+                NextDelivery::Ended => {}
+            }
+        }
+        NextDelivery::Wait(wake)
+    }
+}
