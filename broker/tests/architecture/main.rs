@@ -5,6 +5,7 @@
 )]
 
 mod dependencies;
+mod fuzzed;
 mod imports;
 mod layers;
 mod libraries;
