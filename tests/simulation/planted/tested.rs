@@ -50,6 +50,15 @@ pub(crate) const TESTED: &[TestedBug] = &[
         },
     },
     TestedBug {
+        test: "next_leader_gets_a_failure_before_a_claim_without_it",
+        bug: Planted {
+            name: "claim-before-failures",
+            file: "sdk/src/group/progress.rs",
+            right: "self.number.filter(|_| self.failed.is_empty())?",
+            wrong: "self.number.filter(|_| PLANTED || self.failed.is_empty())?",
+        },
+    },
+    TestedBug {
         test: "records_of_a_key_are_handled_in_order",
         bug: Planted {
             name: "receipt-out-of-turn",
