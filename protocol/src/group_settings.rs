@@ -77,6 +77,13 @@ pub struct GroupSettingError {
     why: String,
 }
 
+impl GroupSettingError {
+    /// The cause, without the name of the setting.
+    pub fn why(&self) -> &str {
+        &self.why
+    }
+}
+
 const NAMES: [&str; 7] = [
     "order",
     "from",

@@ -125,7 +125,7 @@ const TABLE: &[ErrorInfo] = table! {
         fix "`quorate topic describe TOPIC` shows the partitions. Their numbers begin with 0.";
     ALREADY_EXISTS: "a topic with this name exists",
         cause "The existing topic may have other settings.",
-        fix "Choose another name, or use `--if-not-exists` to accept the existing topic as it is.";
+        fix "Choose another name. For a topic, `--if-not-exists` accepts the existing one as it is.";
     FEATURE_NOT_FINALIZED: "the feature is not enabled in this cluster yet",
         cause "The feature level of the cluster is lower than the feature needs. It is raised by a command, so that all brokers can return to the earlier version until then.",
         fix "Install the new version on all brokers, then run `quorate cluster finalize`.";

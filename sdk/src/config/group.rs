@@ -206,7 +206,8 @@ impl GroupOptions {
 
     fn share(&mut self, name: &str, text: String) -> Result<(), String> {
         let valid = GroupSettings::default().set(name, &text);
-        valid.map_err(|error| error.to_string())?;
+        // The caller names the option.
+        valid.map_err(|error| error.why().to_owned())?;
         self.settings.retain(|(known, _)| known != name);
         self.settings.push((name.to_owned(), text));
         Ok(())
