@@ -429,3 +429,20 @@ async fn named_member_keeps_its_partition_until_it_leaves() {
     let record = next(&mut other).await;
     assert_eq!((record.partition, offset(&record)), (partition, 1));
 }
+
+#[tokio::test]
+async fn waiting_caller_does_not_wait_for_the_commit_interval() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    publish(&client, 0, 0..3).await;
+    let joining = client.group("billing").topics(["orders"]);
+    let joining = joining.commit_interval(Duration::from_secs(3_600));
+    let mut group = within(joining).await.unwrap();
+    next(&mut group).await.ack();
+    // Meanwhile the member plans to send the acknowledgement at the end of the interval.
+    publish(&client, 0, 3..4).await;
+    within(group.commit()).await.unwrap();
+    next(&mut group).await.ack();
+    publish(&client, 0, 4..5).await;
+    within(next(&mut group).await.ack_wait()).await.unwrap();
+}

@@ -231,7 +231,7 @@ impl Assigned {
             let broker = owned.broker;
             state.pace.add(now);
             state.in_flight = state.in_flight.saturating_sub(usize::from(had));
-            state.add_work(broker);
+            state.hurry(broker);
             confirmed
         };
         self.signals.wake();
@@ -251,7 +251,7 @@ impl Assigned {
                 }
             }
             for broker in brokers {
-                state.add_work(broker);
+                state.hurry(broker);
             }
             waiting
         };
@@ -351,7 +351,7 @@ impl Assigned {
         let key = Self::key_of(&state, broker, assignment);
         if let Some(owned) = key.and_then(|key| state.partitions.get_mut(&key)) {
             owned.progress.recalled = true;
-            state.add_work(broker);
+            state.hurry(broker);
         }
     }
 

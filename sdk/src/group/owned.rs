@@ -108,10 +108,17 @@ impl BrokerSession {
         self.valid_until = self.valid_until.max(sent + session_time * 5 / 6);
     }
 
+    /// There is something to send, which may wait for what is planned already.
     pub(super) fn add_work(&mut self) {
-        if !std::mem::replace(&mut self.has_work, true) {
-            self.work.send_modify(|number| *number += 1);
+        if !self.has_work {
+            self.hurry();
         }
+    }
+
+    /// A caller or the broker waits: the stream decides anew when to send.
+    pub(super) fn hurry(&mut self) {
+        self.has_work = true;
+        self.work.send_modify(|number| *number += 1);
     }
 }
 

@@ -15,6 +15,7 @@ use quorate_protocol::offset_ranges;
 use crate::error::Result;
 use crate::group::assigned::Assigned;
 use crate::group::assigned::state::AssignedState;
+use crate::group::owned::BrokerSession;
 use crate::group::owned::PartitionSource;
 use crate::group::progress::Answer;
 
@@ -35,7 +36,7 @@ impl AssignedState {
     /// The program waits for a record. The brokers have to know that there is room for one.
     pub(super) fn starve(&mut self) {
         if self.is_work_queue() && !std::mem::replace(&mut self.starving, true) {
-            self.add_work_for_all();
+            self.brokers.values_mut().for_each(BrokerSession::hurry);
         }
     }
 
@@ -47,7 +48,7 @@ impl AssignedState {
                 self.collecting.add(now);
             }
             if self.speed(now) == 0 {
-                self.add_work_for_all();
+                self.brokers.values_mut().for_each(BrokerSession::add_work);
             }
         }
     }
@@ -55,12 +56,6 @@ impl AssignedState {
     /// About how many records the program needs in a tenth of a second.
     pub(super) fn speed(&mut self, now: Duration) -> usize {
         self.pace.recent(now).max(self.collecting.recent(now))
-    }
-
-    fn add_work_for_all(&mut self) {
-        for session in self.brokers.values_mut() {
-            session.add_work();
-        }
     }
 }
 

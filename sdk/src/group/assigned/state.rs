@@ -204,6 +204,10 @@ impl AssignedState {
         self.brokers.entry(broker).or_default().add_work();
     }
 
+    pub(super) fn hurry(&mut self, broker: BrokerId) {
+        self.brokers.entry(broker).or_default().hurry();
+    }
+
     /// A broker does not confirm a partition any more. The member keeps it until its session would have ended.
     pub(super) fn suspend(&mut self, key: PartitionKey) {
         if let Some(owned) = self.partitions.get_mut(&key) {

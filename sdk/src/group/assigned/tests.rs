@@ -116,6 +116,18 @@ fn member_with_a_slow_clock_gives_up_before_its_broker() {
 }
 
 #[test]
+fn waiting_program_wakes_a_stream_that_has_planned_to_send() {
+    let mut state = AssignedState::new(TopicPatterns::default());
+    state.rules.order = GroupOrder::None;
+    state.add_work(BROKER);
+    let work = state.brokers[&BROKER].work.subscribe();
+    state.add_work(BROKER);
+    assert!(!work.has_changed().unwrap());
+    state.starve();
+    assert!(work.has_changed().unwrap());
+}
+
+#[test]
 fn program_that_collects_records_gets_some_in_advance() {
     let now = Duration::from_secs(1);
     let mut state = AssignedState::new(TopicPatterns::default());

@@ -55,10 +55,11 @@ impl AssignedState {
         one: bool,
         lent_max: usize,
     ) -> NextDelivery {
-        let reserve = match (self.speed(now) * 2).min(lent_max) {
+        let reserve = match self.speed(now) {
             _ if !self.is_work_queue() || self.brokers.len() == 1 => Reserve::Many,
-            0 => Reserve::None,
-            1..RESERVE_ENOUGH => Reserve::Few,
+            // The speed includes the record that the program has just answered.
+            0 | 1 => Reserve::None,
+            speed if (speed * 2).min(lent_max) < RESERVE_ENOUGH => Reserve::Few,
             _ => Reserve::Many,
         };
         let ranked = self.partitions.iter();
