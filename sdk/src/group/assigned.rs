@@ -298,6 +298,7 @@ impl Assigned {
             return Ok(());
         }
         state.check_term(key, term)?;
+        state.remove_if_lapsed(key, self.core.clock.monotonic());
         let same = |owned: &&mut OwnedPartition| owned.progress.generation == assign.generation;
         if let Some(owned) = state.partitions.get_mut(&key).filter(same) {
             owned.progress.resume(assign);

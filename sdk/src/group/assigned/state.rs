@@ -104,6 +104,15 @@ impl AssignedState {
         }
     }
 
+    /// Gives up a partition of a work queue whose session has ended, before it is assigned again. Other members may have its records
+    /// by now, which the generation does not show.
+    pub(super) fn remove_if_lapsed(&mut self, key: PartitionKey, now: Duration) {
+        let owned = self.partitions.get(&key).filter(|_| self.is_work_queue());
+        if owned.is_some_and(|owned| owned.valid_until(self.brokers.get(&owned.broker)) <= now) {
+            self.remove(key);
+        }
+    }
+
     /// The member gets a partition that it does not have.
     pub(super) fn add(
         &mut self,

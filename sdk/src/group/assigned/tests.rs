@@ -60,6 +60,26 @@ fn late_assignment_of_an_earlier_leader_is_refused() {
     assert!(check(&state, 4).is_ok());
 }
 
+/// Nothing else looks at the session while the member connects to all of its brokers.
+#[test]
+fn work_queue_does_not_continue_after_its_session() {
+    let end = Duration::from_secs(10);
+    for (order, now, continues) in [
+        (GroupOrder::None, end / 2, true),
+        (GroupOrder::None, end, false),
+        (GroupOrder::Partition, end, true),
+    ] {
+        let mut state = AssignedState::new(TopicPatterns::default());
+        state.rules.order = order;
+        state.brokers.entry(BROKER).or_default().valid_until = end;
+        own(&mut state);
+        state.suspend(PARTITION);
+        state.brokers.entry(BROKER).or_default().valid_until = end * 2;
+        state.remove_if_lapsed(PARTITION, now);
+        assert_eq!(state.partitions.contains_key(&PARTITION), continues);
+    }
+}
+
 #[test]
 fn records_from_before_a_loss_are_not_owned_again() {
     let now = Duration::from_secs(1);
