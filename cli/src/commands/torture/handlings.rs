@@ -10,7 +10,7 @@ use serde::Serialize;
 
 /// The session time of the members.
 pub(super) const SESSION: Duration = Duration::from_secs(10);
-/// A member stops handling records a sixth of its session time before another one may get them.
+/// A member stops handling records a sixth of its session time before a broker takes them from it.
 const REPEAT_DISTANCE_MIN: Duration = Duration::from_millis(1_500);
 
 /// What a member did with a record.
@@ -115,7 +115,11 @@ impl Handlings {
             all.sort_by_key(|handling| handling.time);
             for (first, next) in all.iter().zip(all.iter().skip(1)) {
                 if let Err(when) = self.count_repeat(first, next.time, counts) {
-                    violations.push(format!("{partition}@{offset} was handled again {when}"));
+                    let (member, answer) = (first.member, first.answer);
+                    violations.push(format!(
+                        "{partition}@{offset} was handled again {when}: by member {member} at {:?} (answer: {answer:?}), by member {} at {:?}",
+                        first.time, next.member, next.time
+                    ));
                 }
             }
         }
@@ -134,10 +138,16 @@ impl Handlings {
         {
             return Err("after its acknowledgement was confirmed");
         }
-        if again.saturating_sub(first.time) < REPEAT_DISTANCE_MIN {
+        // A member whose session has ended gives its records back as soon as it reaches a broker.
+        let is_lost = first
+            .answer
+            .is_some_and(|(time, stored)| !stored && time <= again);
+        if !is_lost && again.saturating_sub(first.time) < REPEAT_DISTANCE_MIN {
             return Err("while the session of its first member lasted");
         }
-        let waited = first.time..first.answer.map_or(Duration::MAX, |(time, _)| time);
+        // A session may end shortly after its member continues, and the member handles records until then.
+        let since = first.time.saturating_sub(REPEAT_DISTANCE_MIN);
+        let waited = since..first.answer.map_or(Duration::MAX, |(time, _)| time);
         *match first.answer {
             None if self.killed.contains(&first.member) => &mut counts.again_after_kill,
             _ if self.was_paused(first.member, &waited) => &mut counts.again_after_pause,
@@ -202,6 +212,8 @@ mod tests {
             let events = [(member, Handled, 0), again, (member, Lost, 13)];
             assert_eq!(check(&events), (counts, vec![]));
         }
+        let events = [(2, Handled, 13), (2, Lost, 13), (3, Handled, 14)];
+        assert_eq!(check(&events), ([0, 1, 0, 0], vec![]));
         let events = [(3, Handled, 29), (3, Lost, 37), (4, Handled, 40)];
         assert_eq!(check(&events), ([0, 0, 1, 0], vec![]));
     }
@@ -211,6 +223,8 @@ mod tests {
         assert_eq!(check(&[]).1, ["0@0 was not handled"]);
         let (_, early) = check(&[(1, Handled, 0), (3, Handled, 1)]);
         assert!(early[0].contains("while the session"), "{early:?}");
+        let (_, both) = check(&[(2, Handled, 13), (3, Handled, 14), (2, Lost, 15)]);
+        assert!(both[0].contains("while the session"), "{both:?}");
         let (_, confirmed) = check(&[(1, Handled, 0), (1, Confirmed, 1), (3, Handled, 20)]);
         assert!(confirmed[0].contains("was confirmed"), "{confirmed:?}");
     }
