@@ -24,7 +24,7 @@ use crate::handles::HandleKind;
 use crate::handles::choose;
 use crate::handles::handles;
 
-pub const CALLS: [Call; 13] = [
+pub const CALLS: [Call; 15] = [
     delete_records,
     string_free,
     topic_describe,

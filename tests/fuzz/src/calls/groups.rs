@@ -111,10 +111,15 @@ pub fn describe(given: &mut Given<'_>) {
 
 pub fn configure(given: &mut Given<'_>) {
     let (group, config) = (group(given), choose(given, HandleKind::Config));
-    let call = given.one_of(&[quorate_group_create, quorate_group_alter]);
+    let creates = given.one_of(&[false, true]);
     call_for_text(given, |client, timeout, json| {
-        // SAFETY: the group is NULL or NUL-terminated, `json` is NULL or writable.
-        unsafe { call(client, group.pointer(), config, timeout, json) }
+        let group = group.pointer();
+        match creates {
+            // SAFETY: the group is NULL or NUL-terminated, `json` is NULL or writable.
+            true => unsafe { quorate_group_create(client, group, config, timeout, json) },
+            // SAFETY: as above.
+            false => unsafe { quorate_group_alter(client, group, config, timeout, json) },
+        }
     });
 }
 
