@@ -163,7 +163,7 @@ pub struct SetGroup {
     pub name: Text<128>,
     /// The settings that differ from the defaults, or that change.
     pub settings: Bounded<GroupSetting, 16>,
-    /// Whether to create the group. If it exists, it must have these settings.
+    /// Whether to create the group. If it exists, it must have these settings, except `from`.
     pub create: bool,
 }
 

@@ -174,6 +174,7 @@ impl GroupSettings {
     /// All settings as texts, but `dead_letter`, `release` and `priority` only if they are set.
     pub fn to_texts(&self) -> Bounded<GroupSetting, 16> {
         let texts = NAMES.iter().filter_map(|name| {
+            // A dead-letter topic may have the name `false`.
             let is_set =
                 |value: &String| !value.is_empty() && (*name == "dead_letter" || value != "false");
             let value = self.get(name).filter(is_set)?;

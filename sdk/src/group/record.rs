@@ -63,8 +63,8 @@ impl GroupRecord {
     }
 
     /// Where the record is stored. A program whose group keeps the order of partitions writes this to its database in the same
-    /// transaction as its result, one row per partition, and skips records up to that offset. In a work queue, see
-    /// [`Record::derived_id`].
+    /// transaction as its result, one row per partition, and skips records up to that offset. That also skips what a redrive or a reset
+    /// delivers again. For those, and in a work queue, see [`Record::derived_id`].
     #[must_use]
     pub const fn place(&self) -> RecordPlace {
         RecordPlace {

@@ -50,6 +50,16 @@ fn write(partition: &mut QueuePartition, log: &mut Cursors) {
     partition.written();
 }
 
+fn first_failure(offset: Offset, delay_ms: u64) -> FailedRecord {
+    FailedRecord {
+        offset,
+        attempts: 1,
+        aside: false,
+        delay_ms,
+        reason: Text::default(),
+    }
+}
+
 /// Lends up to `room` records. Returns their offsets, and those that have failed before.
 fn lend(partition: &mut QueuePartition, room: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
     let limits = LoanLimits {
@@ -89,13 +99,7 @@ fn next_leader_knows_which_record_failed_and_when_it_is_due() {
     let (mut log, offset, due) = (log(), Offset::new(1), Duration::from_secs(60));
     let mut partition = lead(&mut log, START);
     assert_eq!(lend(&mut partition, 3).0, [0, 1, 2]);
-    let failed = FailedRecord {
-        offset,
-        attempts: 1,
-        aside: false,
-        delay_ms: 60_000,
-        reason: Text::default(),
-    };
+    let failed = first_failure(offset, 60_000);
     let delay = RetryDelay {
         since_us: 0,
         delay_ms: failed.delay_ms,
@@ -144,13 +148,7 @@ fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
 #[test]
 fn record_that_was_lent_again_stays_with_its_second_member() {
     let (second, offset) = (MemberId::new(8), Offset::ZERO);
-    let failed = FailedRecord {
-        offset,
-        attempts: 1,
-        aside: false,
-        delay_ms: 0,
-        reason: Text::default(),
-    };
+    let failed = first_failure(offset, 0);
     for failure_comes_first in [true, false] {
         let mut log = log();
         let mut last = lead(&mut log, START);
@@ -179,13 +177,7 @@ fn next_leader_takes_a_failure_that_the_last_did_not_store() {
     let (mut log, offset, due) = (log(), Offset::ZERO, Duration::from_secs(60));
     lead(&mut log, START);
     let mut partition = take_over(&log, START);
-    let failed = FailedRecord {
-        offset,
-        attempts: 1,
-        aside: false,
-        delay_ms: 60_000,
-        reason: Text::default(),
-    };
+    let failed = first_failure(offset, 60_000);
     partition.fail(MEMBER, &failed, due, RetryDelay::default());
     partition.claim(MEMBER, &[]);
     assert_eq!(lend(&mut partition, 3), (vec![1, 2], vec![]));

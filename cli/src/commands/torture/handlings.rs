@@ -41,7 +41,7 @@ pub(super) struct HandledCounts {
     pub(super) handled: u64,
     /// Handled again because the first member was killed.
     pub(super) again_after_kill: u64,
-    /// Handled again because the first member was paused for longer than its session.
+    /// Handled again because the first member was paused for most of its session time, or longer.
     pub(super) again_after_pause: u64,
     /// Handled again because all brokers were down for most of the first member's session time.
     pub(super) again_after_outage: u64,

@@ -213,6 +213,7 @@ impl AssignedState {
         self.brokers.entry(broker).or_default().add_work();
     }
 
+    /// As [`Self::add_work`], for something that a caller or the broker waits for.
     pub(super) fn hurry(&mut self, broker: BrokerId) {
         self.brokers.entry(broker).or_default().hurry();
     }
