@@ -115,9 +115,12 @@ impl<M: StateMachine> Shard<M> {
             // The leader sends the entries again once it learns that they are missing.
             PeerEvent::Message(message) if self.crowded && has_entries(&message) => {}
             PeerEvent::Message(message) => {
-                self.drive(message.group, out, |replica, out| {
-                    replica.receive(message, out)
-                });
+                let send = |reply| out.push(Action::Send(reply));
+                if !self.idle.receive(&message, send) {
+                    self.drive(message.group, out, |replica, out| {
+                        replica.receive(message, out)
+                    });
+                }
             }
             PeerEvent::Unreachable { group, peer } => {
                 self.drive(group, out, |replica, _| replica.unreachable(peer));

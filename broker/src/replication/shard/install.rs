@@ -112,11 +112,9 @@ impl<M: StateMachine> Shard<M> {
             out.push(Action::SnapshotDone(install, false));
             return;
         }
-        let Some(replica) = self.groups.remove(&install.group) else {
+        let Some(replica) = self.remove(install.group) else {
             return;
         };
-        self.dirty.remove(&install.group);
-        self.ticking.remove(&install.group);
         let hard = HardState {
             term: replica.term(),
             vote: ReplicaId::new(replica.raw.raft.vote),

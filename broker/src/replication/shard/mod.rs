@@ -9,11 +9,13 @@ mod applying;
 mod catch_up;
 mod dispatch;
 pub mod halt;
+mod idle;
 pub mod input;
 pub mod inspect;
 mod install;
 mod leadership;
 mod limits;
+mod pause;
 mod peer_activity;
 mod persistence;
 mod propose;
@@ -44,6 +46,7 @@ use crate::replication::machine::StateMachine;
 use crate::replication::shard::action::Action;
 use crate::replication::shard::action::Epoch;
 use crate::replication::shard::halt::Halt;
+use crate::replication::shard::idle::IdleReplicas;
 use crate::replication::shard::input::Input;
 use crate::replication::shard::input::ReplicaSetup;
 use crate::replication::shard::inspect::ReplicaView;
@@ -64,8 +67,10 @@ pub struct Shard<M: StateMachine> {
     swapping: BTreeMap<GroupId, Term>,
     /// Groups with work for the current turn or the next one.
     dirty: BTreeSet<GroupId>,
-    /// Groups that need ticks.
+    /// Groups whose replicas take ticks.
     ticking: BTreeSet<GroupId>,
+    /// Groups whose replicas are paused. They are neither dirty nor ticking.
+    idle: IdleReplicas,
     openings: u64,
     /// Replicas that have halted by a panic.
     panics: u64,
@@ -84,6 +89,7 @@ impl<M: StateMachine> Shard<M> {
             swapping: BTreeMap::new(),
             dirty: BTreeSet::new(),
             ticking: BTreeSet::new(),
+            idle: IdleReplicas::default(),
             openings: 0,
             panics: 0,
             crowded: false,
@@ -153,12 +159,17 @@ impl<M: StateMachine> Shard<M> {
 
     /// Whether a tick would do anything.
     pub fn needs_ticks(&self) -> bool {
-        !self.ticking.is_empty() || self.crowded
+        !self.ticking.is_empty() || !self.idle.is_empty() || self.crowded
     }
 
     /// The state of a group's replica.
     pub fn view(&self, group: GroupId) -> Option<ReplicaView> {
         self.groups.get(&group).map(Replica::view)
+    }
+
+    /// Whether a group's replica is paused, so that the shard handles its heartbeats.
+    pub fn is_idle(&self, group: GroupId) -> bool {
+        self.idle.contains(group)
     }
 
     /// The term of an entry that is not removed.
@@ -179,6 +190,7 @@ impl<M: StateMachine> Shard<M> {
     /// Halts all replicas after a failure of the volume: nothing is acknowledged from here on.
     pub fn poison(&mut self) {
         self.ticking.clear();
+        self.idle = IdleReplicas::default();
         self.dirty.clear();
         for replica in std::mem::take(&mut self.groups).into_values() {
             self.halted.insert(
@@ -198,9 +210,10 @@ impl<M: StateMachine> Shard<M> {
             Ok(Ok(replica)) => {
                 self.halted.remove(&group);
                 self.swapping.remove(&group);
-                if let Some(old) = self.groups.insert(group, replica) {
+                if let Some(old) = self.remove(group) {
                     old.end(GroupError::Closed);
                 }
+                self.groups.insert(group, replica);
                 self.drive(group, out, |replica, out| replica.begin(out));
             }
             Ok(Err(halt)) => self.halt(group, halt, out),
@@ -212,18 +225,27 @@ impl<M: StateMachine> Shard<M> {
     }
 
     fn close(&mut self, group: GroupId, out: &mut Vec<Action<M>>) {
-        self.ticking.remove(&group);
         self.halted.remove(&group);
         self.swapping.remove(&group);
-        self.dirty.remove(&group);
-        if let Some(mut replica) = self.groups.remove(&group) {
+        if let Some(mut replica) = self.remove(group) {
             replica.hint(out);
             replica.end(GroupError::Closed);
         }
         out.push(Action::Closed(group));
     }
 
+    /// Takes a replica out of the shard.
+    fn remove(&mut self, group: GroupId) -> Option<Replica<M>> {
+        self.ticking.remove(&group);
+        self.dirty.remove(&group);
+        self.idle.remove(group);
+        self.groups.remove(&group)
+    }
+
     fn tick(&mut self, out: &mut Vec<Action<M>>) {
+        self.pause_idle_replicas(out);
+        let due = self.idle.tick(|message| out.push(Action::Send(message)));
+        self.ticking.extend(due);
         for group in self.ticking.iter().copied().collect::<Vec<_>>() {
             self.call(group, out, Replica::tick);
             if self.groups.get(&group).is_some_and(Replica::wants_a_turn) {
@@ -233,12 +255,31 @@ impl<M: StateMachine> Shard<M> {
         self.shrink_tails();
     }
 
+    fn pause_idle_replicas(&mut self, out: &mut Vec<Action<M>>) {
+        let unchanged: Vec<_> = self.ticking.difference(&self.dirty).copied().collect();
+        for group in unchanged {
+            let mut paused = None;
+            self.call(group, out, |replica, _| {
+                paused = replica.pause();
+                Ok(())
+            });
+            if let Some(idle) = paused {
+                self.ticking.remove(&group);
+                self.idle.insert(idle);
+            }
+        }
+    }
+
     /// Keeps the entries that all groups hold in memory within their limit. Entries that are not durable
     /// have to stay.
     fn shrink_tails(&mut self) {
         let bytes = |size: ByteSize| usize::try_from(size.get()).unwrap_or(usize::MAX);
         let max = bytes(self.config.tail_bytes_total_max);
-        let mut held: usize = self.groups.values().map(Replica::tail_bytes).sum();
+        let active = self
+            .groups
+            .iter()
+            .filter(|(id, _)| !self.idle.contains(**id));
+        let mut held: usize = active.map(|(_, replica)| replica.tail_bytes()).sum();
         for replica in self.groups.values_mut() {
             if held <= max {
                 break;
@@ -287,7 +328,7 @@ impl<M: StateMachine> Shard<M> {
         }
     }
 
-    /// Calls one replica. An error or a panic halts that replica alone.
+    /// Calls one replica, which resumes first if it is paused. An error or a panic halts that replica alone.
     fn call(
         &mut self,
         group: GroupId,
@@ -297,7 +338,16 @@ impl<M: StateMachine> Shard<M> {
         let Some(replica) = self.groups.get_mut(&group) else {
             return;
         };
-        let outcome = catch_unwind(AssertUnwindSafe(|| call(replica, out)));
+        let idle = self.idle.remove(group);
+        if idle.is_some() {
+            self.ticking.insert(group);
+        }
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            if let Some(idle) = &idle {
+                replica.resume(idle);
+            }
+            call(replica, out)
+        }));
         match outcome {
             Ok(Ok(())) => {}
             Ok(Err(halt)) => self.halt(group, halt, out),
@@ -309,10 +359,8 @@ impl<M: StateMachine> Shard<M> {
     }
 
     fn halt(&mut self, group: GroupId, halt: Halt, out: &mut Vec<Action<M>>) {
-        self.ticking.remove(&group);
-        self.dirty.remove(&group);
         self.swapping.remove(&group);
-        if let Some(replica) = self.groups.remove(&group) {
+        if let Some(replica) = self.remove(group) {
             replica.end(GroupError::Poisoned);
         }
         self.halted.insert(group, halt.clone());

@@ -41,8 +41,17 @@ impl PeerActivity {
 
     /// Whether the peer was heard within the last `ticks`.
     pub(super) fn is_active(&self, peer: ReplicaId, now: u64, ticks: u64) -> bool {
-        let mut heard = self.heard.iter();
-        heard.any(|(known, at)| *known == peer && now.saturating_sub(*at) <= ticks)
+        let heard = self.heard_at(peer);
+        heard.is_some_and(|at| now.saturating_sub(at) <= ticks)
+    }
+
+    pub(super) fn heard_at(&self, peer: ReplicaId) -> Option<u64> {
+        let heard = self.heard.iter().find(|(known, _)| *known == peer);
+        heard.map(|(_, at)| *at)
+    }
+
+    pub(super) const fn has_offers(&self) -> bool {
+        !self.offered.is_empty()
     }
 
     pub(super) fn note_offer(&mut self, peer: ReplicaId, now: u64) {

@@ -11,7 +11,7 @@ use raft::eraftpb;
 use crate::replication::shard::action::ReadyNumber;
 
 /// Ticks between hints of the commit index, which only shorten recovery.
-const HINT_TICKS: u32 = 20;
+const HINT_TICKS: u64 = 20;
 
 /// A `Ready` of the engine that is not persisted yet.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct Persistence {
     vote: (Term, ReplicaId),
     /// The commit index that was last written or hinted.
     hinted: LogIndex,
-    ticks_since_hint: u32,
+    ticks_since_hint: u64,
 }
 
 impl Persistence {
@@ -124,6 +124,16 @@ impl Persistence {
     pub(super) const fn tick(&mut self) -> bool {
         self.ticks_since_hint += 1;
         self.ticks_since_hint >= HINT_TICKS
+    }
+
+    /// Ticks until this commit index is hinted; none if it has been.
+    pub(super) fn until_hint(&self, commit: LogIndex) -> Option<u64> {
+        (commit > self.hinted).then(|| HINT_TICKS.saturating_sub(self.ticks_since_hint))
+    }
+
+    /// Counts ticks at which there was nothing to hint.
+    pub(super) const fn skip_ticks(&mut self, ticks: u64) {
+        self.ticks_since_hint = (self.ticks_since_hint + ticks) % HINT_TICKS;
     }
 
     /// Whether the commit index is worth a hint now: it has moved, and no write job is under way that

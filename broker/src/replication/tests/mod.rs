@@ -7,6 +7,7 @@
 
 mod chaos;
 mod convergence;
+mod idle;
 mod logs;
 mod node;
 mod reads;

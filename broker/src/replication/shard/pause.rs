@@ -1,0 +1,131 @@
+//! When a replica leaves its heartbeats to the shard's [table of idle replicas](super::idle), and how it resumes.
+
+use quorate_protocol::ReplicaId;
+use raft::INVALID_ID;
+use raft::Progress;
+use raft::ProgressState;
+
+use crate::replication::machine::RaftRole;
+use crate::replication::machine::StateMachine;
+use crate::replication::shard::idle::IdleReplica;
+use crate::replication::shard::replica::Replica;
+
+impl<M: StateMachine> Replica<M> {
+    /// Pauses the replica if ticks and heartbeats would change nothing but its timers. It must not be called again before
+    /// [`resume`](Self::resume).
+    pub(super) fn pause(&mut self) -> Option<IdleReplica> {
+        if !self.has_nothing_to_do() {
+            return None;
+        }
+        let raft = &self.raw.raft;
+        let (heartbeat_ticks, peers) = match self.role() {
+            RaftRole::Leader => (
+                Some(raft.heartbeat_timeout() as u64),
+                self.idle_followers()?,
+            ),
+            RaftRole::Follower if raft.leader_id != INVALID_ID => {
+                let heard = self.ticks.checked_sub(raft.election_elapsed as u64)?;
+                (None, vec![(ReplicaId::new(raft.leader_id), heard)])
+            }
+            RaftRole::Follower | RaftRole::Candidate => return None,
+        };
+        let until_hint = self.persistence.until_hint(self.committed());
+        let idle = IdleReplica {
+            identity: self.identity,
+            term: self.term(),
+            commit: self.committed(),
+            heartbeat_ticks,
+            peers,
+            silence_max: self.election_ticks() / 2,
+            hint_at: until_hint.map(|ticks| self.ticks + ticks),
+            since: self.ticks,
+            now: self.ticks,
+        };
+        if idle.is_due() {
+            return None;
+        }
+        self.pace_followers();
+        // No follower needs these entries, so the shard need not count the memory of idle replicas.
+        self.evict(0);
+        Some(idle)
+    }
+
+    fn has_nothing_to_do(&self) -> bool {
+        self.applying.index() == self.last_index()
+            && self.persistence.is_idle()
+            && self.waiting.is_empty()
+            && !self.membership.joint()
+            && !self.leadership.is_halt_scheduled()
+            && !self.peers.has_offers()
+            && !self.wants_pages()
+            && !self.raw.has_ready()
+    }
+
+    /// A leader's followers and when each was heard, if all have the whole log and the last tick has sent heartbeats.
+    fn idle_followers(&self) -> Option<Vec<(ReplicaId, u64)>> {
+        let raft = &self.raw.raft;
+        let is_idle = self.leadership.announced().ready
+            && raft.heartbeat_elapsed() == 0
+            && raft.lead_transferee.is_none()
+            && raft.pending_read_count() == 0;
+        if !is_idle {
+            return None;
+        }
+        // With `recent_active`, the next quorum check passes; the later ones do because no follower is silent for long.
+        let is_in_sync = |progress: &Progress| {
+            progress.matched == self.last_index().get()
+                && progress.recent_active
+                && progress.state != ProgressState::Snapshot
+                && !progress.is_paused()
+        };
+        let followers = raft.prs().iter().filter(|(id, _)| **id != raft.id);
+        let heard = followers.map(|(id, progress)| {
+            let follower = ReplicaId::new(*id);
+            let heard = self.peers.heard_at(follower)?;
+            is_in_sync(progress).then_some((follower, heard))
+        });
+        heard.collect()
+    }
+
+    /// Sets the timers as if the replica had taken the ticks and heartbeats of its pause itself.
+    pub(super) fn resume(&mut self, idle: &IdleReplica) {
+        let paused = idle.now - idle.since;
+        self.ticks = idle.now;
+        self.persistence.skip_ticks(paused);
+        for (peer, heard) in &idle.peers {
+            self.peers.note_heard(*peer, *heard, &self.membership);
+        }
+        match idle.heartbeat_ticks {
+            Some(heartbeat_ticks) => self.resume_leader(idle, paused % heartbeat_ticks),
+            None => {
+                let silent = idle.peers.iter().map(|(_, heard)| idle.now - heard).min();
+                self.raw.raft.election_elapsed = engine_ticks(silent.unwrap_or_default());
+            }
+        }
+    }
+
+    /// A leader's `election_elapsed` counts the ticks since its last quorum check, which clears `recent_active`.
+    fn resume_leader(&mut self, idle: &IdleReplica, since_heartbeat: u64) {
+        let timeout = self.election_ticks();
+        let raft = &mut self.raw.raft;
+        let elapsed = std::mem::take(&mut raft.election_elapsed) as u64 + (idle.now - idle.since);
+        // Only a tick moves the engine's heartbeat timer. These are too few to reach either timeout.
+        for _ in 0..since_heartbeat {
+            raft.tick();
+        }
+        raft.election_elapsed = engine_ticks(elapsed % timeout);
+        if elapsed < timeout {
+            return;
+        }
+        let checked_at = idle.now - elapsed % timeout;
+        for (peer, heard) in &idle.peers {
+            if let Some(progress) = raft.mut_prs().get_mut(peer.get()) {
+                progress.recent_active = *heard >= checked_at;
+            }
+        }
+    }
+}
+
+fn engine_ticks(ticks: u64) -> usize {
+    usize::try_from(ticks).unwrap_or(usize::MAX)
+}
