@@ -107,13 +107,14 @@ impl Scrubber {
         }
     }
 
-    /// Reads and verifies up to [`STEP_BYTES`], then waits. Returns what `read` returns; `None` if it failed, which is reported, or if
-    /// the broker stops.
+    /// Reads and verifies up to [`STEP_BYTES`], then waits. Returns what `read` returns; `None` if it failed, which is reported, if the
+    /// replica was deleted, or if the broker stops.
     async fn step<T: Send + 'static>(
         &self,
         partition: &Partition,
         read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
     ) -> Option<T> {
+        self.registry.by_group(partition.spec().group)?;
         let (sender, receiver) = oneshot::channel();
         // The scrubber may have been stopped.
         let read = move || drop(sender.send(read()));

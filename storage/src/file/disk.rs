@@ -24,6 +24,7 @@ use super::IoPool;
 use super::Space;
 use super::Storage;
 use super::Work;
+use super::deferred_close::DeferredClose;
 use super::fault::lacks_files;
 use super::thread_pool::ThreadPool;
 
@@ -42,7 +43,7 @@ const SLICES_MAX: usize = 1024;
 pub struct DiskStorage {
     flush: ThreadPool,
     read: ThreadPool,
-    background: ThreadPool,
+    background: Arc<ThreadPool>,
     spare_folders: Mutex<Vec<fs::File>>,
 }
 
@@ -53,7 +54,7 @@ impl DiskStorage {
         Self {
             flush: ThreadPool::new("quorate-flush", FLUSH_THREADS_MAX),
             read: ThreadPool::new("quorate-read", READ_THREADS_MAX),
-            background: ThreadPool::new("quorate-disk", BACKGROUND_THREADS_MAX),
+            background: Arc::new(ThreadPool::new("quorate-disk", BACKGROUND_THREADS_MAX)),
             spare_folders: Mutex::default(),
         }
     }
@@ -90,8 +91,10 @@ impl Storage for DiskStorage {
             Access::Write => options.read(true).write(true),
             Access::CreateNew => options.read(true).write(true).create_new(true),
         };
+        let file = Arc::new(options.open(path)?);
         Ok(Arc::new(DiskFile {
-            file: options.open(path)?,
+            _close: DeferredClose::new(&file, &self.background),
+            file,
         }))
     }
 
@@ -193,7 +196,9 @@ fn existing(entry: &fs::DirEntry) -> io::Result<Option<DirEntry>> {
 
 #[derive(Debug)]
 struct DiskFile {
-    file: fs::File,
+    file: Arc<fs::File>,
+    /// Fields are dropped in this order.
+    _close: DeferredClose,
 }
 
 impl File for DiskFile {

@@ -6,6 +6,7 @@
 //! directory. An error of any sync is final: the kernel may have dropped the pages, and reports the error
 //! only once.
 
+mod deferred_close;
 mod disk;
 mod fault;
 mod ram;

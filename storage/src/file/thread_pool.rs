@@ -1,6 +1,7 @@
 //! The threads of the storage crate: one small pool per kind of work. A pool starts a thread when work waits,
 //! up to its limit.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
 use std::panic::catch_unwind;
@@ -11,6 +12,10 @@ use parking_lot::Condvar;
 use parking_lot::Mutex;
 
 use super::Work;
+
+thread_local! {
+    static IS_POOL_THREAD: Cell<bool> = const { Cell::new(false) };
+}
 
 /// At most `limit` threads that serve one queue.
 #[derive(Debug)]
@@ -64,6 +69,11 @@ impl ThreadPool {
             name,
             limit,
         }
+    }
+
+    /// Whether the calling thread belongs to a pool.
+    pub(crate) fn runs_this_thread() -> bool {
+        IS_POOL_THREAD.get()
     }
 
     /// Queues work, and starts a thread if all are busy and the limit allows it. If not even the first thread
@@ -121,6 +131,7 @@ impl Drop for ThreadPool {
 
 impl PoolShared {
     fn serve(&self) {
+        IS_POOL_THREAD.set(true);
         let mut state = self.state.lock();
         loop {
             if let Some(work) = state.queue.pop_front() {
