@@ -1,7 +1,7 @@
 //! Heartbeats of idle groups, without their replicas.
 //!
-//! A replica takes several KiB, and a tick or a heartbeat reads much of it. With a thousand idle partitions that would be half of a broker's
-//! work. So the shard keeps the few numbers that the heartbeats of an idle group need in a table, and leaves the replica alone.
+//! A replica takes several KiB, and a tick or a heartbeat reads much of it. With a thousand idle partitions that would be half of
+//! a broker's work. So the shard keeps the few numbers that their heartbeats need in a table, and leaves the replicas alone.
 //! Other replicas get the same messages as without the table.
 
 use std::collections::BTreeMap;

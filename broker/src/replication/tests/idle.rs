@@ -1,13 +1,16 @@
 //! Idle groups, whose heartbeats the shard sends and answers without their replicas.
 
 use quorate_protocol::Offset;
+use quorate_protocol::PeerBody;
 use quorate_protocol::PeerMessage;
+use quorate_protocol::Term;
 
 use crate::replication::machine::RaftRole;
 use crate::replication::shard::input::GroupRequest;
 use crate::replication::shard::input::Input;
 use crate::replication::shard::input::PeerEvent;
 use crate::replication::tests::Rng;
+use crate::replication::tests::node::TAG;
 use crate::replication::tests::node::replica;
 use crate::replication::tests::sim::Sim;
 use crate::replication::tests::test_machine::GROUP;
@@ -56,6 +59,31 @@ fn idle_leader_is_replaced_and_steps_down_when_cut_off() {
     }
     assert_eq!(sim.view(leader).role, RaftRole::Follower);
     assert!(sim.leader().is_some());
+}
+
+#[test]
+fn idle_leader_steps_down_when_all_replies_are_outdated() {
+    for phase in 0..4 {
+        let (mut sim, leader) = idle_group();
+        let commit = sim.view(leader).committed;
+        let outdated = |from: &u64| PeerMessage {
+            group: GROUP,
+            tag: TAG,
+            from: replica(*from),
+            to: replica(leader),
+            term: Term::new(1),
+            body: PeerBody::HeartbeatReply { commit, context: 0 },
+        };
+        for tick in 0..20 {
+            if tick % 4 == phase {
+                let followers = VOTERS.iter().filter(|id| **id != leader);
+                let replies = followers.map(outdated).map(PeerEvent::Message);
+                sim.feed(leader, replies.map(Input::Peer).collect());
+            }
+            sim.tick(leader);
+        }
+        assert_eq!(sim.view(leader).role, RaftRole::Follower, "phase {phase}");
+    }
 }
 
 /// A group with few proposals and some faults.
