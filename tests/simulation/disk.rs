@@ -373,6 +373,15 @@ impl Storage for Mounted {
         self.disk.volume().space(path)
     }
 
+    fn read_from_device(&self, path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.power.check()?;
+        // Some file systems cannot do this.
+        if self.disk.state.lock().random.chance(250) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        self.disk.volume().read_from_device(path, position, len)
+    }
+
     fn boot_id(&self) -> io::Result<BootId> {
         self.disk.volume().boot_id()
     }

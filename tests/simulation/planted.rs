@@ -30,6 +30,7 @@ const RECEIVE: &str = "broker/src/replication/shard/receive.rs";
 const PROPOSE: &str = "broker/src/replication/shard/propose.rs";
 const MACHINE: &str = "broker/src/partition/machine.rs";
 const RECOVERY: &str = "storage/src/log/recovery.rs";
+const UNMARKED: &str = "storage/src/log/unmarked.rs";
 const WINDOW: &str = "sdk/src/producer/window.rs";
 const FEED: &str = "sdk/src/consumer/feed.rs";
 
@@ -191,12 +192,12 @@ const CORE: &[Planted] = &[
     },
     Planted {
         name: "torn-tail-kept",
-        file: RECOVERY,
-        right: "        if self.mark.length < end {",
+        file: UNMARKED,
+        right: "        if has_tail {",
         wrong: "        if PLANTED {
             return Ok(());
         }
-        if self.mark.length < end {",
+        if has_tail {",
     },
     Planted {
         name: "votes-flushed-later",

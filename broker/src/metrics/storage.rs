@@ -107,6 +107,10 @@ impl Storage for TimedStorage {
         self.inner.space(path)
     }
 
+    fn read_from_device(&self, path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.inner.read_from_device(path, position, len)
+    }
+
     fn boot_id(&self) -> io::Result<BootId> {
         self.inner.boot_id()
     }

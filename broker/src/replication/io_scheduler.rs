@@ -49,7 +49,7 @@ use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::Completion;
 use crate::replication::shard::input::Input;
 
-/// How long a log has no writes before its durable mark is brought up to date. After a crash, such a log need not be copied.
+/// How long a log has no writes before its durable mark is brought up to date. After a crash, opening such a log flushes nothing.
 const IDLE: Duration = Duration::from_secs(10);
 
 /// Logs that become idle together are not flushed together.

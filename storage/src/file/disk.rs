@@ -25,6 +25,7 @@ use super::Space;
 use super::Storage;
 use super::Work;
 use super::deferred_close::DeferredClose;
+use super::direct;
 use super::fault::lacks_files;
 use super::thread_pool::ThreadPool;
 
@@ -162,6 +163,10 @@ impl Storage for DiskStorage {
             free: volume.f_bavail.saturating_mul(volume.f_frsize),
             total: volume.f_blocks.saturating_mul(volume.f_frsize),
         })
+    }
+
+    fn read_from_device(&self, path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        direct::read(path, position, len)
     }
 
     fn boot_id(&self) -> io::Result<BootId> {

@@ -7,6 +7,7 @@
 //! only once.
 
 mod deferred_close;
+mod direct;
 mod disk;
 mod fault;
 mod ram;
@@ -160,6 +161,14 @@ pub trait Storage: Debug + Send + Sync {
     /// # Errors
     /// The boot cannot be identified. Then unflushed bytes must be taken for lost after a restart.
     fn boot_id(&self) -> io::Result<BootId>;
+
+    /// Reads up to `len` bytes of a flushed file from the device, not from the page cache; fewer if the file ends.
+    ///
+    /// # Errors
+    /// `Unsupported` if the volume cannot promise to bypass the cache, or the error of the operating system.
+    fn read_from_device(&self, _path: &Path, _position: u64, _len: usize) -> io::Result<Vec<u8>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Runs work on a thread of a pool. The caller limits how much work it has outstanding.
     fn submit(&self, lane: IoPool, work: Work);

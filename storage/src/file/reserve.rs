@@ -211,6 +211,10 @@ impl Storage for ReservedStorage {
         self.volume.space(path)
     }
 
+    fn read_from_device(&self, path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.volume.read_from_device(path, position, len)
+    }
+
     fn boot_id(&self) -> io::Result<BootId> {
         self.volume.boot_id()
     }

@@ -24,6 +24,7 @@ mod snapshot;
 mod spare;
 mod truncate;
 mod unflushed;
+mod unmarked;
 mod writer;
 
 pub use create::create_log;

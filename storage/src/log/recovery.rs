@@ -1,12 +1,8 @@
 //! Recovery of a segment: finds its last valid frame, and tells a torn write from damage.
 //!
 //! An invalid frame after the durable mark is a torn write: it is removed with everything after it. An
-//! invalid frame before the mark, or in a sealed segment, is damage: it is reported and never skipped. Frames
-//! after the mark are copied to a new file before the log is used, because flushing again after a crash
-//! proves nothing about writes before it.
+//! invalid frame before the mark, or in a sealed segment, is damage: it is reported and never skipped.
 
-use std::io;
-use std::io::IoSlice;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,13 +13,10 @@ use quorate_protocol::LogIndex;
 use super::LogIdentity;
 use super::OpenError;
 use super::segment_file::clear_successor_mark;
-use super::segment_file::first_page;
 use super::segment_state::Loaded;
 use super::segment_state::Segment;
 use crate::file::Access;
-use crate::file::Fault;
 use crate::file::File;
-use crate::file::Staged;
 use crate::file::Storage;
 use crate::index::SparseIndex;
 use crate::layout::Crc;
@@ -42,7 +35,7 @@ use crate::segment::decode_reuse;
 use crate::segment::decode_successor;
 use crate::segment::segment_path;
 
-const CHUNK: usize = 1 << 20;
+pub(super) const CHUNK: usize = 1 << 20;
 /// Maximum length of a footer: that of a 4 GiB segment of smallest frames, each with a new term.
 const FOOTER_MAX: u64 = 1 << 30;
 
@@ -64,13 +57,13 @@ pub(crate) struct SegmentScan {
     pub(crate) torn: Option<TornTail>,
     /// Checksum of the valid frames.
     pub(crate) crc: Crc,
-    file: Arc<dyn File>,
-    mark: DurableMark,
-    len: u64,
+    pub(super) file: Arc<dyn File>,
+    pub(super) mark: DurableMark,
+    pub(super) len: u64,
     /// Before this position, the bytes after the frames may be those of a removed segment.
     stale: u64,
     /// After the frames, the file has only preallocated space.
-    only_zeros_follow: bool,
+    pub(super) only_zeros_follow: bool,
 }
 
 /// An open segment file. Its header was checked against the name of the file and the identity of the log.
@@ -267,7 +260,13 @@ impl SegmentScan {
     }
 
     /// Replaces the content of `bytes` by what the file has from a position on.
-    fn read(&self, at: u64, want: usize, stop: u64, bytes: &mut Vec<u8>) -> Result<(), OpenError> {
+    pub(super) fn read(
+        &self,
+        at: u64,
+        want: usize,
+        stop: u64,
+        bytes: &mut Vec<u8>,
+    ) -> Result<(), OpenError> {
         let left = in_memory(stop.saturating_sub(at));
         bytes.resize(want.min(left), 0);
         let count = self
@@ -326,100 +325,6 @@ impl SegmentScan {
     /// Clears the successor mark. This must be durable before the next segment is removed.
     pub(crate) fn clear_successor_mark(&self) -> Result<(), OpenError> {
         Ok(clear_successor_mark(&*self.file, &self.segment.path)?)
-    }
-
-    /// Makes sure that the valid frames are durable, and removes everything after them but preallocated zeros.
-    pub(crate) fn make_durable(&mut self, storage: &dyn Storage) -> Result<(), OpenError> {
-        let end = self.segment.end.position;
-        if self.mark.length < end {
-            if !self.has_space_for_copy(storage) {
-                return self.write_again();
-            }
-            let file = match self.copy(storage) {
-                Err(OpenError::Temporary { .. }) => return self.write_again(),
-                copied => copied?,
-            };
-            if let Some(loaded) = &mut self.segment.loaded {
-                loaded.file = file;
-            }
-            return Ok(());
-        }
-        // To cut off the zeros of a thousand logs would take seconds.
-        if self.len != end && !self.only_zeros_follow {
-            let path = &self.segment.path;
-            let io = |error| OpenError::io(path, error);
-            self.file.set_len(end).map_err(io)?;
-            self.file.sync_all().map_err(io)?;
-        }
-        Ok(())
-    }
-
-    /// Whether a copy leaves space for the copies of other logs, which are opened at the same time.
-    fn has_space_for_copy(&self, storage: &dyn Storage) -> bool {
-        let space = storage.space(&self.segment.path);
-        space.is_ok_and(|space| space.free / 2 > self.segment.end.position)
-    }
-
-    /// Writes the frames above the durable mark again, in place, and flushes them. Only for a volume without
-    /// space for a copy: if the power fails meanwhile and the disk leaves a sector half written, the frames
-    /// from there on are lost.
-    fn write_again(&self) -> Result<(), OpenError> {
-        let (file, path) = (&self.file, &self.segment.path);
-        let write = |bytes: &[u8], at| {
-            file.write_vectored_at(&[IoSlice::new(bytes)], at)
-                .map_err(|error| Fault::of(path, error))
-        };
-        let io = |error| OpenError::io(path, error);
-        self.pass_frames(self.mark.length.max(PAGE), write)?;
-        file.set_len(self.segment.end.position).map_err(io)?;
-        file.sync_all().map_err(io)?;
-        let mark = DurableMark::at(&self.segment.end).encode(self.segment.fingerprint);
-        for sector in MARK_SECTORS {
-            write(&mark, sector)?;
-            file.sync_data().map_err(io)?;
-        }
-        Ok(())
-    }
-
-    /// Replaces the segment file by a copy that has only the valid frames.
-    fn copy(&self, storage: &dyn Storage) -> Result<Arc<dyn File>, OpenError> {
-        let staged = Staged::create(storage, &self.segment.path)?;
-        match self.copy_into(&staged) {
-            Err(OpenError::Temporary { path, source }) => {
-                staged.discard(storage)?;
-                return Err(OpenError::Temporary { path, source });
-            }
-            other => other?,
-        }
-        staged.flush()?;
-        Ok(staged.publish(storage)?)
-    }
-
-    fn copy_into(&self, staged: &Staged) -> Result<(), OpenError> {
-        let end = self.segment.end;
-        staged.write(&first_page(&self.segment.header, DurableMark::at(&end)), 0)?;
-        self.pass_frames(PAGE, |bytes, at| staged.write(bytes, at))
-    }
-
-    /// Passes the bytes of the valid frames from a position on, piece by piece, with their positions.
-    fn pass_frames(
-        &self,
-        from: u64,
-        write: impl Fn(&[u8], u64) -> Result<(), Fault>,
-    ) -> Result<(), OpenError> {
-        let end = self.segment.end.position;
-        let mut at = from;
-        let mut bytes = Vec::new();
-        while at < end {
-            self.read(at, CHUNK, end, &mut bytes)?;
-            if bytes.is_empty() {
-                let short = io::ErrorKind::UnexpectedEof.into();
-                return Err(Fault::fatal(&self.segment.path, short).into());
-            }
-            write(&bytes, at)?;
-            at = at.saturating_add(bytes.len() as u64);
-        }
-        Ok(())
     }
 }
 

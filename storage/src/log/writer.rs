@@ -41,7 +41,7 @@ const SCRATCH_KEPT: usize = 64 << 10;
 /// Writes one log. Needs exclusive access; meant to run on [`IoPool::Flush`](crate::IoPool::Flush).
 ///
 /// Dropping the writer without [`LogWriter::close`] is safe, and equals a crash of the process: opening the
-/// log then copies the entries that may not have been flushed.
+/// log then makes sure of the entries that may not have been flushed.
 #[derive(Debug)]
 pub struct LogWriter {
     pub(crate) shared: Arc<SharedLog>,
@@ -137,8 +137,8 @@ impl LogWriter {
         })
     }
 
-    /// Makes everything durable and records it in the durable mark, so that opening the log does not copy
-    /// anything.
+    /// Makes everything durable and records it in the durable mark, so that opening the log has nothing to
+    /// flush.
     ///
     /// # Errors
     /// The volume reports an error. The log is then as after a crash.
@@ -283,7 +283,7 @@ impl LogWriter {
             return Ok(());
         }
         if active_file.durable > active_file.marked {
-            // Some file systems need space even for this. With an older mark, opening the log copies more.
+            // Some file systems need space even for this. With an older mark, opening the log checks more.
             let marked = active_file.write_mark(active_file.durable);
             marked.or_else(Fault::pass_temporary)?;
         }

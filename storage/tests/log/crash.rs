@@ -209,11 +209,26 @@ fn interrupted_creation_of_a_log_can_be_resumed() {
 
 #[test]
 fn interrupted_recovery_loses_no_acknowledged_entry() {
+    interrupt_recovery(|memory, opened, entries| {
+        opened.writer.write(entries, false).unwrap();
+        memory.crash(Crash::Seeded(3));
+    });
+}
+
+#[test]
+fn interrupted_recovery_after_a_failed_flush_loses_no_entry() {
+    interrupt_recovery(|memory, opened, entries| {
+        memory.fail_sync_after(0);
+        opened.writer.write(&entries[..1], true).unwrap_err();
+        memory.crash(Crash::Process);
+    });
+}
+
+/// Stops recovery after each of its changes in turn. `end` writes more entries and ends the process that had the log before.
+fn interrupt_recovery(end: impl Fn(&SimulatedStorage, &mut OpenedLog, &[Entry])) {
     let all = entries(12, 900);
     let torn = |memory: &SimulatedStorage, storage: &Arc<dyn Storage>| {
-        let mut opened = written(storage, &all[..9]);
-        opened.writer.write(&all[9..], false).unwrap();
-        memory.crash(Crash::Seeded(3));
+        end(memory, &mut written(storage, &all[..10]), &all[10..]);
     };
     let steps = {
         let (memory, storage) = memory();
@@ -231,7 +246,7 @@ fn interrupted_recovery_loses_no_acknowledged_entry() {
             memory.crash(crash);
             let mut opened = open(&storage, SEGMENT);
             let found = all_entries(&opened.reader);
-            assert!(found.len() >= 9 && same(&found, &all[..found.len()]));
+            assert!(found.len() >= 10 && same(&found, &all[..found.len()]));
             opened.writer.write(&all[found.len()..], true).unwrap();
             memory.crash(Crash::Synced);
             assert!(same(&all_entries(&open(&storage, SEGMENT).reader), &all));

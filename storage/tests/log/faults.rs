@@ -33,18 +33,45 @@ fn writer_refuses_all_calls_after_a_failed_flush() {
 
 #[test]
 fn bytes_lost_by_a_failed_flush_never_count_as_durable() {
-    let (memory, storage) = memory();
-    let mut opened = create(&storage, 1 << 20);
-    let written = entries(3, 60);
-    opened.writer.write(&written[..2], true).unwrap();
-    memory.fail_sync_after(0);
-    assert!(opened.writer.write(&written[2..], true).is_err());
-    memory.crash(Crash::Process);
-    let opened = open(&storage, 1 << 20);
-    let found = all_entries(&opened.reader);
-    memory.crash(Crash::Synced);
-    let opened = open(&storage, 1 << 20);
-    assert!(same(&all_entries(&opened.reader), &found));
+    // The second log has its zeros written already, so its file is as long on the device as in the cache.
+    for flushed in [2, 100] {
+        let (memory, storage) = memory();
+        let mut opened = create(&storage, 1 << 20);
+        let written = entries(flushed + 1, 60);
+        for entry in written[..flushed].chunks(1) {
+            opened.writer.write(entry, true).unwrap();
+        }
+        memory.fail_sync_after(0);
+        assert!(opened.writer.write(&written[flushed..], true).is_err());
+        for crash in [Crash::Process, Crash::Synced] {
+            memory.crash(crash);
+            let opened = open(&storage, 1 << 20);
+            assert!(same(&all_entries(&opened.reader), &written), "{crash:?}");
+        }
+    }
+}
+
+#[test]
+fn segment_is_copied_only_if_the_device_lacks_a_part() {
+    for fails in [false, true] {
+        let (memory, storage) = memory();
+        let mut opened = create(&storage, 1 << 20);
+        let written = entries(30, 600);
+        opened.writer.write(&written[..29], true).unwrap();
+        if fails {
+            memory.fail_sync_after(0);
+        }
+        assert_eq!(opened.writer.write(&written[29..], fails).is_err(), fails);
+        memory.crash(Crash::Process);
+        let free = 1 << 20;
+        memory.limit_space(Some(free));
+        assert!(same(
+            &all_entries(&open(&storage, 1 << 20).reader),
+            &written
+        ));
+        let has_copied = storage.space(&dir()).unwrap().free < free;
+        assert_eq!(has_copied, fails);
+    }
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn preallocated_zeros_are_no_torn_write() {
     assert_eq!(opened.recovery.truncated, None);
     assert!(same(&all_entries(&opened.reader), &sample.entries));
     let left = sample.memory.contents(&segment(2)).unwrap().len();
-    assert_eq!(left, sample.bounds[5]);
+    assert_eq!(left, bytes.len());
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn opening_a_closed_log_only_flushes_its_directory() {
 }
 
 #[test]
-fn idle_flush_updates_the_mark_so_that_nothing_is_copied() {
+fn idle_flush_updates_the_mark_so_that_opening_writes_nothing() {
     let (memory, storage) = memory();
     let mut opened = create(&storage, 1 << 20);
     opened.writer.write(&entries(3, 60), true).unwrap();

@@ -52,6 +52,13 @@ impl Inode {
         count
     }
 
+    /// Up to `len` of the bytes that the device has.
+    pub(crate) fn read_durable(&self, position: u64, len: usize) -> &[u8] {
+        let at = usize::try_from(position).unwrap_or(usize::MAX);
+        let rest = self.durable.get(at..).unwrap_or_default();
+        rest.get(..len).unwrap_or(rest)
+    }
+
     pub(crate) fn growth(&self, position: u64, len: usize) -> usize {
         let end = usize::try_from(position)
             .unwrap_or(usize::MAX)

@@ -232,6 +232,12 @@ impl Storage for SimulatedStorage {
         })
     }
 
+    fn read_from_device(&self, path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {
+        let inner = self.inner.lock();
+        let inode = inner.disk.inode(path).ok_or(io::ErrorKind::NotFound)?;
+        Ok(inode.read_durable(position, len).to_vec())
+    }
+
     fn boot_id(&self) -> io::Result<BootId> {
         Ok(BootId(self.inner.lock().boots.into()))
     }

@@ -1,0 +1,62 @@
+//! Reads that bypass the page cache (`O_DIRECT`).
+
+use std::io;
+use std::path::Path;
+
+use rustix::fd::OwnedFd;
+use rustix::fs::AtFlags;
+use rustix::fs::Mode;
+use rustix::fs::OFlags;
+use rustix::fs::StatxFlags;
+
+use crate::layout::in_memory;
+
+/// Reads up to `len` bytes of a file from its device.
+pub(super) fn read(path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>> {
+    let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+    let file = match rustix::fs::open(path, flags, Mode::empty()) {
+        Err(rustix::io::Errno::INVAL) => return Err(io::ErrorKind::Unsupported.into()),
+        opened => opened?,
+    };
+    let block = alignment(&file).ok_or(io::ErrorKind::Unsupported)?;
+    let before = in_memory(position) % block;
+    let blocks = (before + len).next_multiple_of(block);
+    let mut buffer = vec![0; blocks + block];
+    let skipped = buffer.as_ptr().addr().wrapping_neg() % block;
+    let aligned = buffer
+        .get_mut(skipped..skipped + blocks)
+        .unwrap_or_default();
+    let from = position.saturating_sub(before as u64);
+    let count = rustix::io::retry_on_intr(|| rustix::io::pread(&file, &mut *aligned, from))?;
+    let wanted = aligned.get(before..count.min(before + len));
+    Ok(wanted.unwrap_or_default().to_vec())
+}
+
+/// What the position, the length and the address of a direct read must be multiples of. `None` unless the file system says that it
+/// reads this file directly (Linux 6.1): some accept the flag and use their cache all the same.
+fn alignment(file: &OwnedFd) -> Option<usize> {
+    let about = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
+    let known = StatxFlags::from_bits_retain(about.stx_mask).contains(StatxFlags::DIOALIGN);
+    let alignment = about.stx_dio_offset_align.max(about.stx_dio_mem_align);
+    (known && alignment > 0).then(|| in_memory(alignment.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_range_is_read_exactly_or_not_at_all() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("a");
+        let bytes: Vec<u8> = (0..20_001u32).map(|n| (n % 251) as u8).collect();
+        std::fs::write(&path, &bytes).unwrap();
+        let is_supported = alignment(&std::fs::File::open(&path).unwrap().into()).is_some();
+        for (at, len) in [(0, 4_096), (1, 1), (511, 9_000), (19_990, 100), (30_000, 5)] {
+            let expected = &bytes[at.min(bytes.len())..(at + len).min(bytes.len())];
+            let expected = is_supported.then(|| expected.to_vec());
+            let found = read(&path, at as u64, len).map_err(|error| error.kind());
+            assert_eq!(found, expected.ok_or(io::ErrorKind::Unsupported));
+        }
+    }
+}
