@@ -13,8 +13,9 @@ use quinn::UdpPoller;
 use quinn::udp::RecvMeta;
 use quinn::udp::Transmit;
 
-/// The most bytes in one segmented send: the kernel handles it as one datagram of at most 64 KiB.
-const SEND_BYTES_MAX: usize = 65_000;
+use crate::joining_socket::JoiningSocket;
+use crate::joining_socket::SEND_BYTES_MAX;
+
 /// The most bytes that the kernel joins into one receive, whatever the size of the segments.
 const RECEIVE_BYTES_MAX: usize = 65_535;
 /// The most segments that the kernel handles in one system call.
@@ -29,11 +30,11 @@ pub fn payload_bytes_max(datagram_bytes_max: u16) -> u16 {
     datagram_bytes_max.max(PAYLOAD_BYTES_MIN)
 }
 
-/// A socket that sends and receives only as many segments per system call as fit 64 KiB. quinn does
-/// not take the size of its datagrams into account.
+/// A socket that sends and receives only as many segments per system call as fit 64 KiB, and joins
+/// bursts of small datagrams up to that size. quinn does not take the size of its datagrams into account.
 #[derive(Debug)]
 pub struct CappedSocket {
-    socket: Arc<dyn AsyncUdpSocket>,
+    socket: Arc<JoiningSocket>,
     receive_segments: usize,
 }
 
@@ -43,7 +44,7 @@ impl CappedSocket {
     #[must_use]
     pub fn new(socket: Arc<dyn AsyncUdpSocket>, datagram_bytes_max: u16) -> Self {
         Self {
-            socket,
+            socket: Arc::new(JoiningSocket::new(socket)),
             receive_segments: receive_segments(payload_bytes_max(datagram_bytes_max)),
         }
     }
@@ -114,52 +115,17 @@ fn receive_segments(payload_bytes_max: u16) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
-
     use super::*;
-
-    #[derive(Debug, Default)]
-    struct Recorder(Mutex<Vec<(usize, Option<usize>)>>);
-
-    impl AsyncUdpSocket for Recorder {
-        fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-            unreachable!("nothing is sent through the engine here")
-        }
-
-        fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-            self.0
-                .lock()
-                .push((transmit.contents.len(), transmit.segment_size));
-            Ok(())
-        }
-
-        fn poll_recv(
-            &self,
-            _: &mut Context<'_>,
-            _: &mut [IoSliceMut<'_>],
-            _: &mut [RecvMeta],
-        ) -> Poll<io::Result<usize>> {
-            Poll::Pending
-        }
-
-        fn local_addr(&self) -> io::Result<SocketAddr> {
-            Ok(SocketAddr::from(([127, 0, 0, 1], 1)))
-        }
-    }
+    use crate::tests::RecordedSocket;
+    use crate::tests::transmit;
 
     fn sent(total: usize, segment_size: Option<usize>) -> Vec<(usize, Option<usize>)> {
-        let recorder = Arc::new(Recorder::default());
-        let socket = CappedSocket::new(recorder.clone(), 16_384);
-        let transmit = Transmit {
-            destination: SocketAddr::from(([127, 0, 0, 1], 9)),
-            ecn: None,
-            contents: &vec![0; total],
-            segment_size,
-            src_ip: None,
-        };
-        socket.try_send(&transmit).unwrap();
-        let sent = recorder.0.lock();
-        sent.clone()
+        let network = Arc::new(RecordedSocket::default());
+        let socket = CappedSocket::new(network.clone(), 16_384);
+        socket
+            .try_send(&transmit(9, &vec![0; total], segment_size))
+            .unwrap();
+        network.shapes()
     }
 
     #[test]

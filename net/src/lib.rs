@@ -9,6 +9,7 @@ mod acknowledgements;
 mod address;
 mod capped_socket;
 mod chain;
+mod joining_socket;
 mod trace_context;
 
 pub use crate::acknowledgements::acknowledgements;
@@ -20,3 +21,6 @@ pub use crate::chain::Purpose;
 pub use crate::chain::certificate_error;
 pub use crate::chain::refuse_tls12;
 pub use crate::trace_context::TraceContext;
+
+#[cfg(test)]
+mod tests;
