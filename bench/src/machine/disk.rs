@@ -9,10 +9,34 @@ use std::path::PathBuf;
 const LOCK: &str = "lock";
 /// The unit of `st_blocks`, independent of the file system's block size.
 const BLOCK_BYTES: u64 = 512;
+/// The files and folders that are looked at per sample, on average. To look at all those of 1,000 partitions each second would take
+/// a part of the processors from the run.
+const ENTRIES_PER_SAMPLE: u64 = 500;
 
-/// The size of the data folder of a broker process; 0 for any other process.
-pub(super) fn used_by(process: u32) -> u64 {
-    data_dir(process).map_or(0, |dir| used_below(&dir))
+/// Measures the data folder of one process.
+#[derive(Debug, Default)]
+pub(super) struct DiskGauge {
+    bytes: u64,
+    /// So many of the next samples repeat `bytes`.
+    repeats: u64,
+}
+
+impl DiskGauge {
+    /// The size of the data folder of a broker process; 0 for any other process.
+    pub(super) fn sample(&mut self, process: u32) -> u64 {
+        self.sample_with(|| data_dir(process))
+    }
+
+    fn sample_with(&mut self, folder: impl FnOnce() -> Option<PathBuf>) -> u64 {
+        if self.repeats > 0 {
+            self.repeats -= 1;
+        } else {
+            let mut entries = 0;
+            self.bytes = folder().map_or(0, |folder| used_below(&folder, &mut entries));
+            self.repeats = entries / ENTRIES_PER_SAMPLE;
+        }
+        self.bytes
+    }
 }
 
 fn data_dir(process: u32) -> Option<PathBuf> {
@@ -24,15 +48,18 @@ fn data_dir(process: u32) -> Option<PathBuf> {
     Some(lock.parent()?.to_owned())
 }
 
-/// Files that are removed during the count are ignored.
-fn used_below(dir: &Path) -> u64 {
+/// Files that are removed during the count are ignored. Adds the number of files and folders to `seen`.
+fn used_below(dir: &Path, seen: &mut u64) -> u64 {
     let Ok(entries) = std::fs::read_dir(dir) else {
         return 0;
     };
-    let used = |entry: DirEntry| match entry.metadata() {
-        Ok(file) if file.is_dir() => used_below(&entry.path()),
-        Ok(file) => file.blocks() * BLOCK_BYTES,
-        Err(_) => 0,
+    let used = |entry: DirEntry| {
+        *seen += 1;
+        match entry.metadata() {
+            Ok(file) if file.is_dir() => used_below(&entry.path(), seen),
+            Ok(file) => file.blocks() * BLOCK_BYTES,
+            Err(_) => 0,
+        }
     };
     entries.flatten().map(used).sum()
 }
@@ -43,14 +70,34 @@ mod tests {
 
     #[test]
     fn process_without_a_lock_file_uses_no_space() {
-        assert_eq!(used_by(std::process::id()), 0);
+        assert_eq!(DiskGauge::default().sample(std::process::id()), 0);
     }
 
     #[test]
     fn used_space_includes_subfolders() {
+        let used = |folder: &Path| used_below(folder, &mut 0);
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        let (all, part) = (used_below(&sources), used_below(&sources.join("machine")));
+        let (all, part) = (used(&sources), used(&sources.join("machine")));
         assert!(all > part && part > 0, "{all} {part}");
-        assert_eq!(used_below(Path::new("/no/such/place")), 0);
+        assert_eq!(used(Path::new("/no/such/place")), 0);
+    }
+
+    #[test]
+    fn folder_with_many_files_is_measured_less_often() {
+        for (files, measured) in [(10, 6), (1_000, 2)] {
+            let folder = tempfile::tempdir().unwrap();
+            for name in 0..files {
+                std::fs::write(folder.path().join(name.to_string()), "x").unwrap();
+            }
+            let (mut gauge, mut walks) = (DiskGauge::default(), 0);
+            for _ in 0..6 {
+                let bytes = gauge.sample_with(|| {
+                    walks += 1;
+                    Some(folder.path().to_owned())
+                });
+                assert_eq!(bytes, used_below(folder.path(), &mut 0));
+            }
+            assert_eq!(walks, measured);
+        }
     }
 }

@@ -6,7 +6,7 @@ use rustix::process::Rlimit;
 use rustix::process::Signal;
 
 use crate::clock::MonotonicTime;
-use crate::machine::disk;
+use crate::machine::disk::DiskGauge;
 use crate::report::Sample;
 use crate::report::Usage;
 
@@ -21,6 +21,7 @@ struct Watched {
     name: String,
     pid: u32,
     samples: Vec<(MonotonicTime, Reading)>,
+    disk: DiskGauge,
 }
 
 /// The values of one sample.
@@ -39,6 +40,7 @@ impl ProcessMonitor {
             name: name.into(),
             pid,
             samples: Vec::new(),
+            disk: DiskGauge::default(),
         });
     }
 
@@ -46,7 +48,7 @@ impl ProcessMonitor {
     pub(crate) fn sample(&mut self) {
         let now = MonotonicTime::now();
         for one in &mut self.watched {
-            if let Some(reading) = Reading::of(one.pid) {
+            if let Some(reading) = Reading::of(one.pid, &mut one.disk) {
                 one.samples.push((now, reading));
             }
         }
@@ -54,8 +56,11 @@ impl ProcessMonitor {
 
     /// The present resident memory of all processes together.
     pub(crate) fn rss_bytes(&self) -> u64 {
-        let readings = self.watched.iter().filter_map(|one| Reading::of(one.pid));
-        readings.map(|reading| reading.rss_bytes).sum()
+        let readings = self
+            .watched
+            .iter()
+            .filter_map(|one| ticks_and_memory(one.pid));
+        readings.map(|(_, rss_bytes)| rss_bytes).sum()
     }
 
     /// The usage of each process, with times relative to `start`.
@@ -92,18 +97,24 @@ impl Watched {
 }
 
 impl Reading {
-    fn of(pid: u32) -> Option<Self> {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let (ticks, pages) = parse(&stat)?;
+    fn of(pid: u32, disk: &mut DiskGauge) -> Option<Self> {
+        let (ticks, rss_bytes) = ticks_and_memory(pid)?;
         let files = std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
-        let page = u64::try_from(rustix::param::page_size()).unwrap_or_default();
         Some(Self {
             cpu_s: ticks as f64 / rustix::param::clock_ticks_per_second() as f64,
-            rss_bytes: pages * page,
+            rss_bytes,
             files: u64::try_from(files).unwrap_or_default(),
-            disk_bytes: disk::used_by(pid),
+            disk_bytes: disk.sample(pid),
         })
     }
+}
+
+/// Ticks of user and system time, and resident bytes.
+fn ticks_and_memory(pid: u32) -> Option<(u64, u64)> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let (ticks, pages) = parse(&stat)?;
+    let page = u64::try_from(rustix::param::page_size()).unwrap_or_default();
+    Some((ticks, pages * page))
 }
 
 /// Ticks of user and system time, and resident pages. The process name before them may contain any character.

@@ -405,7 +405,7 @@ pub struct Sample {
     pub rss_bytes: u64,
     /// Open files.
     pub files: u64,
-    /// Size of a broker's data on the disk.
+    /// Size of a broker's data on the disk. With 500 files or more, not every sample measures it anew.
     #[serde(default)]
     pub disk_bytes: u64,
 }
