@@ -57,6 +57,8 @@ pub(crate) struct SegmentScan {
     pub(crate) torn: Option<TornTail>,
     /// Checksum of the valid frames.
     pub(crate) crc: Crc,
+    /// Checksum of the valid frames above the durable mark.
+    pub(super) unmarked_crc: Crc,
     pub(super) file: Arc<dyn File>,
     pub(super) mark: DurableMark,
     pub(super) len: u64,
@@ -198,6 +200,7 @@ impl OpenedSegment {
             segment,
             torn: None,
             crc: Crc::new(),
+            unmarked_crc: Crc::new(),
             file: self.file,
             mark,
             len: self.len,
@@ -241,8 +244,13 @@ impl SegmentScan {
             let ready: &[u8] = buffer.get(skip..).unwrap_or_default();
             match check_frame(ready, &self.segment.end) {
                 NextFrame::Valid((frame, summary)) => {
-                    let len = in_memory(frame.total_len());
-                    self.crc.update(ready.get(..len).unwrap_or_default());
+                    let bytes = ready
+                        .get(..in_memory(frame.total_len()))
+                        .unwrap_or_default();
+                    self.crc.update(bytes);
+                    if position >= self.mark.length {
+                        self.unmarked_crc.update(bytes);
+                    }
                     self.segment.append(&frame, &summary);
                 }
                 NextFrame::Incomplete(count) if (count as u64) <= stop.saturating_sub(position) => {

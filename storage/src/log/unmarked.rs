@@ -6,7 +6,6 @@
 
 use std::io;
 use std::io::IoSlice;
-use std::ops::Range;
 use std::sync::Arc;
 
 use super::OpenError;
@@ -17,6 +16,7 @@ use crate::file::Fault;
 use crate::file::File;
 use crate::file::Staged;
 use crate::file::Storage;
+use crate::layout::Crc;
 use crate::segment::DurableMark;
 use crate::segment::MARK_SECTORS;
 use crate::segment::PAGE;
@@ -36,7 +36,7 @@ impl SegmentScan {
         if self.mark.length >= end {
             return Ok(());
         }
-        if self.is_on_device(storage, 0..PAGE)? && self.is_on_device(storage, self.unmarked())? {
+        if self.is_on_device(storage)? {
             return self.raise_marks();
         }
         if !self.has_space_for_copy(storage) {
@@ -52,11 +52,6 @@ impl SegmentScan {
         Ok(())
     }
 
-    /// The positions of the valid frames above the durable mark.
-    fn unmarked(&self) -> Range<u64> {
-        self.mark.length.max(PAGE)..self.segment.end.position
-    }
-
     fn cut_tail(&self) -> Result<(), OpenError> {
         let cut = self.file.set_len(self.segment.end.position);
         cut.map_err(|error| OpenError::io(&self.segment.path, error))
@@ -67,16 +62,21 @@ impl SegmentScan {
         flushed.map_err(|error| OpenError::io(&self.segment.path, error))
     }
 
-    /// Whether the device is known to have the same bytes as the page cache.
-    fn is_on_device(&self, storage: &dyn Storage, range: Range<u64>) -> Result<bool, OpenError> {
-        let mut same = true;
-        self.pass_bytes(range, |cached, at| {
-            // If the device refuses the read, the copy still saves what the cache has.
-            let stored = || storage.read_from_device(&self.segment.path, at, cached.len());
-            same = same && stored().is_ok_and(|stored| stored == cached);
+    /// Whether the device is known to have page 0 and the frames above the durable mark.
+    fn is_on_device(&self, storage: &dyn Storage) -> Result<bool, OpenError> {
+        // If the device refuses the read, the copy still saves what the cache has.
+        let device_has = |bytes: &[u8], at| {
+            let stored = storage.read_from_device(&self.segment.path, at, bytes.len());
+            stored.is_ok_and(|stored| stored == bytes)
+        };
+        let mut first_page = Vec::new();
+        self.read(0, CHUNK, PAGE, &mut first_page)?;
+        let mut has_all = device_has(&first_page, 0);
+        self.pass_unmarked(|bytes, at| {
+            has_all = has_all && device_has(bytes, at);
             Ok(())
         })?;
-        Ok(same)
+        Ok(has_all)
     }
 
     /// Sets both durable marks to the end of the frames, which must be durable.
@@ -106,7 +106,7 @@ impl SegmentScan {
     /// space for a copy: if the power fails meanwhile and the disk leaves a sector half written, the frames
     /// from there on are lost.
     fn write_again(&self) -> Result<(), OpenError> {
-        self.pass_bytes(self.unmarked(), |bytes, at| self.write(bytes, at))?;
+        self.pass_unmarked(|bytes, at| self.write(bytes, at))?;
         self.cut_tail()?;
         self.flush()?;
         self.raise_marks()
@@ -129,26 +129,39 @@ impl SegmentScan {
     fn copy_into(&self, staged: &Staged) -> Result<(), OpenError> {
         let end = self.segment.end;
         staged.write(&first_page(&self.segment.header, DurableMark::at(&end)), 0)?;
-        self.pass_bytes(PAGE..end.position, |bytes, at| staged.write(bytes, at))
+        self.pass_frames(PAGE, &self.crc, |bytes, at| staged.write(bytes, at))
     }
 
-    /// Passes bytes of the file piece by piece, with their positions.
-    fn pass_bytes(
+    fn pass_unmarked(
         &self,
-        range: Range<u64>,
+        take: impl FnMut(&[u8], u64) -> Result<(), Fault>,
+    ) -> Result<(), OpenError> {
+        self.pass_frames(self.mark.length.max(PAGE), &self.unmarked_crc, take)
+    }
+
+    /// Passes the bytes of the valid frames from a position on, piece by piece, with their positions. Fails in the end if they are
+    /// not those that were scanned: the kernel may drop pages that it failed to write, and then reads what the device had before.
+    fn pass_frames(
+        &self,
+        from: u64,
+        scanned: &Crc,
         mut take: impl FnMut(&[u8], u64) -> Result<(), Fault>,
     ) -> Result<(), OpenError> {
-        let mut at = range.start;
-        let mut bytes = Vec::new();
-        while at < range.end {
-            self.read(at, CHUNK, range.end, &mut bytes)?;
+        let end = self.segment.end.position;
+        let (mut at, mut crc, mut bytes) = (from, Crc::new(), Vec::new());
+        while at < end {
+            self.read(at, CHUNK, end, &mut bytes)?;
             if bytes.is_empty() {
-                let short = io::ErrorKind::UnexpectedEof.into();
-                return Err(Fault::fatal(&self.segment.path, short).into());
+                break;
             }
             take(&bytes, at)?;
+            crc.update(&bytes);
             at = at.saturating_add(bytes.len() as u64);
         }
-        Ok(())
+        if at == end && crc.value() == scanned.value() {
+            return Ok(());
+        }
+        let why = io::Error::other("the segment changed while it was opened; check the disk");
+        Err(Fault::fatal(&self.segment.path, why).into())
     }
 }

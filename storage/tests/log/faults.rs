@@ -41,6 +41,8 @@ fn bytes_lost_by_a_failed_flush_never_count_as_durable() {
         for entry in written[..flushed].chunks(1) {
             opened.writer.write(entry, true).unwrap();
         }
+        // With the mark up to date, the failed flush loses frames only.
+        opened.writer.write(&[], true).unwrap();
         memory.fail_sync_after(0);
         assert!(opened.writer.write(&written[flushed..], true).is_err());
         for crash in [Crash::Process, Crash::Synced] {
@@ -49,6 +51,22 @@ fn bytes_lost_by_a_failed_flush_never_count_as_durable() {
             assert!(same(&all_entries(&opened.reader), &written), "{crash:?}");
         }
     }
+}
+
+#[test]
+fn entries_that_leave_the_cache_while_opening_are_not_claimed() {
+    let (memory, storage) = memory();
+    let mut opened = create(&storage, 1 << 20);
+    let written = entries(3, 60);
+    opened.writer.write(&written[..2], true).unwrap();
+    memory.fail_sync_after(0);
+    assert!(opened.writer.write(&written[2..], true).is_err());
+    memory.crash(Crash::Process);
+    memory.evict_at_next_sync();
+    let error = try_open(&storage, 1 << 20).unwrap_err().to_string();
+    assert!(error.contains("changed while it was opened"), "{error}");
+    let opened = open(&storage, 1 << 20);
+    assert!(same(&all_entries(&opened.reader), &written[..2]));
 }
 
 #[test]

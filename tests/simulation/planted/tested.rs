@@ -22,6 +22,7 @@ impl TestedBug {
                 "--lib",
                 "--test=broker",
                 "--test=cluster",
+                "--test=log",
             ]);
             let output = cargo.arg(self.test).env("PLANTED", planted).output();
             output.unwrap().status.success()
@@ -31,6 +32,15 @@ impl TestedBug {
 }
 
 pub(crate) const TESTED: &[TestedBug] = &[
+    TestedBug {
+        test: "bytes_lost_by_a_failed_flush_never_count_as_durable",
+        bug: Planted {
+            name: "page-cache-trusted",
+            file: "storage/src/log/unmarked.rs",
+            right: "has_all && device_has(bytes, at)",
+            wrong: "has_all && (PLANTED || device_has(bytes, at))",
+        },
+    },
     TestedBug {
         test: "member_with_a_slow_clock_gives_up_before_its_broker",
         bug: Planted {

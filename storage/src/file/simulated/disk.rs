@@ -77,6 +77,13 @@ impl Inode {
         }
     }
 
+    /// Drops the cached bytes of a synced file, also those that a failed write-back left.
+    pub(crate) fn evict(&mut self) {
+        let len = self.data.len();
+        self.data.clone_from(&self.durable);
+        self.data.resize(len, 0);
+    }
+
     /// Drops unsynced changes, as a failed write-back does: the pages become clean, but their bytes never
     /// reach the device.
     pub(crate) fn lose_pending(&mut self) {

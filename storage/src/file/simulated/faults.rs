@@ -9,6 +9,8 @@ pub(crate) struct Faults {
     stop_after: Option<u64>,
     syncs_left: Option<u64>,
     space: Option<u64>,
+    /// The next successful sync drops the cache of its file.
+    pub(crate) evicts: bool,
 }
 
 impl Faults {

@@ -144,6 +144,11 @@ impl SimulatedStorage {
         inner.disk.inode(path).map(|inode| inode.data.clone())
     }
 
+    /// After the next successful sync of a file, the kernel drops its pages: bytes that an earlier sync failed to write are gone.
+    pub fn evict_at_next_sync(&self) {
+        self.inner.lock().faults.evicts = true;
+    }
+
     /// Replaces the bytes of a file durably, without a counted change. Open handles see the new bytes.
     pub fn plant(&self, path: &Path, bytes: &[u8]) {
         self.inner.lock().disk.plant(path, bytes);
@@ -297,6 +302,9 @@ impl MemoryFile {
                 return Err(error);
             }
             inode.sync();
+            if std::mem::take(&mut faults.evicts) {
+                inode.evict();
+            }
             Ok(())
         })
     }
