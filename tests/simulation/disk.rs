@@ -121,6 +121,11 @@ impl Disk {
         self.state.lock().fails_at_append = true;
     }
 
+    /// Sets the range of delays in milliseconds (half-open).
+    pub(crate) fn set_pace(&self, pace: (u64, u64)) {
+        self.state.lock().pace = pace;
+    }
+
     /// Stalls the disk for a while.
     pub(crate) fn stall(&self, time: Duration) {
         self.state.lock().stalled_until = clock::now() + time;

@@ -34,6 +34,7 @@ mod fault;
 mod handled;
 mod host;
 mod interpose;
+mod large_topic;
 mod machines;
 mod members;
 mod merged;

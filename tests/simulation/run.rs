@@ -36,6 +36,7 @@ use crate::deletions;
 use crate::fault::Fault;
 use crate::host::Host;
 use crate::host::Slot;
+use crate::large_topic;
 use crate::members;
 use crate::merged;
 use crate::nemesis::Nemesis;
@@ -66,7 +67,7 @@ const SCRUBBED: Duration = Duration::from_secs(5);
 const CLIENTS: u8 = 4;
 pub(crate) const PRODUCING: usize = 0;
 const CONSUMING: usize = 1;
-const PROBING: usize = 2;
+pub(crate) const PROBING: usize = 2;
 const OPERATING: usize = 3;
 /// The flush interval of topics that are flushed after the acknowledgement.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(200);
@@ -413,6 +414,11 @@ impl Run {
                 Step::Wait(seconds) => self.world.run_for(Duration::from_secs(seconds)),
                 Step::Served => drop(self.serve()?),
                 Step::Refused => self.refuse()?,
+                Step::LargeTopic => {
+                    let client = self.serve()?;
+                    let checked = large_topic::check(&mut self.world, client);
+                    checked.map_err(|what| self.violated(&what)).ok()?;
+                }
                 _ => {}
             }
             self.restart_applications();

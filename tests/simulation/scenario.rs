@@ -65,6 +65,8 @@ pub(crate) enum Step {
     Served,
     /// Check that a publish that cannot succeed ends by its deadline.
     Refused,
+    /// Check that a new topic with many partitions starts with its preferred leaders.
+    LargeTopic,
 }
 
 impl Step {
@@ -99,7 +101,7 @@ impl Step {
                 let micros = i64::from(hours) * 3_600_000_000;
                 broker(world, id).clock.shift(micros);
             }
-            Self::Wait(_) | Self::Served | Self::Refused => {}
+            Self::Wait(_) | Self::Served | Self::Refused | Self::LargeTopic => {}
             _ => self.apply_to_disk(world),
         }
     }

@@ -107,8 +107,8 @@ impl<M: StateMachine> Group<M> {
         self.request(GroupRequest::Discard { group, below });
     }
 
-    /// Starts an election now instead of after an election timeout. Without effect while there is a leader, or if this
-    /// replica has no vote.
+    /// Starts an election now instead of after an election timeout. Without effect while there is a leader, while this
+    /// replica waits for votes, or if it has no vote.
     pub fn campaign(&self) {
         self.request(GroupRequest::Campaign(self.id));
     }

@@ -13,12 +13,13 @@ mod tigerbeetle;
 
 use quorate::AckLevel;
 
+use crate::large_topic;
 use crate::operator::Task;
 use crate::scenario::Scenario;
 use crate::scenario::Step;
 use crate::workload::Plan;
 
-const FAMILIES: [&[Scenario]; 8] = [
+const FAMILIES: [&[Scenario]; 9] = [
     nats::ALL,
     redpanda::ALL,
     kafka::ALL,
@@ -27,9 +28,10 @@ const FAMILIES: [&[Scenario]; 8] = [
     disks::ALL,
     raft::ALL,
     clocks::ALL,
+    large_topic::SCENARIOS,
 ];
 
-/// All scenarios.
+/// All scenarios, and those of failures that Quorate had.
 pub(crate) fn all() -> impl Iterator<Item = &'static Scenario> {
     FAMILIES.into_iter().flatten()
 }

@@ -18,6 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metadata::quorum::bootstrap::METADATA_GROUP;
 use crate::metadata::quorum::propose::Proposer;
+use crate::metadata::reconciler::first_elections::FirstElections;
+use crate::metadata::reconciler::first_elections::is_first_of_new_group;
 use crate::metadata::reconciler::join_all::join_all;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::limits::GROUPS_PER_REPORT_MAX;
@@ -34,10 +36,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 /// Replicas opened at the same time.
 const OPENED_AT_ONCE_MAX: usize = 16;
-/// How often the first replica of a new group starts an election, and the pause between two of
-/// them.
-const CAMPAIGNS_MAX: u32 = 10;
-const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(50);
 /// Entries of group 0 that are kept before the newest one.
 const ENTRIES_KEPT: u64 = 10_000;
 
@@ -50,6 +48,7 @@ pub(crate) struct LocalReplicas {
     open: BTreeMap<GroupId, ReplicaId>,
     /// Replicas that were created but not reported yet.
     unreported: Vec<Partition>,
+    elections: Arc<FirstElections>,
     failed: BTreeMap<GroupId, String>,
     reconciled_epoch: watch::Sender<u64>,
 }
@@ -76,6 +75,7 @@ impl LocalReplicas {
             registry,
             open: BTreeMap::new(),
             unreported: Vec::new(),
+            elections: Arc::default(),
             failed: BTreeMap::new(),
             reconciled_epoch,
         };
@@ -83,24 +83,20 @@ impl LocalReplicas {
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let elections = Arc::clone(&self.elections);
+        let both = async { tokio::join!(self.follow_topology(), elections.run()) };
+        stop.run_until_cancelled(both).await;
+    }
+
+    /// Reconciles after each change of the topology, and from time to time to retry what failed; never returns.
+    async fn follow_topology(&mut self) {
         let mut topology = self.applied.topology.subscribe();
-        if stop
-            .run_until_cancelled(self.wait_until_caught_up())
-            .await
-            .is_none()
-        {
-            return;
-        }
+        self.wait_until_caught_up().await;
         self.report_unknown_folders();
         loop {
             topology.mark_unchanged();
-            if stop.run_until_cancelled(self.reconcile()).await.is_none() {
-                return;
-            }
-            let changed = tokio::time::timeout(RETRY_INTERVAL, topology.changed());
-            if stop.run_until_cancelled(changed).await.is_none() {
-                return;
-            }
+            self.reconcile().await;
+            drop(tokio::time::timeout(RETRY_INTERVAL, topology.changed()).await);
             self.trim_metadata_log().await;
         }
     }
@@ -165,6 +161,7 @@ impl LocalReplicas {
 
     fn forget(&mut self, group: GroupId) {
         self.open.remove(&group);
+        self.elections.remove(group);
         self.failed.remove(&group);
         self.unreported
             .retain(|partition| partition.spec().group != group);
@@ -195,6 +192,8 @@ impl LocalReplicas {
     }
 
     async fn open(&mut self, mut specs: Vec<PartitionSpec>) {
+        // Preferred leaders come first, so that they already ask for votes when other brokers open their replicas.
+        specs.sort_by_key(|spec| !is_first_of_new_group(spec));
         while !specs.is_empty() {
             let later = specs.split_off(specs.len().min(OPENED_AT_ONCE_MAX));
             let now = std::mem::replace(&mut specs, later);
@@ -210,12 +209,7 @@ impl LocalReplicas {
                 }
             }
         }
-        let new_groups = self
-            .unreported
-            .iter()
-            .filter(|one| is_first_of_new_group(one.spec()));
-        let new_groups: Vec<_> = new_groups.cloned().collect();
-        tokio::join!(start_elections(new_groups), self.report_created());
+        self.report_created().await;
     }
 
     fn handle_opened(&mut self, partition: Partition, made: bool) {
@@ -225,6 +219,7 @@ impl LocalReplicas {
         if made {
             self.registry.publish(&partition);
         } else {
+            self.elections.add(&partition);
             self.unreported.push(partition);
         }
     }
@@ -291,26 +286,6 @@ impl LocalReplicas {
             Ok(ticket) => drop(ticket.await),
             Err(failure) => tracing::debug!(%failure, "metadata log not trimmed; will retry"),
         }
-    }
-}
-
-/// Whether this replica is the preferred leader of a new group.
-fn is_first_of_new_group(spec: &PartitionSpec) -> bool {
-    let first = spec.members.replicas().next();
-    first == Some(spec.replica) && spec.birth.contains(&spec.replica)
-}
-
-/// A new group has no leader, so its first replica need not wait for the election timeout. Repeats,
-/// because the other replicas may not be open yet.
-async fn start_elections(new_groups: Vec<Partition>) {
-    for _ in 0..CAMPAIGNS_MAX {
-        let waiting = new_groups.iter().filter(|one| one.leader().is_none());
-        let waiting: Vec<_> = waiting.collect();
-        if waiting.is_empty() {
-            return;
-        }
-        waiting.into_iter().for_each(Partition::campaign);
-        tokio::time::sleep(CAMPAIGN_INTERVAL).await;
     }
 }
 

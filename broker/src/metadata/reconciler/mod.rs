@@ -7,6 +7,7 @@ mod catch_up;
 mod change;
 pub(super) mod context;
 pub(super) mod controller;
+mod first_elections;
 mod join_all;
 pub(super) mod liveness;
 pub(super) mod local_replicas;

@@ -10,6 +10,7 @@ use quorate_protocol::ReplicaId;
 use quorate_protocol::Term;
 use quorate_storage::Entry;
 use quorate_storage::LogIdentity;
+use raft::INVALID_ID;
 use raft::RawNode;
 use raft::StateRole;
 use tokio::sync::watch;
@@ -263,8 +264,12 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
+    /// Starts an election, unless the replica leads, follows a leader or waits for votes: a second election would discard
+    /// the votes that slow disks are still writing.
     pub(super) fn campaign(&mut self) -> Result<(), Halt> {
-        if self.persistence.is_idle() {
+        let raft = &self.raw.raft;
+        let is_needed = raft.leader_id == INVALID_ID && raft.state != StateRole::Candidate;
+        if is_needed && self.persistence.is_idle() {
             self.raw
                 .campaign()
                 .map_err(|error| Halt::Broken(format!("could not start an election: {error}")))?;
