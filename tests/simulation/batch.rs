@@ -15,6 +15,7 @@ use rustix::process::Rlimit;
 use rustix::process::setrlimit;
 
 use crate::command::Batch;
+use crate::command::SCENARIO_SEED;
 use crate::host::Log;
 use crate::interpose;
 use crate::planted;
@@ -168,6 +169,10 @@ pub(crate) fn hunt(batch: &Batch, names: &[String]) -> bool {
         println!("| `{}` | {by} | |", one.bug.name);
     }
     for one in planted::simulated().filter(|one| wanted(one.name)) {
+        if let Some(scenario) = planted::scenario_of(one.name) {
+            all &= hunt_in(scenario, batch, one.name);
+            continue;
+        }
         let mut found = BTreeMap::new();
         for_each_seed(batch, one.name, |seed, ended| {
             // A seed that fails without the bug does not prove that the bug was detected.
@@ -281,4 +286,19 @@ impl Total {
             self.failed
         );
     }
+}
+
+/// Prints whether a scenario holds without a bug and fails with it.
+fn hunt_in(scenario: &str, batch: &Batch, name: &str) -> bool {
+    let more = ["--scenario", scenario];
+    let ended = run_planted(SCENARIO_SEED, batch, name, &more);
+    let noticed = !ended.good && run_apart(SCENARIO_SEED, batch, &more).good;
+    match noticed {
+        true => println!(
+            "| `{name}` | `--scenario {scenario}` | {} |",
+            ended.violation()
+        ),
+        false => println!("| `{name}` | not detected | |"),
+    }
+    noticed
 }

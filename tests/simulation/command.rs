@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::disasters;
+use crate::planted;
 use crate::run::Options;
 use crate::scenario::Scenario;
 use crate::tests::FOUND_SEED;
@@ -17,14 +18,18 @@ usage: cargo test --config tests/simulation/optimised.toml -p quorate-tests --te
   --brokers N     number of brokers (3)
   --jobs N        seeds or tests that run in parallel (1)
   --trace FILE    write every event of the seed to a file
-  --scenario NAME replay a known failure of another system instead of random faults
+  --scenario NAME replay a known failure instead of random faults
   --plant FOLDER  write a copy of the source with planted bugs, see planted.rs
-  --hunt          in that copy: print how many seeds it takes to detect each bug
+  --hunt          in that copy: print how many seeds it takes to detect each bug, or those named by the words
   --aloud         print the logs of brokers, clients and fault injection
   --disasters     run all scenarios and the seeds that once violated a guarantee, each as a test
-Without --seed and --seeds it runs the tests whose names contain one of the words.";
+Without --seed, --seeds, --scenario and --hunt it runs the tests whose names contain one of the words.";
 const SECONDS: u64 = 60;
 const BROKERS: u16 = 3;
+/// The seed of a scenario, unless `--seed` names one.
+pub(crate) const SCENARIO_SEED: u64 = 1;
+/// The most seeds for one planted bug, unless `--seeds` names others.
+const HUNTED_SEEDS: u64 = 500;
 
 /// What the program should do.
 #[derive(Debug)]
@@ -87,7 +92,12 @@ impl Command {
                 word => words.push(word.to_owned()),
             }
         }
-        if let Some(seed) = seed {
+        if scenario.is_some() && (seeds.is_some() || hunts) {
+            return Err(format!(
+                "--scenario runs one seed, so leave out --seeds and --hunt\n{USAGE}"
+            ));
+        }
+        if let Some(seed) = seed.or_else(|| scenario.map(|_| SCENARIO_SEED)) {
             return Ok(Self::Seed(Options {
                 seed,
                 time: Duration::from_secs(batch.seconds),
@@ -97,8 +107,11 @@ impl Command {
                 aloud,
             }));
         }
+        if hunts {
+            let seeds = seeds.unwrap_or(0..HUNTED_SEEDS);
+            return Ok(Self::Hunt(Batch { seeds, ..batch }, bugs(words)?));
+        }
         Ok(match seeds {
-            Some(seeds) if hunts => Self::Hunt(Batch { seeds, ..batch }, words),
             Some(seeds) => Self::Batch(Batch { seeds, ..batch }),
             None => Self::Tests(words, batch.jobs),
         })
@@ -114,6 +127,18 @@ fn disaster(name: &str) -> Result<Scenario, String> {
     let names: Vec<_> = disasters::all().map(|one| one.name).collect();
     Scenario::named(name)
         .ok_or_else(|| format!("unknown scenario `{name}`; there are {}", names.join(", ")))
+}
+
+/// Refuses a name that no planted bug has: a hunt for it would find nothing wrong.
+fn bugs(names: Vec<String>) -> Result<Vec<String>, String> {
+    let known: Vec<_> = planted::all().map(|one| one.name).collect();
+    match names.iter().find(|name| !known.contains(&name.as_str())) {
+        Some(name) => Err(format!(
+            "unknown bug `{name}`; there are {}",
+            known.join(", ")
+        )),
+        None => Ok(names),
+    }
 }
 
 fn range(text: &str) -> Result<std::ops::Range<u64>, String> {

@@ -281,7 +281,7 @@ const CORE: &[Planted] = &[
     },
 ];
 
-fn all() -> impl Iterator<Item = &'static Planted> {
+pub(crate) fn all() -> impl Iterator<Item = &'static Planted> {
     simulated().chain(TESTED.iter().map(|tested| &tested.bug))
 }
 
@@ -352,4 +352,9 @@ impl Planted {
             )),
         }
     }
+}
+
+/// The scenario that notices a bug, if random faults do not.
+pub(crate) fn scenario_of(name: &str) -> Option<&'static str> {
+    (name == "clock-unchecked").then_some("yugabyte-31160")
 }

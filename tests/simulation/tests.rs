@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 use crate::batch::Ended;
 use crate::batch::run_apart;
 use crate::command::Batch;
+use crate::command::Command;
+use crate::command::SCENARIO_SEED;
 use crate::disasters;
 use crate::planted;
 use crate::scenario::Scenario;
@@ -50,7 +52,8 @@ const FOUND: [(u64, u16); 20] = [
 pub(crate) const FOUND_SEED: &str = "seed-";
 
 fn all() -> Vec<Test> {
-    let always: [(_, fn() -> _); 4] = [
+    let always: [(_, fn() -> _); 5] = [
+        ("options_are_not_ignored", options_are_not_ignored),
         ("planted_bugs_fit_the_source", planted::check),
         ("scenarios_are_documented", scenarios_are_documented),
         (
@@ -120,6 +123,28 @@ fn batch(seconds: u64) -> Batch {
     }
 }
 
+/// An option that is ignored would run the ordinary tests, which pass.
+fn options_are_not_ignored() -> Result<(), String> {
+    let parse =
+        |line: &str| Command::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+    let parsed = [
+        "--scenario kip-966",
+        "--hunt",
+        "--hunt no-such-bug",
+        "--scenario kip-966 --seeds 5",
+    ]
+    .map(parse);
+    match &parsed {
+        [
+            Ok(Command::Seed(options)),
+            Ok(Command::Hunt(..)),
+            Err(_),
+            Err(_),
+        ] if options.scenario.is_some() => Ok(()),
+        _ => Err(format!("{parsed:?}")),
+    }
+}
+
 fn scenarios_are_documented() -> Result<(), String> {
     let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/TESTING.md");
     let document = fs::read_to_string(document).unwrap();
@@ -184,7 +209,11 @@ fn guarantees_hold_under_faults() -> Result<(), String> {
 }
 
 fn guarantees_hold_in(scenario: &str) -> Result<(), String> {
-    result_of(&run_apart(1, &batch(0), &["--scenario", scenario]))
+    result_of(&run_apart(
+        SCENARIO_SEED,
+        &batch(0),
+        &["--scenario", scenario],
+    ))
 }
 
 fn guarantees_hold_with(seed: u64, brokers: u16) -> Result<(), String> {
