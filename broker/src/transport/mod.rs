@@ -32,6 +32,7 @@ mod settings;
 mod shared_connection;
 mod socket;
 mod stateless_reset;
+mod timer;
 mod tls;
 mod verifier;
 

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
+use crate::transport::timer::ConnectionTimer;
 
 /// The tokio runtime, with every task of the engine on `tracker`. `cancel` ends all of them.
 #[derive(Debug)]
@@ -30,7 +31,7 @@ pub(crate) struct TrackedRuntime {
 
 impl Runtime for TrackedRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        TokioRuntime.new_timer(at)
+        Box::pin(ConnectionTimer::new(at))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
