@@ -4,6 +4,7 @@ mod checked;
 mod hybrid;
 mod selector;
 mod system;
+mod ticker;
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -14,6 +15,7 @@ pub use crate::clock::hybrid::HybridClock;
 pub(crate) use crate::clock::selector::AGREEMENT_MICROS;
 use crate::clock::selector::micros;
 pub use crate::clock::system::SystemClock;
+pub(crate) use crate::clock::ticker::ticker;
 
 /// Describes a clock difference in words, such as `5.0 h ahead`.
 pub(crate) fn difference(ahead_micros: i64) -> String {

@@ -14,6 +14,7 @@ use quorate_protocol::Op;
 use quorate_protocol::PeerMessage;
 use quorate_protocol::Request;
 use tokio::sync::watch;
+use tokio::time::Interval;
 
 use crate::peers::accept;
 use crate::peers::dial;
@@ -55,6 +56,11 @@ impl Peers {
         let peers = Self(hub);
         peers.set_members(members);
         peers
+    }
+
+    /// Ticks once per `period`, at the same time as the other tickers of this broker, so that it wakes once for all of them.
+    pub(crate) fn ticker(&self, period: Duration) -> Interval {
+        self.0.ticker(period)
     }
 
     /// Replaces the member list: brokers that are not on it are disconnected and refused.

@@ -14,8 +14,10 @@ use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use tokio::sync::Notify;
 use tokio::sync::watch;
+use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::ticker;
 use crate::peers::greeting::Levels;
 use crate::peers::interface::Channel;
 use crate::peers::interface::Lane;
@@ -54,12 +56,15 @@ pub(crate) struct Hub {
     metadata: RwLock<Option<Arc<dyn MessageReceiver>>>,
     partitions: RwLock<Option<Arc<dyn MessageReceiver>>>,
     fault_log: Mutex<Sampler>,
+    /// The monotonic time from which all tickers count.
+    started: Duration,
 }
 
 impl Hub {
     pub(crate) fn new(config: Config, endpoint: PeerEndpoint, environment: Environment) -> Self {
         Self {
             feature_level: AtomicU16::new(*config.feature_levels.start()),
+            started: environment.clock.monotonic(),
             config,
             endpoint,
             environment,
@@ -91,6 +96,11 @@ impl Hub {
 
     pub(crate) fn now(&self) -> Duration {
         self.environment.clock.monotonic()
+    }
+
+    /// See [`Peers::ticker`](crate::peers::Peers::ticker).
+    pub(crate) fn ticker(&self, period: Duration) -> Interval {
+        ticker(self.now().saturating_sub(self.started), period)
     }
 
     /// The feature levels at which this broker can work now.

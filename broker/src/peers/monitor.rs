@@ -2,16 +2,13 @@
 
 use std::sync::Arc;
 
-use tokio::time::MissedTickBehavior;
-
 use crate::peers::hub::Hub;
 
 /// Detects peers that have stopped responding. Other changes of a peer's reach are noticed where they
 /// occur.
 pub(crate) async fn watch_reach(hub: Arc<Hub>) {
     let ended = hub.ended.clone();
-    let mut ticks = tokio::time::interval(hub.config.timings.suspect / 4);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = hub.ticker(hub.config.timings.suspect / 4);
     let watching = async {
         loop {
             ticks.tick().await;

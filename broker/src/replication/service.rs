@@ -6,6 +6,7 @@ use std::fmt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::BrokerId;
@@ -25,6 +26,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::clock::ticker;
 use crate::metrics::Metrics;
 use crate::peers::Channel;
 use crate::peers::MessageReceiver;
@@ -244,7 +246,10 @@ impl<M: StateMachine> Replication<M> {
             now: environment.now,
             closing: Arc::clone(&core.closing),
             halted: Arc::clone(&core.halted),
-            tick: config.tick,
+            ticker: match &environment.peers {
+                Some((peers, _)) => peers.ticker(config.tick),
+                None => ticker(Duration::ZERO, config.tick),
+            },
         });
         let stop = core.stop.clone();
         environment.tracker.spawn(async move {

@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::GroupId;
 use quorate_protocol::HybridTime;
 use tokio::sync::oneshot;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
 
 use crate::replication::inbox::Inbox;
@@ -48,7 +47,7 @@ pub(super) struct ShardTaskParts<M: StateMachine> {
     /// Callers that wait until the shard has dropped a group.
     pub(super) closing: Arc<Mutex<BTreeMap<GroupId, oneshot::Sender<()>>>>,
     pub(super) halted: Arc<Halted>,
-    pub(super) tick: Duration,
+    pub(super) ticker: Interval,
 }
 
 /// The task of one shard.
@@ -78,15 +77,13 @@ impl<M: StateMachine> ShardTask<M> {
     }
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        let mut clock = tokio::time::interval(self.parts.tick);
-        clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let ticking = self.parts.shard.needs_ticks() || self.parts.io.needs_ticks();
             let busy = self.is_busy();
             tokio::select! {
                 biased;
                 // Ticks come first, so that a full inbox does not delay heartbeats.
-                _ = clock.tick(), if ticking => self.tick(),
+                _ = self.parts.ticker.tick(), if ticking => self.tick(),
                 () = tokio::task::yield_now(), if busy => {}
                 () = self.parts.inbox.filled(), if !busy => {}
                 () = stop.cancelled() => return,
