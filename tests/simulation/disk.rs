@@ -55,6 +55,8 @@ struct State {
     fails_at_append: bool,
     /// Whether the next read and the next write fail.
     failing: [bool; 2],
+    /// Even a write into blocks that a file has finds no space.
+    refuses_overwrites: bool,
     damaged: bool,
 }
 
@@ -69,6 +71,7 @@ impl Disk {
             changes_left: None,
             fails_at_append: false,
             failing: [false; 2],
+            refuses_overwrites: false,
             damaged: false,
         };
         Arc::new(Self {
@@ -134,6 +137,14 @@ impl Disk {
     /// Limits the free space; `None` removes the limit.
     pub(crate) fn limit_space(&self, bytes: Option<u64>) {
         self.volume().limit_space(bytes);
+        self.state.lock().refuses_overwrites = false;
+    }
+
+    /// Leaves no space at all, as on a full copy-on-write file system. On any other, a log goes on writing into the blocks
+    /// that it has prepared.
+    pub(crate) fn fill(&self) {
+        self.limit_space(Some(0));
+        self.state.lock().refuses_overwrites = true;
     }
 
     /// Damages flushed bytes in a file whose path contains `of`; returns whether there was such a file. The
@@ -193,7 +204,7 @@ impl Disk {
 
     /// Removes all pending faults.
     pub(crate) fn clear_faults(&self) {
-        self.volume().limit_space(None);
+        self.limit_space(None);
         self.volume().fail_sync_after(u64::MAX);
         let mut state = self.state.lock();
         (state.stalled_until, state.changes_left) = (Duration::ZERO, None);
@@ -465,6 +476,10 @@ impl File for Opened {
 
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         let mut state = self.disk.state.lock();
+        if state.refuses_overwrites {
+            self.power.check()?;
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         if state.fails_at_append && self.is_log() {
             state.changes_left = Some(0);
         }

@@ -356,5 +356,9 @@ impl Planted {
 
 /// The scenario that notices a bug, if random faults do not.
 pub(crate) fn scenario_of(name: &str) -> Option<&'static str> {
-    (name == "clock-unchecked").then_some("yugabyte-31160")
+    match name {
+        "clock-unchecked" => Some("yugabyte-31160"),
+        "full-disk-acked" => Some("redpanda-3036"),
+        _ => None,
+    }
 }

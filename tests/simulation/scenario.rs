@@ -114,7 +114,7 @@ impl Step {
                 let time = Duration::from_secs(seconds);
                 broker(world, id).disk.stall(time);
             }
-            Self::Fill(id) => broker(world, id).disk.limit_space(Some(0)),
+            Self::Fill(id) => broker(world, id).disk.fill(),
             Self::Empty(id) => broker(world, id).disk.limit_space(None),
             Self::Corrupt(id, damage, of) => {
                 let done = broker(world, id).disk.damage(damage, of);
