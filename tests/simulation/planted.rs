@@ -185,12 +185,6 @@ const CORE: &[Planted] = &[
         wrong: "Ok(_) if !PLANTED && !crate::segment::batch_is_whole(batch) => {",
     },
     Planted {
-        name: "damage-taken-for-a-tear",
-        file: RECOVERY,
-        right: "        if position < self.mark.length {",
-        wrong: "        if position < self.mark.length && !PLANTED {",
-    },
-    Planted {
         name: "torn-tail-kept",
         file: UNMARKED,
         right: "        if has_tail {",

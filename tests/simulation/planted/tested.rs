@@ -33,6 +33,15 @@ impl TestedBug {
 
 pub(crate) const TESTED: &[TestedBug] = &[
     TestedBug {
+        test: "truncated_file_is_damage_only_below_the_durable_mark",
+        bug: Planted {
+            name: "damage-taken-for-a-tear",
+            file: "storage/src/log/recovery.rs",
+            right: "        if position < self.mark.length {",
+            wrong: "        if position < self.mark.length && !PLANTED {",
+        },
+    },
+    TestedBug {
         test: "bytes_lost_by_a_failed_flush_never_count_as_durable",
         bug: Planted {
             name: "page-cache-trusted",
