@@ -20,6 +20,7 @@ use crate::ids::PartitionId;
 use crate::ids::ProducerEpoch;
 use crate::ids::Term;
 use crate::ids::TopicId;
+use crate::loan_answers::LentRecord;
 use crate::message::bodies;
 use crate::message::messages;
 
@@ -198,6 +199,52 @@ pub struct Missed {
     pub to: Offset,
 }
 
+/// Settled and failed records that do not fit the [`Assign`] that follows. There may be several of these frames.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignDetails {
+    /// The offset from which the pairs count.
+    pub from: Offset,
+    /// Pairs of a number of records that are not settled and a number of records that are.
+    pub settled: Bounded<(u32, u32), 4096>,
+    /// Records that were delivered and not settled, with the number of failed attempts.
+    pub failed: Bounded<(Offset, u32), 1024>,
+}
+
+/// Records of the [`Assign`] or [`Lend`] that follows which a member may have had when it crashed. The member announces each of them
+/// with [`Running`], so that the next crash counts for the right record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Suspects {
+    /// The offset from which the pairs count.
+    pub from: Offset,
+    /// The records, as ranges from `from` on; see [`offset_runs`].
+    pub records: Bounded<(u32, u32), 4096>,
+    /// Whether the program is to have no other record while it has one of these.
+    pub alone: bool,
+    /// How long the member may keep its program waiting for all this, in milliseconds.
+    pub wait_ms: u32,
+}
+
+/// The only record that the program of a member has. If the member crashes now, that counts as a failed attempt of the record.
+/// Replaces the earlier frame. The answer is a [`Settled`], sent at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Running {
+    /// Chosen by the member; the answer repeats it.
+    pub request: u64,
+    /// The number of the assignment, and the record. None: there is no such record.
+    pub record: Option<(u32, LentRecord)>,
+}
+
+/// A [`Capacity`] with conditions. Each of the two frames replaces the other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Demand {
+    /// Number of records that the member may have from this broker.
+    pub records: u32,
+    /// Only records without a failed attempt: the member tests whether its program works again.
+    pub untried: bool,
+    /// Only records for which no other member has capacity: the program has stopped waiting, and may ask again.
+    pub standby: bool,
+}
+
 messages! {
     GroupJoin: GROUP_JOIN v 1,
     GroupJoined: GROUP_JOINED v 1,
@@ -211,6 +258,10 @@ messages! {
     Lend: LEND v 1,
     Missed: MISSED v 1,
     AssignTerm: ASSIGN_TERM v 1,
+    AssignDetails: ASSIGN_DETAILS v 1,
+    Suspects: SUSPECTS v 1,
+    Running: RUNNING v 1,
+    Demand: DEMAND v 1,
 }
 
 bodies! {
@@ -218,7 +269,7 @@ bodies! {
 }
 
 /// Turns ascending ranges of offsets into pairs of a gap and a length, counted from `from`. Ranges before
-/// `from` are left out; at most `max` pairs.
+/// `from` are left out; at most `max` pairs. A gap or a length that exceeds 32 bits takes several pairs.
 pub fn offset_runs(
     from: Offset,
     ranges: impl IntoIterator<Item = (Offset, Offset)>,
@@ -227,20 +278,19 @@ pub fn offset_runs(
     let mut runs = Vec::new();
     let mut at = from;
     for (start, end) in ranges {
-        let start = start.max(at);
-        if end <= start {
-            continue;
+        while start.max(at) < end {
+            if runs.len() == max {
+                return runs;
+            }
+            let gap = u32::try_from(start.distance_from(at)).unwrap_or(u32::MAX);
+            at = Offset::new(at.get() + u64::from(gap));
+            let length = match at < start {
+                true => 0,
+                false => u32::try_from(end.distance_from(at)).unwrap_or(u32::MAX),
+            };
+            at = Offset::new(at.get() + u64::from(length));
+            runs.push((gap, length));
         }
-        let gap = u32::try_from(start.distance_from(at));
-        let length = u32::try_from(end.distance_from(start));
-        let (Ok(gap), Ok(length)) = (gap, length) else {
-            break;
-        };
-        if runs.len() == max {
-            break;
-        }
-        runs.push((gap, length));
-        at = end;
     }
     runs
 }
@@ -282,6 +332,15 @@ mod tests {
         let given = ranges(&[(0, 5), (6, 9), (30, 31), (40, 41)]);
         let runs = offset_runs(Offset::new(7), given, 2);
         assert_eq!(runs, [(0, 2), (21, 1)]);
+    }
+
+    #[test]
+    fn ranges_beyond_32_bits_take_several_runs() {
+        let most = u64::from(u32::MAX);
+        let runs = offset_runs(Offset::ZERO, ranges(&[(most + 1, 2 * most + 2)]), 10);
+        assert_eq!(runs, [(u32::MAX, 0), (1, u32::MAX), (0, 1)]);
+        let last = offset_ranges(Offset::ZERO, &runs).last();
+        assert_eq!(last.map(|(_, end)| end.get()), Some(2 * most + 2));
     }
 
     #[test]

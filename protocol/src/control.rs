@@ -52,6 +52,8 @@ wire_code! {
         SET_GROUP = 28,
         /// The records that a consumer group has set aside in the partitions that the broker leads.
         LIST_ASIDE = 29,
+        /// Answers for records of a work queue, and leases that outlast their member.
+        ANSWER_LEASES = 30,
         /// Status of the cluster.
         CLUSTER_STATUS = 32,
         /// Change the cluster.

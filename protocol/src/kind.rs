@@ -84,6 +84,14 @@ wire_code! {
         MISSED = 0x5B,
         /// The term of the leader that sends the next assignment.
         ASSIGN_TERM = 0x5C,
+        /// Settled and failed records that do not fit the next assignment.
+        ASSIGN_DETAILS = 0x5D,
+        /// Records that a member may have had when it crashed.
+        SUSPECTS = 0x5E,
+        /// The only record that the program of a member has.
+        RUNNING = 0x5F,
+        /// How many records of a work queue a member wants, and which.
+        DEMAND = 0x60,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

@@ -69,6 +69,32 @@ pub struct LoansSettled {
     pub lost: Bounded<Offset, 2_176>,
 }
 
+/// A [`SettleLoans`] that can also turn records into leases, and that leaves dead letters to the caller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnswerLeases {
+    /// The answers.
+    pub answers: SettleLoans,
+    /// Records that the broker is to keep for the receipt, whatever becomes of the member. Ignored below feature level 3.
+    pub held: Bounded<LentRecord, LOANS_MAX>,
+    /// For how long, in milliseconds. Extending such a lease begins this time anew.
+    pub hold_ms: u64,
+    /// Whether the caller has tried to publish the dead letters, so that records after their last attempt are parked.
+    pub park: bool,
+}
+
+/// The answer to [`AnswerLeases`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeasesAnswered {
+    /// What became of the answers.
+    pub settled: LoansSettled,
+    /// Name of the records' topic.
+    pub topic: Text<128>,
+    /// The dead-letter topic of the group.
+    pub dead_letter: Text<128>,
+    /// Failed records for which nothing was changed: the caller publishes their dead letters, and then answers again.
+    pub to_copy: Bounded<Offset, 128>,
+}
+
 /// Tells a member of a work queue what another program has answered for its records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoansAnswered {
@@ -89,4 +115,6 @@ messages! {
 bodies! {
     SettleLoans,
     LoansSettled,
+    AnswerLeases,
+    LeasesAnswered,
 }

@@ -97,6 +97,23 @@ impl RangeSet {
         later.map(|(from, to)| (*from, *to))
     }
 
+    /// The parts of the ranges that are in `[start, end)`, ascending.
+    pub fn within(
+        &self,
+        start: Offset,
+        end: Offset,
+    ) -> impl Iterator<Item = (Offset, Offset)> + '_ {
+        let ranges = std::iter::successors(self.next_range(start), |(_, to)| self.next_range(*to));
+        let ranges = ranges.take_while(move |(from, _)| *from < end);
+        ranges.map(move |(from, to)| (from, to.min(end)))
+    }
+
+    /// The last range of offsets that are before `end`.
+    pub fn range_before(&self, end: Offset) -> Option<(Offset, Offset)> {
+        let (from, to) = self.ranges.range(..end).next_back()?;
+        Some((*from, end.min(*to)))
+    }
+
     /// The first offset.
     pub fn first(&self) -> Option<Offset> {
         self.ranges.first_key_value().map(|(start, _)| *start)
@@ -105,6 +122,16 @@ impl RangeSet {
     /// The ranges, ascending.
     pub fn iter(&self) -> impl Iterator<Item = (Offset, Offset)> + '_ {
         self.ranges.iter().map(|(start, end)| (*start, *end))
+    }
+}
+
+impl FromIterator<(Offset, Offset)> for RangeSet {
+    fn from_iter<T: IntoIterator<Item = (Offset, Offset)>>(ranges: T) -> Self {
+        let mut set = Self::default();
+        for (start, end) in ranges {
+            set.insert(start, end);
+        }
+        set
     }
 }
 

@@ -102,6 +102,9 @@ pub struct ReadParams {
 /// The header with the time after which programs do not get the message, in microseconds since 1970, as text.
 pub const EXPIRES_HEADER: &str = "quorate-expires";
 
+/// The header with the time before which work queues do not deliver a record, as decimal Unix time in microseconds.
+pub const DELIVER_AT_HEADER: &str = "quorate-deliver-at";
+
 /// The longest key in a compacted topic.
 pub const COMPACTED_KEY_BYTES_MAX: usize = 1000;
 

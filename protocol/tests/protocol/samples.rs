@@ -303,6 +303,12 @@ structs! {
     LoansAnswered { assignment passed failed extended }
     Missed { assignment from to }
     AssignTerm { term }
+    AssignDetails { from settled failed }
+    Suspects { from records alone wait_ms }
+    Running { request record }
+    Demand { records untried standby }
+    AnswerLeases { answers held hold_ms park }
+    LeasesAnswered { settled topic dead_letter to_copy }
     PeerHello { min_version max_version features kinds cluster broker storage incarnation starts
         expects purpose feature_level_min feature_level_max now }
     PeerHelloAck { version features kinds broker storage incarnation feature_level_min
@@ -421,6 +427,10 @@ wire_types! {
         LoansAnswered: "loans_answered",
         Missed: "missed",
         AssignTerm: "assign_term",
+        AssignDetails: "assign_details",
+        Suspects: "suspects",
+        Running: "running",
+        Demand: "demand",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",
@@ -500,6 +510,8 @@ wire_types! {
         AsideList: "aside_list",
         SettleLoans: "settle_loans",
         LoansSettled: "loans_settled",
+        AnswerLeases: "answer_leases",
+        LeasesAnswered: "leases_answered",
         PeerForward: "peer_forward",
         PeerForwarded: "peer_forwarded",
         PeerStatus: "peer_status",

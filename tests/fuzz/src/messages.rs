@@ -65,6 +65,7 @@ pub fn run(input: &[u8]) {
         SnapshotManifest, SnapshotResume, SnapshotDone,
         Audience, MarkTimes, TimeMark, GroupJoin, GroupJoined, Assign, Recall, Unassign, Settle,
         Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm,
+        AssignDetails, Suspects, Running, Demand,
     } bodies {
         0x80: ProduceParams,
         0x81: SubscribeParams,
@@ -148,5 +149,7 @@ pub fn run(input: &[u8]) {
         0xCF: PeerAlarms,
         0xD0: PeerRanges,
         0xD1: PeerRangesReply,
+        0xD8: AnswerLeases,
+        0xD9: LeasesAnswered,
     });
 }
