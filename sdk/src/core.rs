@@ -248,6 +248,11 @@ impl Core {
             .with_help(format!("quorate topic create {}", name.as_str()))
     }
 
+    /// Runs a task on the client's runtime. Works from any thread.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tracker.spawn_on(task, &self.executor);
+    }
+
     /// Asks a broker for the topic even if it is known: it may have been deleted and created again.
     pub(crate) async fn topic_now(&self, name: &str, create: bool) -> Result<Arc<TopicInfo>> {
         self.topology.mark_stale(name, self.topology.version());

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use quorate_protocol::DELIVER_AT_HEADER;
 use quorate_protocol::EXPIRES_HEADER;
 use quorate_protocol::MessageId;
 use quorate_protocol::Offset;
@@ -53,9 +54,6 @@ impl Condition {
         }
     }
 }
-
-/// The header with the time at which a work queue delivers the message, in microseconds since 1970.
-pub(crate) const DELIVER_AT: &str = "quorate-deliver-at";
 
 /// The most bytes that a record takes besides its key, value and headers.
 const RECORD_OVERHEAD_MAX: usize = 64;
@@ -173,7 +171,7 @@ impl Message {
     pub fn deliver_at(self, time: SystemTime) -> Self {
         let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH);
         let micros = since_1970.unwrap_or_default().as_micros();
-        self.header(DELIVER_AT, micros.to_string())
+        self.header(DELIVER_AT_HEADER, micros.to_string())
     }
 
     /// Subscriptions, consumer groups and [`Client::get`](crate::Client::get) do not return the message after this time. Clients and

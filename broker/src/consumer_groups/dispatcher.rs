@@ -1,6 +1,8 @@
 //! Runs one consumer group on this broker: passes events to its state, and carries out what follows.
 
+mod assignments;
 mod loans;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -8,9 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Assign;
-use quorate_protocol::AssignTerm;
-use quorate_protocol::Bounded;
 use quorate_protocol::End;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupJoined;
@@ -18,19 +17,19 @@ use quorate_protocol::GroupOrder;
 use quorate_protocol::Message;
 use quorate_protocol::Offset;
 use quorate_protocol::Recall;
+use quorate_protocol::Running;
 use quorate_protocol::Settle;
-use quorate_protocol::SettleLoans;
 use quorate_protocol::Settled;
-use quorate_protocol::Term;
 use quorate_protocol::Text;
 use quorate_protocol::Unassign;
-use quorate_protocol::offset_runs;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::consumer_groups::balance::PartitionKey;
+use crate::consumer_groups::crashes::Crashes;
 use crate::consumer_groups::dispatcher::loans::Lent;
+use crate::consumer_groups::dispatcher::writes::Written;
 use crate::consumer_groups::events::Action;
 use crate::consumer_groups::events::GroupPartitions;
 use crate::consumer_groups::events::JoinRefusal;
@@ -38,22 +37,28 @@ use crate::consumer_groups::events::Joining;
 use crate::consumer_groups::events::Led;
 use crate::consumer_groups::events::Ownership;
 use crate::consumer_groups::events::QueueEvent;
+use crate::consumer_groups::events::ReceiptAnswers;
 use crate::consumer_groups::events::StreamNumber;
-use crate::consumer_groups::positions;
+use crate::consumer_groups::events::UnusedAnswers;
+use crate::consumer_groups::events::WorkCounts;
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::service::ConsumerGroups;
-use crate::consumer_groups::settled_records::SettledRecords;
 use crate::consumer_groups::sharing::Sharing;
 use crate::consumer_groups::state::GroupState;
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
+use crate::transport::Sampler;
 
-/// Pairs of numbers in an Assign frame.
-const RUNS_MAX: usize = 16_384;
+/// How long a request for counts waits until the delivery times of records are read.
+const COUNT_TIME_MAX: Duration = Duration::from_secs(1);
+/// Parked records of a group that are logged per second.
+const PARKED_LINES_MAX: u32 = 10;
 
 /// A member that is known to the group, for descriptions.
 pub(super) type KnownMember = (Joining, bool);
+
+type CountsSender = oneshot::Sender<BTreeMap<PartitionKey, WorkCounts>>;
 
 /// What a dispatcher is told.
 pub(super) enum Input {
@@ -63,7 +68,12 @@ pub(super) enum Input {
         answer: oneshot::Sender<Result<StreamNumber, JoinRefusal>>,
     },
     Heard(StreamNumber),
-    WillNotReturn(StreamNumber),
+    /// `aborted`: the member's program has crashed.
+    WillNotReturn {
+        stream: StreamNumber,
+        aborted: bool,
+    },
+    Running(StreamNumber, Running),
     Settle(StreamNumber, Box<Settle>),
     Closed {
         stream: StreamNumber,
@@ -72,10 +82,11 @@ pub(super) enum Input {
     /// What a member of a work queue says.
     Queue(QueueEvent),
     Members(oneshot::Sender<Vec<KnownMember>>),
-    /// Answers for records that a member of a work queue has. `lost` gets those that it does not have, and `stored` the result.
+    Count(CountsSender),
+    /// Answers for records by their receipts. `unused` gets those that change nothing, and `stored` the result.
     SettleLoans {
-        wanted: Box<SettleLoans>,
-        lost: oneshot::Sender<Option<Vec<Offset>>>,
+        wanted: Box<ReceiptAnswers>,
+        unused: oneshot::Sender<Option<UnusedAnswers>>,
         stored: oneshot::Sender<ErrorCode>,
     },
     /// Changes the position of the group in a partition.
@@ -84,14 +95,6 @@ pub(super) enum Input {
         change: CursorChange,
         answer: oneshot::Sender<ErrorCode>,
     },
-}
-
-/// The outcome of writing changes to the log of a partition.
-struct Written {
-    partition: PartitionKey,
-    term: u64,
-    result: Result<(), ErrorCode>,
-    ownership: Ownership,
 }
 
 /// Runs one consumer group.
@@ -107,6 +110,13 @@ pub(super) struct Dispatcher {
     moved: BTreeSet<PartitionKey>,
     writes: JoinSet<Written>,
     loans: JoinSet<Lent>,
+    /// Unless the group is a work queue: what owners may have had when they crashed, and until when that is remembered.
+    crashes: BTreeMap<PartitionKey, (Crashes, Duration)>,
+    /// Requests for counts, and until when each waits.
+    counting: Vec<(Duration, CountsSender)>,
+    parked_lines: Sampler,
+    /// When each warning may be logged again.
+    warnings: BTreeMap<&'static str, Duration>,
 }
 
 impl Dispatcher {
@@ -115,10 +125,11 @@ impl Dispatcher {
         group: Arc<ConsumerGroup>,
         inputs: mpsc::Receiver<Input>,
     ) -> Self {
-        let state: Box<dyn Sharing> = match group.settings.order {
+        let mut state: Box<dyn Sharing> = match group.settings.order {
             GroupOrder::Partition => Box::new(GroupState::default()),
             _ => Box::new(WorkQueue::new(&group.settings)),
         };
+        state.set_settings(&group.settings);
         Self {
             groups,
             group,
@@ -130,22 +141,33 @@ impl Dispatcher {
             moved: BTreeSet::new(),
             writes: JoinSet::new(),
             loans: JoinSet::new(),
+            crashes: BTreeMap::new(),
+            counting: Vec::new(),
+            parked_lines: Sampler::new(PARKED_LINES_MAX),
+            warnings: BTreeMap::new(),
         }
     }
 
-    /// Runs until the group has no members here and no partition has an owner, or the group is deleted.
+    /// Runs until the group is deleted, or has no members here and nothing to remember.
     pub(super) async fn run(mut self) {
         let parts = &self.groups.shared.parts;
         let mut topology = parts.metadata.watch();
         let mut leaderships = parts.partitions.leadership_changes();
         self.refresh();
         loop {
+            let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
             let now = self.now();
+            self.state.set_clock(now, wall);
             let (actions, wake) = self.state.poll(now);
             for action in actions {
                 self.act(action);
             }
+            let wake = self
+                .answer_counts(now)
+                .map_or(wake, |until| until.min(wake));
+            self.crashes.retain(|_, (_, until)| now < *until);
             if self.state.is_idle()
+                && self.crashes.is_empty()
                 && self.writes.is_empty()
                 && self.groups.retire(self.group.id, &mut self.inputs)
             {
@@ -171,6 +193,19 @@ impl Dispatcher {
 
     fn now(&self) -> Duration {
         self.groups.shared.parts.clock.monotonic()
+    }
+
+    /// Answers the requests for counts that need not wait any longer. Returns until when the next one waits.
+    fn answer_counts(&mut self, now: Duration) -> Option<Duration> {
+        let is_counting = !self.counting.is_empty() && self.state.is_counting();
+        for (_, answer) in self
+            .counting
+            .extract_if(.., |(until, _)| !is_counting || now >= *until)
+        {
+            // The request may have timed out.
+            let _left = answer.send(self.state.counts()).is_err();
+        }
+        self.counting.first().map(|(until, _)| *until)
     }
 
     fn is_deleted(&self) -> bool {
@@ -240,9 +275,11 @@ impl Dispatcher {
                 if leadership.ready {
                     let term = leadership.term.get();
                     let since = self.groups.leading_since(partition.spec().group, term);
-                    let ownership = Ownership::of(partition.cursors().read().get(self.group.id));
+                    let cursors = partition.cursors().read();
+                    let cursor = cursors.get(self.group.id);
+                    let ownership = Ownership::of(cursor);
                     let since = since + parts.election_max * 2;
-                    let in_use = ownership.owner.is_some() || ownership.lent;
+                    let in_use = ownership.owner.is_some() || (is_queue && cursor.is_some());
                     if consumed || in_use || self.moved.contains(&key) {
                         let high_watermark = *partition.high_watermark().borrow();
                         led.insert(
@@ -294,13 +331,16 @@ impl Dispatcher {
                 }
             }
             Input::Heard(stream) => self.state.heard(now, stream),
-            Input::WillNotReturn(stream) => self.state.will_not_return(stream),
+            Input::WillNotReturn { stream, aborted } => {
+                self.state.members_mut().will_not_return(stream, aborted)
+            }
+            Input::Running(stream, running) => {
+                self.state.members_mut().announce(stream, &running);
+                let (request, code) = (running.request, ErrorCode::OK);
+                self.send(stream, &Settled { request, code });
+            }
+            Input::Count(answer) => self.counting.push((now + COUNT_TIME_MAX, answer)),
             Input::Settle(stream, settle) => {
-                for failed in settle.failed.iter().filter(|failed| failed.aside) {
-                    let (group, offset) = (&self.group.name, failed.offset);
-                    let (attempts, reason) = (failed.attempts, failed.reason.as_str());
-                    tracing::warn!(group, %offset, attempts, reason, "record set aside");
-                }
                 let partitions = &self.groups.shared.parts.partitions;
                 let high_watermark = |(topic, partition): PartitionKey| {
                     let partition = partitions.get(topic, partition);
@@ -324,12 +364,12 @@ impl Dispatcher {
             }
             Input::SettleLoans {
                 wanted,
-                lost,
+                unused,
                 stored,
             } => {
                 let found = self.settle_loans(now, &wanted, stored);
                 // The request may have timed out.
-                let _left = lost.send(found).is_err();
+                let _left = unused.send(found).is_err();
             }
             Input::Move {
                 partition,
@@ -362,46 +402,17 @@ impl Dispatcher {
         Ok(stream)
     }
 
-    /// Returns the records that the member does not have, if that is known. `stored` gets the result then.
+    /// Returns the answers that change nothing, if that is known. `stored` gets the result then.
     fn settle_loans(
         &mut self,
         now: Duration,
-        wanted: &SettleLoans,
+        wanted: &ReceiptAnswers,
         stored: oneshot::Sender<ErrorCode>,
-    ) -> Option<Vec<Offset>> {
+    ) -> Option<UnusedAnswers> {
         self.last_move += 1;
-        let lost = self.state.settle_loans(now, self.last_move, wanted)?;
+        let unused = self.state.settle_loans(now, self.last_move, wanted)?;
         self.moves.insert(self.last_move, stored);
-        Some(lost)
-    }
-
-    fn handle_written(&mut self, written: Result<Written, tokio::task::JoinError>) {
-        // A write panics only if the broker has a defect, which the panic reports.
-        if let Ok(written) = written {
-            let Written {
-                partition,
-                term,
-                result,
-                ownership,
-            } = written;
-            let now = self.now();
-            if let Err(code) = result {
-                let (group, code) = (&self.group.name, code.name());
-                let partition = self.partition(partition).map(|known| known.spec().label());
-                tracing::debug!(
-                    group,
-                    partition,
-                    code,
-                    "could not store the position of a consumer group; will retry"
-                );
-            }
-            if self
-                .state
-                .written(now, (partition, term), result, ownership)
-            {
-                self.refresh();
-            }
-        }
+        Some(unused)
     }
 
     fn act(&mut self, action: Action) {
@@ -411,13 +422,10 @@ impl Dispatcher {
                 stream,
                 assignment,
                 partition,
-            } => {
-                let term = self.state.term(partition).map(Term::new);
-                if let Some((assign, term)) = self.assign(assignment, partition).zip(term) {
-                    self.send(stream, &AssignTerm { term });
-                    self.send(stream, &assign);
-                }
-            }
+            } => self.assign(stream, assignment, partition),
+            Action::Suspect { partition, record } => self.suspect(partition, record),
+            Action::Warn { partition, what } => self.warn(partition, what),
+            Action::ReadTimes { partition, from } => self.read_times(partition, from),
             Action::Recall { stream, assignment } => self.send(stream, &Recall { assignment }),
             Action::Unassign {
                 stream,
@@ -466,51 +474,5 @@ impl Dispatcher {
         if frames.is_some_and(|frames| frames.try_send(frame).is_err()) {
             self.frames.remove(&stream);
         }
-    }
-
-    fn assign(&self, assignment: u32, key: PartitionKey) -> Option<Assign> {
-        let partition = self.partition(key)?;
-        let cursors = partition.cursors().read();
-        let cursor = cursors.get(self.group.id)?;
-        let next = cursor.next();
-        let runs = offset_runs(next, cursor.settled(), RUNS_MAX);
-        let failed = cursor.failed();
-        let failed = failed.map(|(offset, failure)| (offset, failure.attempts));
-        Some(Assign {
-            assignment,
-            topic: key.0,
-            name: partition.spec().name.to_text(),
-            partition: key.1,
-            generation: cursor.generation(),
-            next,
-            settled: Bounded::clipped(runs),
-            failed: Bounded::clipped(failed),
-        })
-    }
-
-    fn write(&mut self, key: PartitionKey, changes: Vec<CursorChange>) {
-        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
-            return;
-        };
-        self.groups.note_sessions(&partition, term, &changes);
-        let group = Arc::clone(&self.group);
-        let settled = SettledRecords::before(
-            &self.groups.shared.parts.metrics,
-            &partition,
-            &group,
-            &changes,
-        );
-        self.writes.spawn(async move {
-            let result = positions::write(&partition, &group, changes).await;
-            if let (Ok(()), Some(settled)) = (result, settled) {
-                settled.count(&partition, &group);
-            }
-            Written {
-                partition: key,
-                term,
-                result,
-                ownership: Ownership::of(partition.cursors().read().get(group.id)),
-            }
-        });
     }
 }

@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_protocol::Demand;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Generation;
+use quorate_protocol::LentRecord;
 use quorate_protocol::LoansAnswered;
 use quorate_protocol::MemberId;
 use quorate_protocol::Missed;
 use quorate_protocol::Offset;
 use quorate_protocol::ProducerEpoch;
 use quorate_protocol::RangeSet;
+use quorate_protocol::SettleLoans;
+use quorate_protocol::Suspects;
 use quorate_protocol::TopicPatterns;
 
 use crate::auth::PrincipalKey;
@@ -54,6 +58,21 @@ pub(super) enum Action {
         partition: PartitionKey,
         from: Offset,
     },
+    /// Read the delivery times of the records from an offset on, and report them with [`QueueEvent::Times`].
+    ReadTimes {
+        partition: PartitionKey,
+        from: Offset,
+    },
+    /// The owner of a partition has crashed, with this record or with any that is not settled.
+    Suspect {
+        partition: PartitionKey,
+        record: Option<Offset>,
+    },
+    /// Tell operators that a limit holds records back.
+    Warn {
+        partition: PartitionKey,
+        what: &'static str,
+    },
     /// Report with [`QueueEvent::Committed`] when there are records from this offset on.
     Await {
         partition: PartitionKey,
@@ -92,6 +111,8 @@ pub(super) struct Loan {
     pub(super) records: RangeSet,
     /// Those that were delivered before, with the number of failed attempts.
     pub(super) failed: Vec<(Offset, u32)>,
+    /// Those that a member may have had when it crashed.
+    pub(super) suspects: Vec<Suspects>,
     /// How many bytes the member may still get.
     pub(super) bytes_max: u64,
 }
@@ -118,11 +139,69 @@ pub(super) enum KeysRead {
     Failed,
 }
 
+/// The delivery times of records that follow each other.
+#[derive(Debug)]
+pub(super) enum TimesRead {
+    /// The records before `to` were read. `times` has those with a time, which is a Unix time in microseconds.
+    Times {
+        to: Offset,
+        times: Vec<(Offset, u64)>,
+    },
+    /// The log begins at this offset: retention has removed the records before it.
+    Removed { start: Offset },
+    /// The records cannot be read now.
+    Failed,
+}
+
+/// The open records of one partition of a work queue that do not wait for a member.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct WorkCounts {
+    /// Members have them, or programs with receipts.
+    pub(super) running: u64,
+    /// Their time of delivery has not come, or their wait after a failure is not over.
+    pub(super) delayed: u64,
+    /// The first open record that is not delayed.
+    pub(super) first_due: Option<Offset>,
+}
+
+/// Answers that a program gives with receipts.
+#[derive(Debug)]
+pub(super) struct ReceiptAnswers {
+    pub(super) answers: SettleLoans,
+    /// Records to keep for their receipts, whatever becomes of the member, and for how long.
+    pub(super) held: Vec<LentRecord>,
+    pub(super) hold: Duration,
+    pub(super) dead_letters: DeadLetterWriter,
+}
+
+/// What publishes the dead letter of a record that a program has failed or rejected by its receipt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DeadLetterWriter {
+    /// The member that gets the record next. Clients of version 0.2 rely on this.
+    NextMember,
+    /// The program, which then answers again.
+    Caller,
+    /// The record is parked.
+    None,
+}
+
+/// The answers with receipts that have changed nothing.
+#[derive(Debug, Default)]
+pub(super) struct UnusedAnswers {
+    /// The receipt does not hold any more.
+    pub(super) lost: Vec<Offset>,
+    /// The program has to publish the dead letter first.
+    pub(super) to_copy: Vec<Offset>,
+}
+
 /// What only a work queue is told.
 #[derive(Debug)]
 pub(super) enum QueueEvent {
     /// How many records a member may have.
-    Capacity { stream: StreamNumber, records: u32 },
+    Demand {
+        stream: StreamNumber,
+        demand: Demand,
+    },
     /// The records of a partition that a member has.
     Claim {
         stream: StreamNumber,
@@ -141,6 +220,13 @@ pub(super) enum QueueEvent {
         term: u64,
         from: Offset,
         read: KeysRead,
+    },
+    /// The delivery times of the records from an offset on.
+    Times {
+        partition: PartitionKey,
+        term: u64,
+        from: Offset,
+        read: TimesRead,
     },
     /// The high watermark of a partition has risen.
     Committed {
@@ -174,6 +260,8 @@ pub(super) struct Joining {
     pub(super) session: Duration,
     /// Whether the member keeps its partitions for the session time after it has closed its stream.
     pub(super) stays: bool,
+    /// Whether the member announces records and knows suspects, as clients do from version 0.3 on.
+    pub(super) announces: bool,
 }
 
 /// Why a member cannot join.
@@ -195,8 +283,6 @@ pub(super) struct Ownership {
     pub(super) generation: Generation,
     /// The first record after all that are settled.
     pub(super) reach: Offset,
-    /// Whether members may have records of a work queue.
-    pub(super) lent: bool,
     /// Whether records were opened again that the owner has passed.
     pub(super) passed: bool,
 }
@@ -210,7 +296,6 @@ impl Ownership {
                 .map(|(owner, ms)| (owner, Duration::from_millis(u64::from(ms)))),
             generation: cursor.generation(),
             reach: cursor.reach(),
-            lent: cursor.holders().next().is_some(),
             passed: cursor.has_passed_records(),
         })
     }

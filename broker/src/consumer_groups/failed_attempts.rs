@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_protocol::Offset;
+use quorate_protocol::RangeSet;
 
-/// After so many deaths of its members, a record is lent to a member that has no other one.
-const DEATHS_MAX: u32 = 2;
 /// Failed records in one loan.
 const LISTED_MAX: usize = 1_024;
 
@@ -16,8 +15,8 @@ struct RetryState {
     attempts: u32,
     /// When the record may be lent again, if it waits.
     due: Option<Duration>,
-    /// How many members have died with the record.
-    deaths: u32,
+    /// The time of the lease, if a program with a receipt has the record for the last of these attempts.
+    lease: Option<Duration>,
 }
 
 /// The failed records of one partition.
@@ -25,27 +24,72 @@ struct RetryState {
 pub(super) struct FailedAttempts {
     records: BTreeMap<Offset, RetryState>,
     waiting: BTreeSet<(Duration, Offset)>,
+    /// The records of which an attempt has failed.
+    tried: RangeSet,
 }
 
 impl FailedAttempts {
     /// Notes that `attempts` attempts have failed. With `due`, the record waits until then.
     pub(super) fn add(&mut self, offset: Offset, attempts: u32, due: Option<Duration>) {
-        if let Some(due) = due {
-            self.waiting.insert((due, offset));
+        self.forget(offset, offset.next());
+        self.waiting.extend(due.map(|due| (due, offset)));
+        let lease = None;
+        self.records.insert(
+            offset,
+            RetryState {
+                attempts,
+                due,
+                lease,
+            },
+        );
+        if attempts > 0 {
+            self.tried.insert(offset, offset.next());
         }
-        let record = self.records.entry(offset).or_default();
-        (record.attempts, record.due) = (attempts, due);
     }
 
-    /// Notes that a member has died with a record. Returns how many attempts have failed now.
-    pub(super) fn add_death(&mut self, offset: Offset) -> u32 {
-        let record = self.records.entry(offset).or_default();
-        (record.attempts, record.deaths) = (record.attempts + 1, record.deaths + 1);
-        record.attempts
+    /// A program with a receipt has a record until `due`. After that the attempt has failed.
+    pub(super) fn add_lease(
+        &mut self,
+        offset: Offset,
+        attempt: u32,
+        due: Duration,
+        time: Duration,
+    ) {
+        self.add(offset, attempt, Some(due));
+        self.records.entry(offset).or_default().lease = Some(time);
+    }
+
+    /// The time of a record's lease for this attempt, and whether the record waits for its end.
+    pub(super) fn lease(&self, offset: Offset, attempt: u32) -> Option<(Duration, bool)> {
+        let record = self
+            .records
+            .get(&offset)
+            .filter(|record| record.attempts == attempt)?;
+        Some((record.lease?, record.due.is_some()))
+    }
+
+    /// The records that programs with receipts have.
+    pub(super) fn leased(&self) -> impl Iterator<Item = Offset> {
+        let records = self.records.iter();
+        let leased = records.filter(|(_, record)| record.lease.is_some() && record.due.is_some());
+        leased.map(|(offset, _)| *offset)
+    }
+
+    /// The number of records that wait, including the leased ones.
+    pub(super) fn waiting(&self) -> u64 {
+        self.waiting.len() as u64
+    }
+
+    /// The records of which an attempt has failed.
+    pub(super) const fn tried(&self) -> &RangeSet {
+        &self.tried
     }
 
     /// The records in a range are done, or begin anew.
     pub(super) fn forget(&mut self, start: Offset, end: Offset) {
+        if !self.tried.is_empty() {
+            self.tried.remove(start, end);
+        }
         while let Some((offset, _)) = self.records.range(start..end).next() {
             let offset = *offset;
             if let Some(RetryState { due: Some(due), .. }) = self.records.remove(&offset) {
@@ -54,17 +98,16 @@ impl FailedAttempts {
         }
     }
 
-    /// The next record whose wait is over.
-    pub(super) fn take_due(&mut self, now: Duration) -> Option<Offset> {
+    /// The next record whose wait is over, and whether that was a lease.
+    pub(super) fn take_due(&mut self, now: Duration) -> Option<(Offset, bool)> {
         let (due, offset) = self.waiting.first().copied()?;
         if due > now {
             return None;
         }
         self.waiting.pop_first();
-        if let Some(record) = self.records.get_mut(&offset) {
-            record.due = None;
-        }
-        Some(offset)
+        let record = self.records.entry(offset).or_default();
+        record.due = None;
+        Some((offset, record.lease.take().is_some()))
     }
 
     /// Ends the wait of the records in a range, and returns them.
@@ -109,12 +152,5 @@ impl FailedAttempts {
     pub(super) fn listed(&self, from: Offset, to: Offset) -> impl Iterator<Item = (Offset, u32)> {
         let failed = self.records.range(from..to).take(LISTED_MAX);
         failed.map(|(offset, record)| (*offset, record.attempts))
-    }
-
-    /// The first record in a range with which so many members have died that it is lent alone.
-    pub(super) fn first_deadly(&self, from: Offset, to: Offset) -> Option<Offset> {
-        let mut records = self.records.range(from..to);
-        let deadly = records.find(|(_, record)| record.deaths >= DEATHS_MAX);
-        deadly.map(|(offset, _)| *offset)
     }
 }

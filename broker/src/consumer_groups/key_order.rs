@@ -10,13 +10,14 @@ use std::num::NonZeroU64;
 use quorate_protocol::Offset;
 use quorate_protocol::RangeSet;
 
-use crate::consumer_groups::failed_attempts::FailedAttempts;
 use crate::consumer_groups::workers::LoanLimits;
 
 /// Records whose keys are known, at most. If so many wait for earlier ones of their keys, later records wait too.
-const KNOWN_MAX: usize = 262_144;
+const KNOWN_MAX: u64 = 262_144;
+/// Delayed records that do not count for these limits.
+const DELAYED_MAX: u64 = 2_000_000;
 /// With so many records whose keys are known, no further keys are read while one may be lent.
-const KNOWN_ENOUGH: usize = 16_384;
+const KNOWN_ENOUGH: u64 = 16_384;
 /// How many records one loan has: their offsets fit into one Lend frame, also if none follows another.
 pub(super) const LOAN_MAX: u64 = 4_096;
 /// How many records of one key a member gets at once.
@@ -53,11 +54,16 @@ impl KeyOrder {
         *self = Self::new(end);
     }
 
+    /// Whether no further key can be read, and no record can be lent. `delayed`: how many open records are delayed.
+    pub(super) fn is_full(&self, delayed: u64) -> bool {
+        self.ready.is_empty() && self.keys.len() as u64 >= KNOWN_MAX + delayed.min(DELAYED_MAX)
+    }
+
     /// The offset from which keys are to be read now, if there are records up to `end`.
-    pub(super) fn take_read(&mut self, end: Offset) -> Option<Offset> {
+    pub(super) fn take_read(&mut self, end: Offset, delayed: u64) -> Option<Offset> {
         let enough = match self.ready.is_empty() {
-            true => self.keys.len() >= KNOWN_MAX,
-            false => self.keys.len() >= KNOWN_ENOUGH,
+            true => self.is_full(delayed),
+            false => self.keys.len() as u64 >= KNOWN_ENOUGH + delayed.min(DELAYED_MAX),
         };
         if self.reading || enough || self.end >= end {
             return None;
@@ -73,7 +79,7 @@ impl KeyOrder {
 
     /// The keys of the records from `from` on were read. `open`: those that are not done. Keys that are not
     /// needed any more are ignored.
-    pub(super) fn add(&mut self, from: Offset, keys: &[KeyHash], open: &RangeSet) {
+    pub(super) fn add(&mut self, from: Offset, keys: &[KeyHash], open: &RangeSet, free: &RangeSet) {
         if from != self.end {
             return;
         }
@@ -87,7 +93,7 @@ impl KeyOrder {
             if let Some(key) = key {
                 self.by_key.insert((*key, offset));
             }
-            if self.is_next(offset, *key) {
+            if free.contains(offset) && self.is_next(offset, *key) {
                 self.ready.insert(offset);
             }
         }
@@ -157,12 +163,21 @@ impl KeyOrder {
         self.ready.range(from..).next().is_some()
     }
 
-    /// The next records to lend, from `from` on, and whether the member must have no others.
+    /// The last record that is next of its key and `is_wanted`.
+    pub(super) fn newest(&self, is_wanted: impl Fn(Offset) -> bool) -> Option<Offset> {
+        self.ready
+            .iter()
+            .copied()
+            .rfind(|offset| is_wanted(*offset))
+    }
+
+    /// The next records to lend, from `from` on and without those that are `skipped`. Also returns whether the member must have no
+    /// others, because the record is one of `alone`.
     pub(super) fn next_loan(
         &mut self,
         from: Offset,
         free: &RangeSet,
-        failed: &FailedAttempts,
+        (skipped, alone): (&RangeSet, &RangeSet),
         limits: LoanLimits,
     ) -> (RangeSet, bool) {
         let room = limits.room.min(LOAN_MAX);
@@ -177,7 +192,10 @@ impl KeyOrder {
                 self.ready.remove(&next);
                 continue;
             }
-            if failed.first_deadly(next, at).is_some() {
+            if skipped.contains(next) {
+                continue;
+            }
+            if alone.contains(next) {
                 if limits.has_none && lent.is_empty() {
                     self.ready.remove(&next);
                     lent.insert(next, at);
@@ -189,7 +207,7 @@ impl KeyOrder {
             lent.insert(next, at);
             keys += 1;
             let most = room.saturating_sub(lent.len()).min(RUN_MAX - 1);
-            self.add_run(next, free, failed, most, &mut lent);
+            self.add_run(next, free, alone, most, &mut lent);
         }
         (lent, false)
     }
@@ -199,7 +217,7 @@ impl KeyOrder {
         &self,
         first: Offset,
         free: &RangeSet,
-        failed: &FailedAttempts,
+        alone: &RangeSet,
         most: u64,
         lent: &mut RangeSet,
     ) {
@@ -209,8 +227,7 @@ impl KeyOrder {
         let later = self.by_key.range((*key, first.next())..);
         let later = later.take_while(|(other, _)| other == key);
         for (_, offset) in later.take(usize::try_from(most).unwrap_or(usize::MAX)) {
-            let deadly = failed.first_deadly(*offset, offset.next()).is_some();
-            if deadly || !free.contains(*offset) {
+            if alone.contains(*offset) || !free.contains(*offset) {
                 return;
             }
             lent.insert(*offset, offset.next());
@@ -223,13 +240,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn delayed_records_do_not_count_for_the_limit() {
+        let (mut order, end) = (KeyOrder::new(Offset::ZERO), Offset::new(KNOWN_MAX + 1));
+        let open = RangeSet::from_iter([(Offset::ZERO, end)]);
+        let keys = vec![None; usize::try_from(KNOWN_MAX).unwrap()];
+        order.add(Offset::ZERO, &keys, &open, &RangeSet::default());
+        assert!(order.is_full(0) && order.take_read(end, 0).is_none());
+        assert!(!order.is_full(1) && order.take_read(end, 1).is_some());
+    }
+
+    #[test]
     fn key_of_a_removed_record_is_free_once_its_member_is_done() {
         let at = Offset::new;
         let mut order = KeyOrder::new(at(0));
         let mut open = RangeSet::default();
         open.insert(at(0), at(6));
         let keys = [1, 2, 1, 2, 1, 2].map(NonZeroU64::new);
-        order.add(at(0), &keys, &open);
+        order.add(at(0), &keys, &open, &open);
         let mut held = RangeSet::default();
         held.insert(at(0), at(1));
         order.removed(at(3), &held);

@@ -66,7 +66,11 @@ pub(super) async fn read(partition: &Partition, loan: &Loan) -> (LoanResult, Vec
 }
 
 /// What a failed read means for the work queue.
-fn refused(partition: &Partition, from: Offset, error: &PartitionReadError) -> LoanResult {
+pub(super) fn refused(
+    partition: &Partition,
+    from: Offset,
+    error: &PartitionReadError,
+) -> LoanResult {
     let partition = partition.spec().label();
     match error {
         PartitionReadError::OutOfRange { start, .. } if *start > from => {
@@ -80,7 +84,7 @@ fn refused(partition: &Partition, from: Offset, error: &PartitionReadError) -> L
     }
 }
 
-fn report_missing(partition: &Partition, from: Offset) {
+pub(super) fn report_missing(partition: &Partition, from: Offset) {
     let partition = partition.spec().label();
     tracing::warn!(partition, %from, "the records for a work queue are missing in the log; will retry");
 }
@@ -145,7 +149,8 @@ fn frames(loan: &Loan, lent: &LentBatches) -> (LoanResult, Vec<Bytes>) {
         failed: Bounded::clipped(loan.failed.iter().copied()),
     };
     let header = records_header(u32::try_from(lent.bytes).unwrap_or(u32::MAX));
-    let mut pieces = vec![lend.to_frame(), Bytes::copy_from_slice(&header)];
+    let mut pieces: Vec<Bytes> = loan.suspects.iter().map(Message::to_frame).collect();
+    pieces.extend([lend.to_frame(), Bytes::copy_from_slice(&header)]);
     // Many small batches would fill the queue of the member's stream.
     match lent.batches.len() {
         0..=8 => pieces.extend(lent.batches.iter().cloned()),

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
+use quorate_protocol::LentRecord;
 use quorate_protocol::MemberId;
+use quorate_protocol::Running;
+use quorate_protocol::Settle;
+use quorate_protocol::offset_ranges;
 
 use crate::consumer_groups::balance::PartitionKey;
 use crate::consumer_groups::events::Action;
@@ -14,6 +18,8 @@ use crate::consumer_groups::events::StreamNumber;
 
 /// Members of one group on one broker.
 const MEMBERS_MAX: usize = 4_096;
+/// The reason of an attempt that has failed by a crash.
+pub(super) const CRASH_REASON: &str = "the member ended while it handled the record";
 
 /// A member, and the partitions that it knows by number.
 #[derive(Debug)]
@@ -25,9 +31,33 @@ pub(super) struct Member {
     pub(super) heard: Duration,
     pub(super) assignments: BTreeMap<u32, PartitionKey>,
     last_assignment: u32,
+    /// The only record that its program has.
+    running: Option<(PartitionKey, LentRecord)>,
+    /// Whether it has closed its stream in order.
+    finished: bool,
+    /// Whether it has said that its program has crashed.
+    aborted: bool,
+}
+
+/// A member that has ended without closing its stream, or was cut off for its session time.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Crash {
+    pub(super) member: MemberId,
+    /// The only record that its program had.
+    pub(super) running: Option<(PartitionKey, LentRecord)>,
+    /// See [`Joining::announces`].
+    pub(super) announces: bool,
 }
 
 impl Member {
+    fn crash(&self) -> Option<Crash> {
+        (self.aborted || !self.finished).then_some(Crash {
+            member: self.joining.member,
+            running: self.running,
+            announces: self.joining.announces,
+        })
+    }
+
     /// When its stream ends if it stays silent.
     fn quiet_at(&self) -> Duration {
         self.heard + self.joining.session / 2
@@ -54,6 +84,7 @@ pub(super) struct Members {
     last_stream: StreamNumber,
     /// No stream or session ends before this time, so that not every event has to look at all members.
     check_at: Option<Duration>,
+    crashes: Vec<Crash>,
 }
 
 /// A member that has joined.
@@ -108,10 +139,15 @@ impl Members {
             heard: now,
             assignments: BTreeMap::new(),
             last_assignment: 0,
+            running: None,
+            finished: false,
+            aborted: false,
         };
         let quiet_at = member.quiet_at();
         self.check_at = Some(self.check_at.map_or(quiet_at, |at| at.min(quiet_at)));
-        self.by_id.insert(id, member);
+        let earlier = self.by_id.insert(id, member).filter(|_| !same_process);
+        self.crashes
+            .extend(earlier.and_then(|earlier| earlier.crash()));
         Ok(Joined {
             stream,
             as_before,
@@ -126,11 +162,40 @@ impl Members {
         }
     }
 
-    /// A member with a name has left once it closes its stream, as one without a name has.
-    pub(super) fn will_not_return(&mut self, stream: StreamNumber) {
+    /// A member has left once it closes its stream, also if it has a name. `aborted`: its program has crashed.
+    pub(super) fn will_not_return(&mut self, stream: StreamNumber, aborted: bool) {
         if let Some(member) = self.of_mut(stream) {
-            member.joining.stays = false;
+            (member.joining.stays, member.aborted) = (false, aborted);
         }
+    }
+
+    /// A member says which record its program has.
+    pub(super) fn announce(&mut self, stream: StreamNumber, running: &Running) {
+        if let Some(member) = self.of_mut(stream) {
+            let place = |(number, record)| Some((*member.assignments.get(&number)?, record));
+            member.running = running.record.and_then(place);
+        }
+    }
+
+    /// A member answers for records. If the announced one is among them, its program has it no longer.
+    pub(super) fn note_answers(&mut self, stream: StreamNumber, settle: &Settle) {
+        let Some(member) = self.of_mut(stream) else {
+            return;
+        };
+        let key = member.assignments.get(&settle.assignment);
+        member.running.take_if(|(partition, record)| {
+            let mut settled = offset_ranges(settle.from, &settle.settled);
+            key == Some(partition)
+                && (settled.any(|(from, to)| (from..to).contains(&record.offset))
+                    || settle.failed.iter().any(|failed| {
+                        failed.offset == record.offset && failed.attempts >= record.attempt
+                    }))
+        });
+    }
+
+    /// The members that have crashed since the last call.
+    pub(super) fn take_crashes(&mut self) -> Vec<Crash> {
+        std::mem::take(&mut self.crashes)
     }
 
     /// A member's stream has ended. Returns the member if it has left: it has `finished` the stream itself, and
@@ -138,10 +203,11 @@ impl Members {
     pub(super) fn closed(&mut self, stream: StreamNumber, finished: bool) -> Option<MemberId> {
         let id = self.streams.remove(&stream)?;
         let member = self.by_id.get_mut(&id)?;
-        member.stream = None;
+        (member.stream, member.finished) = (None, finished);
         if !finished || member.joining.stays {
             return None;
         }
+        self.crashes.extend(member.crash());
         self.by_id.remove(&id);
         Some(id)
     }
@@ -170,7 +236,9 @@ impl Members {
         let silent = self
             .by_id
             .extract_if(.., |_, member| now >= member.silent_at());
-        let silent = silent.map(|(id, _)| id).collect();
+        let (silent, crashes): (_, Vec<_>) =
+            silent.map(|(id, member)| (id, member.crash())).unzip();
+        self.crashes.extend(crashes.into_iter().flatten());
         let end = |member: &Member| match member.stream {
             Some(_) => member.quiet_at(),
             None => member.silent_at(),

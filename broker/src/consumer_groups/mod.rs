@@ -8,6 +8,8 @@
 //! `queue` decides which member gets which records.
 
 mod balance;
+mod crashes;
+mod delayed_records;
 mod describe;
 mod dispatcher;
 mod events;
@@ -24,11 +26,13 @@ mod queue;
 mod queue_partition;
 mod receipts;
 mod release;
+mod scanning;
 mod service;
 mod session_left;
 mod settled_records;
 mod sharing;
 mod state;
+mod work_counts;
 mod workers;
 
 pub use service::ConsumerGroups;

@@ -6,6 +6,7 @@
 //! it has answered, or its session is over.
 
 mod answers;
+mod reads;
 mod sessions;
 mod turns;
 
@@ -19,7 +20,6 @@ use quorate_protocol::GroupSettings;
 use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 use quorate_protocol::Settle;
-use quorate_protocol::SettleLoans;
 use quorate_protocol::offset_ranges;
 
 use crate::consumer_groups::balance::PartitionKey;
@@ -27,17 +27,22 @@ use crate::consumer_groups::events::Action;
 use crate::consumer_groups::events::GroupPartitions;
 use crate::consumer_groups::events::JoinRefusal;
 use crate::consumer_groups::events::Joining;
-use crate::consumer_groups::events::Loan;
-use crate::consumer_groups::events::LoanResult;
 use crate::consumer_groups::events::Ownership;
 use crate::consumer_groups::events::QueueEvent;
+use crate::consumer_groups::events::ReceiptAnswers;
 use crate::consumer_groups::events::StreamNumber;
+use crate::consumer_groups::events::UnusedAnswers;
+use crate::consumer_groups::events::WorkCounts;
 use crate::consumer_groups::members::Members;
 use crate::consumer_groups::queue_partition::OpenWork;
 use crate::consumer_groups::queue_partition::QueuePartition;
 use crate::consumer_groups::sharing::Sharing;
+use crate::consumer_groups::sharing::attempts_max;
 use crate::consumer_groups::workers::Worker;
 use crate::partition::cursors::CursorChange;
+
+/// A smaller difference between two readings of the clocks is no change of the Unix time.
+const CLOCK_STEP_MIN: Duration = Duration::from_millis(1);
 
 /// The work queue of one group on one broker.
 #[derive(Debug)]
@@ -78,15 +83,6 @@ impl WorkQueue {
         }
     }
 
-    /// After how many failed attempts this broker sets a record aside; 0 = never. With a dead-letter topic, the next member publishes
-    /// the copy and sets the record aside.
-    fn attempts_max(&self) -> u32 {
-        match self.settings.dead_letter.is_empty() {
-            true => self.settings.retry_attempts_max,
-            false => 0,
-        }
-    }
-
     fn answer(&mut self, stream: StreamNumber, request: u64, code: ErrorCode) {
         self.actions.push(Action::Answer {
             stream,
@@ -97,9 +93,8 @@ impl WorkQueue {
 
     /// A member has left in order, and has no records any more.
     fn forget(&mut self, id: MemberId) {
-        let attempts_max = self.attempts_max();
         for (key, partition) in &mut self.partitions {
-            if partition.forget(id, true, attempts_max) {
+            if partition.forget(id) {
                 self.changed.insert(*key);
             }
         }
@@ -126,14 +121,14 @@ impl WorkQueue {
         if last.is_some_and(|last| last > high_watermark(key)) {
             return Err(ErrorCode::INVALID_ARGUMENT);
         }
-        let freed = self.take_answers(now, (id, key), settle);
-        let attempts_max = self.attempts_max();
+        self.members.note_answers(stream, settle);
+        let freed = self.take_answers(now, (id, key), settle, false);
         let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
         if let Some(worker) = self.workers.get_mut(&stream) {
             worker.give_back(freed);
         }
         if settle.release {
-            partition.forget(id, true, attempts_max);
+            partition.forget(id);
             if let Some(member) = self.members.of_mut(stream) {
                 member.assignments.remove(&settle.assignment);
             }
@@ -159,55 +154,31 @@ impl WorkQueue {
         }
     }
 
-    fn handle_lent(&mut self, now: Duration, loan: &Loan, term: u64, result: LoanResult) {
-        let Loan {
-            stream,
-            partition: key,
-            ref records,
-            ..
-        } = *loan;
-        let worker = self.workers.get_mut(&stream);
-        let id = self.members.id_of(stream);
-        let partition = self.partitions.get_mut(&key);
-        let partition = partition.filter(|partition| partition.term == term);
-        let mut returned = 0;
-        // If the member was disconnected, what it did not get is missing in its next claim.
-        if let (Some(id), Some(partition)) = (id, partition) {
-            let unsent = match result {
-                LoanResult::Sent { to, .. } => to,
-                LoanResult::Removed { .. } | LoanResult::Failed => Offset::ZERO,
-            };
-            for (from, to) in records.iter() {
-                returned += partition.take_back(id, from.max(unsent), to);
-            }
-            match result {
-                LoanResult::Sent { .. } => {}
-                LoanResult::Removed { start } => partition.miss(start),
-                LoanResult::Failed => partition.pause(now),
-            }
-        }
-        if let Some(worker) = worker {
-            let bytes = match result {
-                LoanResult::Sent { bytes, .. } => bytes,
-                LoanResult::Removed { .. } | LoanResult::Failed => 0,
-            };
-            worker.sent(bytes, returned);
-        }
-        self.changed.insert(key);
-    }
-
     /// Looks at a partition: writes what is to be written, and notes whether records may be lent.
     fn visit(&mut self, now: Duration, key: PartitionKey) {
+        let attempts_max = attempts_max(&self.settings);
         let Some(partition) = self.partitions.get_mut(&key) else {
             self.ready.remove(&key);
             return;
         };
-        partition.end_waits(now);
+        partition.end_waits(now, attempts_max);
+        partition.end_delays(now, self.wall_start + now);
         if let Some(changes) = partition.take_changes() {
             let partition = key;
             self.actions.push(Action::Write { partition, changes });
         }
         self.actions.extend(partition.take_missed(&self.members));
+        if let Some(from) = partition.take_times_read(now) {
+            let partition = key;
+            self.actions.push(Action::ReadTimes { partition, from });
+        }
+        if partition.is_held_by_keys() {
+            let what = "too many records wait for earlier ones of their keys; records of other keys wait behind them";
+            self.actions.push(Action::Warn {
+                partition: key,
+                what,
+            });
+        }
         if let Some(from) = partition.take_key_read(now) {
             let partition = key;
             self.actions.push(Action::ReadKeys { partition, from });
@@ -220,7 +191,7 @@ impl WorkQueue {
             true => self.ready.insert(key),
             false => self.ready.remove(&key),
         };
-        if let Some(due) = partition.next_change(now) {
+        if let Some(due) = partition.next_change(now, self.wall_start) {
             self.timers.insert((due, key));
         }
     }
@@ -231,9 +202,14 @@ impl Sharing for WorkQueue {
         &self.members
     }
 
+    fn members_mut(&mut self) -> &mut Members {
+        &mut self.members
+    }
+
     fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal> {
         let id = joining.member;
         let joined = self.members.join(now, joining)?;
+        self.count_crashes();
         if let Some(Action::End { stream, .. }) = joined.replaced {
             self.workers.remove(&stream);
         }
@@ -243,18 +219,11 @@ impl Sharing for WorkQueue {
         Ok(joined.stream)
     }
 
-    fn heard(&mut self, now: Duration, stream: StreamNumber) {
-        self.members.heard(now, stream);
-    }
-
-    fn will_not_return(&mut self, stream: StreamNumber) {
-        self.members.will_not_return(stream);
-    }
-
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {
         self.workers.remove(&stream);
         self.sessions_at = now;
         if let Some(id) = self.members.closed(stream, finished) {
+            self.count_crashes();
             self.forget(id);
         }
     }
@@ -275,8 +244,8 @@ impl Sharing for WorkQueue {
         &mut self,
         now: Duration,
         request: u64,
-        wanted: &SettleLoans,
-    ) -> Option<Vec<Offset>> {
+        wanted: &ReceiptAnswers,
+    ) -> Option<UnusedAnswers> {
         self.settle_received(now, request, wanted)
     }
 
@@ -284,43 +253,30 @@ impl Sharing for WorkQueue {
         self.settings.clone_from(settings);
     }
 
-    fn take_event(&mut self, now: Duration, event: QueueEvent) {
-        match event {
-            QueueEvent::Capacity { stream, records } => {
-                if let Some(worker) = self.workers.get_mut(&stream) {
-                    worker.capacity = u64::from(records);
-                }
-            }
-            QueueEvent::Claim {
-                stream,
-                assignment,
-                held,
-            } => self.claim(stream, assignment, &held),
-            QueueEvent::Lent { loan, term, result } => self.handle_lent(now, &loan, term, result),
-            QueueEvent::Keys {
-                partition: key,
-                term,
-                from,
-                read,
-            } => {
-                let partition = self.partitions.get_mut(&key);
-                if let Some(partition) = partition.filter(|partition| partition.term == term) {
-                    partition.keys_read(now, from, &read);
-                    self.changed.insert(key);
-                }
-            }
-            QueueEvent::Committed {
-                partition: key,
-                term,
-                high_watermark,
-            } => {
-                let partition = self.partitions.get_mut(&key);
-                if let Some(partition) = partition.filter(|partition| partition.term == term) {
-                    partition.committed(high_watermark);
-                    self.changed.insert(key);
-                }
-            }
+    fn set_clock(&mut self, now: Duration, wall: Duration) {
+        let wall_start = wall.saturating_sub(now);
+        if wall_start.abs_diff(self.wall_start) >= CLOCK_STEP_MIN {
+            self.wall_start = wall_start;
+            self.changed.extend(self.partitions.keys());
         }
+    }
+
+    fn counts(&self) -> BTreeMap<PartitionKey, WorkCounts> {
+        let loaded = self
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.is_loaded());
+        loaded
+            .map(|(key, partition)| (*key, partition.counts()))
+            .collect()
+    }
+
+    fn is_counting(&self) -> bool {
+        self.partitions.values().any(QueuePartition::is_counting)
+    }
+
+    fn take_event(&mut self, now: Duration, event: QueueEvent) {
+        self.handle_event(now, event);
     }
 
     fn change(&mut self, request: u64, key: PartitionKey, change: CursorChange) {
@@ -335,7 +291,7 @@ impl Sharing for WorkQueue {
     }
 
     fn set_partitions(&mut self, now: Duration, partitions: GroupPartitions<'_>) {
-        self.wall_start = partitions.wall.saturating_sub(now);
+        self.set_clock(now, partitions.wall);
         let GroupPartitions {
             cluster,
             led,
@@ -435,6 +391,7 @@ impl Sharing for WorkQueue {
         }
         // Each partition decides when it takes the records back: an earlier leader may have heard the member later than this broker.
         if !self.members.take_silent(now).is_empty() {
+            self.count_crashes();
             self.sessions_at = now;
         }
         while let Some((_, key)) = self.timers.first().filter(|(due, _)| *due <= now).copied() {

@@ -1,12 +1,13 @@
 //! One partition of a work queue: which records are free, and which member has the others.
 
+mod delays;
+mod failures;
 mod missed;
 mod sessions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::FailedRecord;
 use quorate_protocol::Generation;
 use quorate_protocol::LentRecord;
 use quorate_protocol::MemberId;
@@ -15,22 +16,23 @@ use quorate_protocol::RangeSet;
 use quorate_protocol::Settle;
 use quorate_protocol::offset_ranges;
 
+use crate::consumer_groups::crashes::Crashes;
+use crate::consumer_groups::delayed_records::DelayedRecords;
 use crate::consumer_groups::events::KeysRead;
 use crate::consumer_groups::events::Led;
 use crate::consumer_groups::events::StreamNumber;
+use crate::consumer_groups::events::WorkCounts;
 use crate::consumer_groups::failed_attempts::FailedAttempts;
 use crate::consumer_groups::free_records::FreeRecords;
 use crate::consumer_groups::holder::Holder;
 use crate::consumer_groups::members::MemberAssignment;
 use crate::consumer_groups::workers::LoanLimits;
+use crate::consumer_groups::workers::Pick;
 use crate::partition::cursors::CursorChange;
 use crate::partition::cursors::GroupCursor;
-use crate::partition::cursors::RetryDelay;
 
 /// The wait before records are read again that could not be read.
 const READ_PAUSE: Duration = Duration::from_secs(1);
-/// How many records of a member that has died count as begun.
-const BEGUN_MAX: u64 = 64;
 
 /// What is being written to the log.
 #[derive(Debug)]
@@ -74,6 +76,17 @@ pub(super) struct QueuePartition {
     /// Records below may be at members that have not said yet what they have.
     unknown_below: Offset,
     failed: FailedAttempts,
+    pub(super) crashes: Crashes,
+    delayed: DelayedRecords,
+    /// Free records from here on may be delayed ones: their times were not read yet.
+    timed_below: Offset,
+    /// What [`Self::end`] was when this broker began to lead.
+    first_end: Offset,
+    reading_times: bool,
+    /// When the log may get the times of blocks again.
+    defer_at: Duration,
+    /// Changes with each loan, so that records that have failed and others take turns.
+    turn: bool,
     /// The range of the records that were removed before they were done, until a member is told.
     missed: Option<(Offset, Offset)>,
     pub(super) holders: BTreeMap<MemberId, Holder>,
@@ -104,6 +117,13 @@ impl QueuePartition {
             end: led.high_watermark,
             unknown_below: Offset::ZERO,
             failed: FailedAttempts::default(),
+            crashes: Crashes::default(),
+            delayed: DelayedRecords::default(),
+            timed_below: Offset::ZERO,
+            first_end: led.high_watermark,
+            reading_times: false,
+            defer_at: Duration::ZERO,
+            turn: false,
             missed: None,
             holders: BTreeMap::new(),
             changes: Vec::new(),
@@ -123,10 +143,8 @@ impl QueuePartition {
         }
         partition.end = partition.end.max(cursor.reach());
         partition.free.insert(cursor.reach(), partition.end);
-        for (offset, failure) in cursor.failed() {
-            let due = now + failure.delay.left(wall_start + now);
-            partition.note_failure(offset, failure.attempts, due, now);
-        }
+        partition.load_failures(cursor, now, wall_start);
+        partition.load_delays(cursor);
         let holders = cursor.holders().map(|(member, session_ms)| {
             let session = Duration::from_millis(u64::from(session_ms));
             (member, Holder::of_log(session, led.since))
@@ -138,8 +156,13 @@ impl QueuePartition {
 
     /// Keeps the records of each key in order.
     pub(super) fn in_key_order(mut self) -> Self {
-        let open = self.open_in(Offset::ZERO, self.end);
-        self.free.order_keys(open.first().unwrap_or(self.end));
+        let failed = self.failed.waiting_in(Offset::ZERO, self.end).next();
+        let delayed = self
+            .delayed
+            .within(Offset::ZERO, self.end)
+            .map(|(from, _)| from);
+        let open = delayed.chain(failed).chain(self.free.all().first());
+        self.free.order_keys(open.min().unwrap_or(self.end));
         self
     }
 
@@ -161,8 +184,24 @@ impl QueuePartition {
         self.generation.is_some()
     }
 
+    /// Whether nothing is going on, and nothing would have to be found out again for the open records.
     pub(super) fn is_idle(&self) -> bool {
-        self.writing.is_none() && self.requests.is_empty() && self.holders.is_empty()
+        let open = self.free.all().len() + self.delayed.len() + self.failed.waiting();
+        open == 0 && self.writing.is_none() && self.requests.is_empty() && self.holders.is_empty()
+    }
+
+    pub(super) fn counts(&self) -> WorkCounts {
+        let held = self.holders.values().map(|holder| &holder.held);
+        let leased = self.failed.leased().count() as u64;
+        let firsts = held
+            .clone()
+            .chain([self.free.all()])
+            .filter_map(RangeSet::first);
+        WorkCounts {
+            running: held.map(RangeSet::len).sum::<u64>() + leased,
+            delayed: self.delayed.len() + self.failed.waiting() - leased,
+            first_due: firsts.chain(self.failed.leased().next()).min(),
+        }
     }
 
     fn find_unknown(&mut self) {
@@ -173,32 +212,18 @@ impl QueuePartition {
         }
     }
 
-    /// Notes a failure. The record waits until `due`.
-    fn note_failure(&mut self, offset: Offset, attempts: u32, due: Duration, now: Duration) {
-        let due = Some(due).filter(|due| *due > now);
-        if due.is_some() {
-            self.free.remove(offset, offset.next());
-        }
-        self.failed.add(offset, attempts, due);
-    }
-
     /// The records in a range that are not done according to the log.
     fn open_in(&self, from: Offset, to: Offset) -> RangeSet {
-        let mut open = RangeSet::default();
         let writing = self.writing.as_ref().map(|writing| &writing.done);
         let held = self.holders.values().map(|holder| &holder.held);
         let sets = [self.free.all(), &self.settling].into_iter();
-        for set in sets.chain(writing).chain(held) {
-            let mut at = from;
-            while let Some((start, end)) = set.next_range(at).filter(|(start, _)| *start < to) {
-                open.insert(start, end.min(to));
-                at = end;
-            }
-        }
-        for offset in self.failed.waiting_in(from, to) {
-            open.insert(offset, offset.next());
-        }
-        open
+        let sets = sets.chain(writing).chain(held);
+        let failed = self
+            .failed
+            .waiting_in(from, to)
+            .map(|offset| (offset, offset.next()));
+        let open = sets.flat_map(|set| set.within(from, to)).chain(failed);
+        open.chain(self.delayed.within(from, to)).collect()
     }
 
     /// Records are settled: they are neither free nor waiting any more.
@@ -210,11 +235,13 @@ impl QueuePartition {
             writing.reopened.remove(start, end);
         }
         self.failed.forget(start, end);
+        self.delayed.remove(start, end);
     }
 
     /// The log will say that records are done.
     fn settle_range(&mut self, start: Offset, end: Offset) {
         self.drop_records(start, end);
+        self.crashes.forget(start, end);
         if self.free.orders_keys() {
             self.settling.insert(start, end);
         }
@@ -247,20 +274,13 @@ impl QueuePartition {
         told == Some(MemberAssignment { stream, number })
     }
 
-    /// The member has no records any more. If it did not leave in order, those that it may have begun count
-    /// as failed: after `attempts_max` attempts they are set aside. Returns whether it may have had any.
-    pub(super) fn forget(&mut self, id: MemberId, in_order: bool, attempts_max: u32) -> bool {
+    /// The member has no records any more. Returns whether it may have had any.
+    pub(super) fn forget(&mut self, id: MemberId) -> bool {
         let Some(holder) = self.holders.remove(&id) else {
             return false;
         };
-        let mut begun = if in_order { 0 } else { BEGUN_MAX };
         for (start, end) in holder.held.iter() {
             self.free.insert(start, end);
-            let mut offset = start;
-            while offset < end && begun > 0 {
-                self.blame(offset, attempts_max);
-                (offset, begun) = (offset.next(), begun - 1);
-            }
         }
         self.changes.push(CursorChange::Hold {
             member: id,
@@ -270,31 +290,15 @@ impl QueuePartition {
         true
     }
 
-    /// A member has died, perhaps of this record.
-    fn blame(&mut self, offset: Offset, attempts_max: u32) {
-        let attempts = self.failed.add_death(offset);
-        let aside = attempts_max > 0 && attempts >= attempts_max;
-        self.changes.push(CursorChange::Fail {
-            offset,
-            attempts,
-            aside,
-            delay: RetryDelay::default(),
-            reason: "the member ended".to_owned(),
-        });
-        if aside {
-            self.set_aside(offset);
-        }
-    }
-
-    fn set_aside(&mut self, offset: Offset) {
-        self.settle_range(offset, offset.next());
-        self.aside.insert(offset, offset.next());
-    }
-
     /// Changes the position of the group.
     pub(super) fn change(&mut self, change: CursorChange) {
         if matches!(change, CursorChange::Reopen) {
             self.reopening.extend(std::mem::take(&mut self.aside));
+        }
+        if let CursorChange::Settle { from, runs } = &change {
+            for (start, end) in offset_ranges(*from, runs) {
+                self.settle_range(start, end);
+            }
         }
         self.changes.push(change);
     }
@@ -341,47 +345,6 @@ impl QueuePartition {
         freed
     }
 
-    /// Takes that the handling of a record has failed. Returns 1 if the member had it.
-    pub(super) fn fail(
-        &mut self,
-        id: MemberId,
-        failed: &FailedRecord,
-        due: Duration,
-        delay: RetryDelay,
-    ) -> u64 {
-        let (offset, attempts) = (failed.offset, failed.attempts);
-        let freed = self.take_held(id, offset, offset.next());
-        if freed == 0 && !self.may_have_had(id, failed) {
-            return 0;
-        }
-        match failed.aside {
-            true => self.set_aside(offset),
-            false => {
-                self.drop_records(offset, offset.next());
-                self.note_failure(offset, attempts, due, Duration::ZERO);
-            }
-        }
-        self.changes.push(CursorChange::Fail {
-            offset,
-            attempts,
-            aside: failed.aside,
-            delay,
-            reason: failed.reason.as_str().to_owned(),
-        });
-        freed
-    }
-
-    /// Whether a record may have failed at a member that has got it from an earlier leader. That leader may have lent it again:
-    /// then another member has claimed it, or takes it out of its wait with a later claim.
-    fn may_have_had(&self, id: MemberId, failed: &FailedRecord) -> bool {
-        let offset = failed.offset;
-        let waits = self.failed.waiting_in(offset, offset.next()).count() > 0;
-        !self.knows_loans_of(id)
-            && offset < self.unknown_below
-            && (waits || self.free.all().contains(offset))
-            && failed.attempts >= self.failed.attempts(offset)
-    }
-
     /// Takes what a member says that it has. Returns the number of records that it keeps.
     pub(super) fn claim(&mut self, id: MemberId, claimed: &[(Offset, Offset)]) -> u64 {
         let Some(holder) = self.holders.get_mut(&id) else {
@@ -395,6 +358,9 @@ impl QueuePartition {
             // By the clock of the last leader, the wait of such a record was over.
             for offset in self.failed.take_waiting(*start, *end) {
                 self.free.insert(offset, offset.next());
+            }
+            for (from, to) in self.delayed.remove(*start, *end).iter() {
+                self.free.insert(from, to);
             }
             // What is not free is settled, or at another member.
             for (from, to) in self.free.remove(*start, *end) {
@@ -417,6 +383,10 @@ impl QueuePartition {
     /// There are records up to here.
     pub(super) fn committed(&mut self, high_watermark: Offset) {
         self.awaiting = false;
+        self.grow(high_watermark);
+    }
+
+    fn grow(&mut self, high_watermark: Offset) {
         if self.is_loaded() {
             self.free.insert(self.end, high_watermark);
         }
@@ -432,17 +402,19 @@ impl QueuePartition {
         Some(self.end)
     }
 
-    /// Records whose wait is over are free.
-    pub(super) fn end_waits(&mut self, now: Duration) {
-        while let Some(offset) = self.failed.take_due(now) {
-            self.free.insert(offset, offset.next());
-        }
-    }
-
     /// The offset from which keys are to be read now.
     pub(super) fn take_key_read(&mut self, now: Duration) -> Option<Offset> {
         let ready = self.is_loaded() && now >= self.paused_until;
-        ready.then(|| self.free.take_key_read(self.end))?
+        ready.then(|| {
+            self.free
+                .take_key_read(self.timed_below, self.delayed.len())
+        })?
+    }
+
+    /// Whether records wait only because too many earlier ones wait for their keys.
+    pub(super) fn is_held_by_keys(&self) -> bool {
+        self.free
+            .is_held_by_keys(self.timed_below, self.delayed.len())
     }
 
     /// Takes the keys of the records from `from` on.
@@ -450,9 +422,11 @@ impl QueuePartition {
         match read {
             KeysRead::Keys(hashes) => {
                 // The log may have more records by now than were reported here.
-                let known = usize::try_from(self.end.distance_from(from)).unwrap_or(usize::MAX);
+                let known =
+                    usize::try_from(self.timed_below.distance_from(from)).unwrap_or(usize::MAX);
                 let hashes = hashes.get(..known).unwrap_or(hashes);
-                let open = self.open_in(from, self.end);
+                let end = from.checked_add(hashes.len() as u64).unwrap_or(self.end);
+                let open = self.open_in(from, end);
                 self.free.add_keys(from, hashes, &open);
             }
             KeysRead::Removed { start } => self.miss(*start),
@@ -462,10 +436,13 @@ impl QueuePartition {
     }
 
     /// When to look at the partition again.
-    pub(super) fn next_change(&self, now: Duration) -> Option<Duration> {
+    pub(super) fn next_change(&self, now: Duration, wall_start: Duration) -> Option<Duration> {
         let waiting = self.failed.next_due();
         let paused = Some(self.paused_until).filter(|until| *until > now);
-        [waiting, paused].into_iter().flatten().min()
+        [waiting, paused, self.next_delay_change(wall_start)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// The number of records that members can share now.
@@ -475,14 +452,32 @@ impl QueuePartition {
 
     /// Whether a member could get records, or the group has no position yet.
     pub(super) fn has_work(&self, now: Duration) -> bool {
-        let ready = self.free.has_next(self.unknown_below);
+        let ready = self.free.has_next((self.unknown_below, self.timed_below));
         now >= self.paused_until && (!self.is_loaded() || ready)
     }
 
     /// The next records to lend, and whether the member must have no others.
     pub(super) fn next_loan(&mut self, limits: LoanLimits) -> Option<(RangeSet, bool)> {
-        let from = self.unknown_below;
-        self.free.next_loan(from, &self.failed, limits)
+        let picks: &[Pick] = match (limits.pick, self.turn) {
+            (Pick::Oldest, true) if !self.failed.tried().is_empty() => {
+                &[Pick::Untried, Pick::Oldest]
+            }
+            (Pick::Oldest, _) => &[Pick::Oldest],
+            // Bad records tend to follow each other, so trials come from both ends of the backlog.
+            (_, true) => &[Pick::NewestUntried],
+            (_, false) => &[Pick::Untried],
+        };
+        let range = (self.unknown_below, self.timed_below);
+        let loan = picks.iter().find_map(|pick| {
+            let limits = LoanLimits {
+                pick: *pick,
+                ..limits
+            };
+            self.free
+                .next_loan(range, &self.failed, self.crashes.alone(), limits)
+        })?;
+        self.turn = !self.turn;
+        Some(loan)
     }
 
     /// A member gets records. Returns those that have failed before, with the number of attempts.

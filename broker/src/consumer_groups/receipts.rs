@@ -1,14 +1,33 @@
 //! Takes answers for records of work queues from programs that have their receipts.
 
+use std::time::Duration;
+
+use quorate_protocol::AnswerLeases;
 use quorate_protocol::Bounded;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupOrder;
+use quorate_protocol::LeasesAnswered;
 use quorate_protocol::LoansSettled;
 use quorate_protocol::SettleLoans;
+use quorate_protocol::Text;
 use tokio::sync::oneshot;
 
 use crate::consumer_groups::dispatcher::Input;
+use crate::consumer_groups::events::DeadLetterWriter;
+use crate::consumer_groups::events::ReceiptAnswers;
+use crate::consumer_groups::events::UnusedAnswers;
 use crate::consumer_groups::service::ConsumerGroups;
 use crate::consumer_groups::service::GroupError;
+
+/// The longest lease.
+const HOLD_MAX: Duration = Duration::from_secs(7 * 86_400);
+
+fn settled(unused: Option<&UnusedAnswers>) -> LoansSettled {
+    LoansSettled {
+        decided: unused.is_some(),
+        lost: Bounded::clipped(unused.iter().flat_map(|unused| unused.lost.iter().copied())),
+    }
+}
 
 impl ConsumerGroups {
     /// Settles records that a member has, if this broker leads their partition.
@@ -17,35 +36,96 @@ impl ConsumerGroups {
     /// There is no such group, or the log could not be written.
     pub(crate) async fn settle_loans(
         &self,
-        wanted: SettleLoans,
+        answers: SettleLoans,
     ) -> Result<LoansSettled, GroupError> {
-        let group = self.group(wanted.group.as_str())?;
-        let undecided = LoansSettled {
-            decided: false,
-            lost: Bounded::empty(),
+        let wanted = ReceiptAnswers {
+            answers,
+            held: Vec::new(),
+            hold: Duration::ZERO,
+            dead_letters: DeadLetterWriter::NextMember,
         };
-        let partitions = &self.shared.parts.partitions;
-        let partition = partitions.get(wanted.topic, wanted.partition);
-        if !partition.is_some_and(|partition| partition.leadership().borrow().ready) {
-            return Ok(undecided);
+        Ok(settled(self.take_receipts(wanted).await?.as_ref()))
+    }
+
+    /// The same with leases, for a caller that publishes dead letters. `topic` is the name of the records' topic.
+    ///
+    /// # Errors
+    /// There is no such group, the lease is too long, or the log could not be written.
+    pub(crate) async fn answer_leases(
+        &self,
+        wanted: AnswerLeases,
+        topic: &str,
+    ) -> Result<LeasesAnswered, GroupError> {
+        let hold = Duration::from_millis(wanted.hold_ms);
+        if hold > HOLD_MAX {
+            let detail = format!(
+                "a record is held for at most {} ms, not {}",
+                HOLD_MAX.as_millis(),
+                wanted.hold_ms
+            );
+            return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
         }
-        let (lost, found) = oneshot::channel();
+        let group = self.group(wanted.answers.group.as_str())?;
+        let dead_letter = group.settings.dead_letter.as_str();
+        let has_leases = self.shared.parts.metadata.feature_level() >= 3;
+        let wanted = ReceiptAnswers {
+            answers: wanted.answers,
+            held: wanted.held.iter().copied().filter(|_| has_leases).collect(),
+            hold,
+            // A group may consume its own dead-letter topic.
+            dead_letters: match wanted.park || dead_letter == topic {
+                true => DeadLetterWriter::None,
+                false => DeadLetterWriter::Caller,
+            },
+        };
+        let unused = self.take_receipts(wanted).await?;
+        Ok(LeasesAnswered {
+            settled: settled(unused.as_ref()),
+            topic: Text::clipped(topic),
+            dead_letter: Text::clipped(dead_letter),
+            to_copy: Bounded::clipped(unused.unwrap_or_default().to_copy),
+        })
+    }
+
+    /// `None` if this broker does not lead the partition, or cannot say yet whether the receipts hold.
+    async fn take_receipts(
+        &self,
+        wanted: ReceiptAnswers,
+    ) -> Result<Option<UnusedAnswers>, GroupError> {
+        let answers = &wanted.answers;
+        let group = self.group(answers.group.as_str())?;
+        let partition = self
+            .shared
+            .parts
+            .partitions
+            .get(answers.topic, answers.partition);
+        let Some(partition) = partition.filter(|partition| partition.leadership().borrow().ready)
+        else {
+            return Ok(None);
+        };
+        let is_queue = group.settings.order != GroupOrder::Partition;
+        if !is_queue || partition.cursors().read().get(group.id).is_none() {
+            let detail = format!(
+                "group {} has given out no receipts for {}: answer to the group that the records were taken from",
+                group.name,
+                partition.spec().label()
+            );
+            return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
+        }
+        let (unused, found) = oneshot::channel();
         let (stored, result) = oneshot::channel();
-        let input = |(lost, stored)| Input::SettleLoans {
+        let input = |(unused, stored)| Input::SettleLoans {
             wanted: Box::new(wanted),
-            lost,
+            unused,
             stored,
         };
-        self.send(&group, input, (lost, stored)).await?;
-        let Ok(Some(lost)) = found.await else {
-            return Ok(undecided);
+        self.send(&group, input, (unused, stored)).await?;
+        let Ok(Some(unused)) = found.await else {
+            return Ok(None);
         };
         let code = result.await.unwrap_or(ErrorCode::AMBIGUOUS_COMMIT);
         match code.is_ok() {
-            true => Ok(LoansSettled {
-                decided: true,
-                lost: Bounded::clipped(lost),
-            }),
+            true => Ok(Some(unused)),
             false => {
                 let detail = format!("the answers were not stored: {}", code.name());
                 Err(GroupError::new(code, detail))

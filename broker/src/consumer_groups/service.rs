@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::Capacity;
 use quorate_protocol::Claim;
 use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::Demand;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupId;
 use quorate_protocol::GroupJoin;
 use quorate_protocol::GroupOrder;
 use quorate_protocol::GroupParams;
+use quorate_protocol::Running;
 use quorate_protocol::Settle;
 use quorate_protocol::TopicPatterns;
 use quorate_protocol::offset_ranges;
@@ -167,12 +168,13 @@ impl ConsumerGroups {
     }
 
     /// Adds a member. Frames for it are sent to `frames`, until the membership is dropped or the dispatcher
-    /// closes the channel after an End frame.
+    /// closes the channel after an End frame. `announces`: the client has `FEATURE_FAILING_JOBS`.
     pub(crate) async fn join(
         &self,
         principal: &Principal,
         params: &GroupParams,
         join: &GroupJoin,
+        announces: bool,
         frames: mpsc::Sender<Bytes>,
     ) -> Result<Membership, GroupError> {
         let session = Duration::from_millis(u64::from(params.session_ms));
@@ -203,6 +205,7 @@ impl ConsumerGroups {
             topics,
             session,
             stays: params.stays,
+            announces,
         };
         let (answer, joined) = oneshot::channel();
         let inputs = self
@@ -402,10 +405,21 @@ impl Membership {
         self.inputs.send(Input::Heard(self.stream)).await.is_ok()
     }
 
-    /// The member keeps no partitions when it closes its stream, although it has a name.
-    pub(crate) async fn will_not_return(&self) -> bool {
-        let input = Input::WillNotReturn(self.stream);
-        self.inputs.send(input).await.is_ok()
+    /// The member keeps no partitions when it closes its stream, although it has a name. `aborted`: its program has crashed.
+    pub(crate) async fn will_not_return(&self, aborted: bool) -> bool {
+        let stream = self.stream;
+        self.inputs
+            .send(Input::WillNotReturn { stream, aborted })
+            .await
+            .is_ok()
+    }
+
+    /// The member says which record its program has. The answer is a frame.
+    pub(crate) async fn announce(&self, running: Running) -> bool {
+        self.inputs
+            .send(Input::Running(self.stream, running))
+            .await
+            .is_ok()
     }
 
     /// The member has settled records. The answer is a frame.
@@ -415,10 +429,9 @@ impl Membership {
     }
 
     /// How many records of a work queue the member may have.
-    pub(crate) async fn set_capacity(&self, capacity: Capacity) -> bool {
-        let Capacity { records } = capacity;
+    pub(crate) async fn set_demand(&self, demand: Demand) -> bool {
         let stream = self.stream;
-        let event = QueueEvent::Capacity { stream, records };
+        let event = QueueEvent::Demand { stream, demand };
         self.inputs.send(Input::Queue(event)).await.is_ok()
     }
 

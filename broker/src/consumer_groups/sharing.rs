@@ -1,12 +1,12 @@
 //! What the dispatcher of a group needs of the struct that decides how members share its partitions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupSettings;
 use quorate_protocol::Offset;
 use quorate_protocol::Settle;
-use quorate_protocol::SettleLoans;
 
 use crate::consumer_groups::balance::PartitionKey;
 use crate::consumer_groups::events::Action;
@@ -15,26 +15,38 @@ use crate::consumer_groups::events::JoinRefusal;
 use crate::consumer_groups::events::Joining;
 use crate::consumer_groups::events::Ownership;
 use crate::consumer_groups::events::QueueEvent;
+use crate::consumer_groups::events::ReceiptAnswers;
 use crate::consumer_groups::events::StreamNumber;
+use crate::consumer_groups::events::UnusedAnswers;
+use crate::consumer_groups::events::WorkCounts;
 use crate::consumer_groups::members::Members;
 use crate::partition::cursors::CursorChange;
 
 /// The wait after a change that was not written.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// After how many failed attempts a broker parks a record; 0 = never. With a dead-letter topic, the next member publishes the copy.
+pub(super) fn attempts_max(settings: &GroupSettings) -> u32 {
+    match settings.dead_letter.is_empty() {
+        true => settings.retry_attempts_max,
+        false => 0,
+    }
+}
+
 /// Decides how the members of one group share the partitions that this broker leads. No I/O, no clock: the
 /// answers are actions.
 pub(super) trait Sharing: Send {
     fn members(&self) -> &Members;
 
+    fn members_mut(&mut self) -> &mut Members;
+
     /// Adds a member, or a new stream of a member that is known. Returns the number of the stream.
     fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal>;
 
     /// A member has given a sign of life.
-    fn heard(&mut self, now: Duration, stream: StreamNumber);
-
-    /// A member with a name will not come back: it keeps no partitions when it closes its stream.
-    fn will_not_return(&mut self, stream: StreamNumber);
+    fn heard(&mut self, now: Duration, stream: StreamNumber) {
+        self.members_mut().heard(now, stream);
+    }
 
     /// A stream has ended; `finished` if the member has closed it, not lost it.
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool);
@@ -48,19 +60,32 @@ pub(super) trait Sharing: Send {
         high_watermark: &dyn Fn(PartitionKey) -> Offset,
     );
 
-    /// Takes answers for records that a member of a work queue has. The result of the request has stream number 0. Returns the
-    /// records that the member does not have; `None` if this broker does not know that.
+    /// Takes answers with receipts of a work queue. The result of the request has stream number 0. Returns `None` if this broker
+    /// does not know yet whether the receipts hold.
     fn settle_loans(
         &mut self,
         _now: Duration,
         _request: u64,
-        _wanted: &SettleLoans,
-    ) -> Option<Vec<Offset>> {
+        _wanted: &ReceiptAnswers,
+    ) -> Option<UnusedAnswers> {
         None
     }
 
     /// The settings of the group were changed. The order stays.
-    fn set_settings(&mut self, _settings: &GroupSettings) {}
+    fn set_settings(&mut self, settings: &GroupSettings);
+
+    /// At the monotonic time `now`, the Unix time is `wall`.
+    fn set_clock(&mut self, _now: Duration, _wall: Duration) {}
+
+    /// The counts of a work queue's partitions.
+    fn counts(&self) -> BTreeMap<PartitionKey, WorkCounts> {
+        BTreeMap::new()
+    }
+
+    /// Whether the counts will change because records are still being read for their delivery times.
+    fn is_counting(&self) -> bool {
+        false
+    }
 
     /// Takes an event that only a work queue has.
     fn take_event(&mut self, _now: Duration, _event: QueueEvent) {}

@@ -4,16 +4,18 @@
 //! one has released it, or has given no sign of life for its session time. While the owner is silent, the log
 //! also says how much of that time is left, so that the next leader does not wait for all of it again.
 
+mod answers;
+
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Generation;
+use quorate_protocol::GroupSettings;
 use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 use quorate_protocol::Settle;
-use quorate_protocol::offset_ranges;
 
 use crate::consumer_groups::balance::Candidate;
 use crate::consumer_groups::balance::PartitionKey;
@@ -32,13 +34,11 @@ use crate::consumer_groups::session_left::next_note;
 use crate::consumer_groups::session_left::stored_ms;
 use crate::consumer_groups::sharing::RETRY_DELAY;
 use crate::consumer_groups::sharing::Sharing;
+use crate::consumer_groups::sharing::attempts_max;
 use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::RetryDelay;
 
 /// How long members may come and go before partitions move between those that are there.
 const MOVE_DELAY: Duration = Duration::from_secs(1);
-/// How far a member may settle records beyond the first one that is not settled.
-const SPAN_MAX: u64 = 1 << 20;
 
 #[derive(Debug)]
 struct LedPartition {
@@ -47,6 +47,10 @@ struct LedPartition {
     told: Option<Told>,
     /// The owner has finished.
     released: bool,
+    /// The member that the log is getting as the next owner, until it leaves.
+    next_owner: Option<MemberId>,
+    /// Whether that member has left.
+    abandoned: bool,
     queue: Vec<CursorChange>,
     queued: Vec<(StreamNumber, u64)>,
     /// The requests that are being written. One record at a time is written per partition.
@@ -64,6 +68,8 @@ struct Told {
 #[derive(Debug, Default)]
 pub(super) struct GroupState {
     members: Members,
+    /// After how many failed attempts this broker parks a record; 0 = never.
+    attempts_max: u32,
     /// All partitions of the cluster, with the names of their topics.
     cluster: Vec<(PartitionKey, String)>,
     partitions: BTreeMap<PartitionKey, LedPartition>,
@@ -82,8 +88,17 @@ impl Sharing for GroupState {
         &self.members
     }
 
+    fn members_mut(&mut self) -> &mut Members {
+        &mut self.members
+    }
+
+    fn set_settings(&mut self, settings: &GroupSettings) {
+        self.attempts_max = attempts_max(settings);
+    }
+
     fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal> {
         let joined = self.members.join(now, joining)?;
+        self.count_crashes();
         self.actions.extend(joined.replaced);
         match joined.as_before {
             true => self.look_at_all(),
@@ -92,18 +107,12 @@ impl Sharing for GroupState {
         Ok(joined.stream)
     }
 
-    fn heard(&mut self, now: Duration, stream: StreamNumber) {
-        self.members.heard(now, stream);
-    }
-
-    fn will_not_return(&mut self, stream: StreamNumber) {
-        self.members.will_not_return(stream);
-    }
-
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {
         if let Some(id) = self.members.closed(stream, finished) {
+            self.count_crashes();
             for partition in self.partitions.values_mut() {
                 partition.released |= partition.is_owned_by(id);
+                partition.abandoned |= partition.next_owner == Some(id);
             }
             self.rebalance(now);
         }
@@ -159,6 +168,8 @@ impl Sharing for GroupState {
                 led,
                 told: None,
                 released: false,
+                next_owner: None,
+                abandoned: false,
                 queue: Vec::new(),
                 queued: Vec::new(),
                 writing: None,
@@ -195,8 +206,13 @@ impl Sharing for GroupState {
             partition.retry_at = now + RETRY_DELAY;
         }
         let before = std::mem::replace(&mut partition.led.ownership, ownership);
+        let (next_owner, abandoned) = (
+            partition.next_owner.take(),
+            std::mem::take(&mut partition.abandoned),
+        );
         if before.generation != ownership.generation {
-            partition.released = false;
+            partition.released =
+                abandoned && next_owner.is_some_and(|id| partition.is_owned_by(id));
             if let Some(told) = partition.told.take() {
                 self.unassign(told, ErrorCode::STALE_GENERATION);
             }
@@ -215,6 +231,7 @@ impl Sharing for GroupState {
             self.actions.push(end);
         }
         if !self.members.take_silent(now).is_empty() {
+            self.count_crashes();
             self.rebalance(now);
         }
         if now >= self.look_at {
@@ -259,58 +276,6 @@ impl Sharing for GroupState {
 }
 
 impl GroupState {
-    fn try_settle(
-        &mut self,
-        stream: StreamNumber,
-        settle: &Settle,
-        high_watermark: &dyn Fn(PartitionKey) -> Offset,
-    ) -> Result<(), ErrorCode> {
-        let member = self.members.of_mut(stream);
-        let key = member.and_then(|member| member.assignments.get(&settle.assignment).copied());
-        let key = key.ok_or(ErrorCode::STALE_GENERATION)?;
-        let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
-        let assignment = MemberAssignment {
-            stream,
-            number: settle.assignment,
-        };
-        if partition
-            .told
-            .is_none_or(|told| told.assignment != assignment)
-        {
-            return Err(ErrorCode::STALE_GENERATION);
-        }
-        let settled = offset_ranges(settle.from, &settle.settled).last();
-        let failed = settle
-            .failed
-            .iter()
-            .map(|failed| failed.offset.next())
-            .max();
-        let last = settled.map(|(_, end)| end).max(failed).unwrap_or_default();
-        let reach = partition.led.ownership.reach;
-        if last > high_watermark(key) || last.distance_from(reach) > SPAN_MAX {
-            return Err(ErrorCode::INVALID_ARGUMENT);
-        }
-        if !settle.settled.is_empty() {
-            partition.queue.push(CursorChange::Settle {
-                from: settle.from,
-                runs: settle.settled.to_vec(),
-            });
-        }
-        let failed = settle.failed.iter().map(|failed| CursorChange::Fail {
-            offset: failed.offset,
-            attempts: failed.attempts,
-            aside: failed.aside,
-            // The member itself waits before it delivers the record again.
-            delay: RetryDelay::default(),
-            reason: failed.reason.as_str().to_owned(),
-        });
-        partition.queue.extend(failed);
-        partition.released |= settle.release;
-        partition.queued.push((stream, settle.request));
-        self.changed.insert(key);
-        Ok(())
-    }
-
     /// `exists`: the topic was not deleted, so that the next leader assigns the partition again.
     fn stop_leading(&mut self, key: PartitionKey, exists: bool) {
         let Some(partition) = self.partitions.remove(&key) else {
@@ -431,6 +396,10 @@ impl GroupState {
             && (!changes.is_empty() || !partition.queued.is_empty())
         {
             partition.writing = Some(std::mem::take(&mut partition.queued));
+            partition.next_owner = changes.iter().rev().find_map(|change| match change {
+                CursorChange::Own { member, .. } => Some(*member),
+                _ => None,
+            });
             let partition = key;
             self.actions.push(Action::Write { partition, changes });
         }

@@ -1,5 +1,7 @@
 //! How many records each connected member of a work queue has, and for how many more it has room.
 
+use quorate_protocol::Demand;
+
 use crate::consumer_groups::balance::PartitionKey;
 
 /// How many bytes of records a member may have.
@@ -14,13 +16,26 @@ pub(super) struct LoanLimits {
     pub(super) share: u64,
     /// Whether it has no record.
     pub(super) has_none: bool,
+    /// Whether the broker has to keep suspects apart from other records, because the member does not.
+    pub(super) isolates: bool,
+    pub(super) pick: Pick,
+}
+
+/// Which of the free records a member gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pick {
+    Oldest,
+    /// The oldest that have not failed.
+    Untried,
+    /// The newest that has not failed.
+    NewestUntried,
 }
 
 /// A connected member, and how much it has.
 #[derive(Debug, Default)]
 pub(super) struct Worker {
-    /// How many records it may have.
-    pub(super) capacity: u64,
+    /// How many records it may have, and which.
+    pub(super) demand: Demand,
     pub(super) lent: u64,
     /// About how many bytes these have.
     bytes: u64,
@@ -41,13 +56,14 @@ impl Worker {
     pub(super) fn room(&self) -> u64 {
         match self.reading || self.alone || self.bytes >= LENT_BYTES_MAX {
             true => 0,
-            false => self.capacity.saturating_sub(self.lent),
+            false => u64::from(self.demand.records).saturating_sub(self.lent),
         }
     }
 
-    /// Which member gets the next record: the one that has the fewest, and of these the one that has waited longest.
-    pub(super) const fn turn(&self) -> (u64, u64) {
-        (self.lent, self.last_loan)
+    /// Which member gets the next record: the one that has the fewest, and of these the one that has waited longest. One
+    /// whose program has stopped waiting comes last.
+    pub(super) const fn turn(&self) -> (bool, u64, u64) {
+        (self.demand.standby, self.lent, self.last_loan)
     }
 
     /// How many bytes it may get now.

@@ -27,6 +27,8 @@ const WITHOUT_CURSORS: u16 = 1;
 const WITH_CURSORS: u16 = 2;
 /// A state of a log from which records were removed by compaction or by a request.
 const WITH_REMOVED: u16 = 3;
+/// The same, followed by the details of the cursors. From feature level 3 on.
+const WITH_DETAILS: u16 = 4;
 
 /// What was removed from the log apart from whole segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,12 +40,20 @@ pub(crate) struct RemovedRecords {
 
 pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords) -> Bytes {
     let mut writer = Writer::default();
-    if *removed != RemovedRecords::default() {
-        writer.u16(WITH_REMOVED);
+    let has_details = cursors.has_details();
+    if has_details || *removed != RemovedRecords::default() {
+        writer.u16(if has_details {
+            WITH_DETAILS
+        } else {
+            WITH_REMOVED
+        });
         dedup.encode(&mut writer);
         cursors.encode(&mut writer);
         writer.u64(removed.below.get());
         removed.compactions.encode(&mut writer);
+        if has_details {
+            cursors.encode_details(&mut writer);
+        }
     } else if cursors.is_empty() {
         writer.u16(WITHOUT_CURSORS);
         dedup.encode(&mut writer);
@@ -66,21 +76,24 @@ pub(crate) fn decode(
     }
     let mut reader = Reader::new(state);
     let version = reader.u16()?;
-    if !(WITHOUT_CURSORS..=WITH_REMOVED).contains(&version) {
+    if !(WITHOUT_CURSORS..=WITH_DETAILS).contains(&version) {
         return Err(CodecError::Version(version));
     }
     let dedup = Dedup::decode(&mut reader, window)?;
-    let cursors = match version {
+    let mut cursors = match version {
         WITHOUT_CURSORS => Cursors::default(),
         _ => Cursors::decode(&mut reader)?,
     };
     let removed = match version {
-        WITH_REMOVED => RemovedRecords {
+        WITH_REMOVED | WITH_DETAILS => RemovedRecords {
             below: Offset::new(reader.u64()?),
             compactions: CompactionHistory::decode(&mut reader)?,
         },
         _ => none,
     };
+    if version == WITH_DETAILS {
+        cursors.decode_details(&mut reader)?;
+    }
     reader.finish()?;
     Ok((dedup, cursors, removed))
 }
@@ -186,8 +199,8 @@ mod tests {
 
     #[test]
     fn state_of_another_version_is_refused_with_its_number() {
-        let refused = decode(&[4, 0], WindowLimits::new(0, 0)).map(drop);
-        assert_eq!(refused, Err(CodecError::Version(4)));
+        let refused = decode(&[5, 0], WindowLimits::new(0, 0)).map(drop);
+        assert_eq!(refused, Err(CodecError::Version(5)));
     }
 
     #[test]

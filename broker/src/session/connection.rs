@@ -48,6 +48,8 @@ pub(super) struct SessionParams {
     pub(super) program: Box<str>,
     /// The largest batch the client accepts, in bytes.
     pub(super) batch_bytes_max: u32,
+    /// The optional features that both sides have.
+    pub(super) features: u64,
     /// When the connection ends.
     pub(super) lifetime: Lifetime,
 }
@@ -114,6 +116,11 @@ impl Session {
             go_away: watch::Sender::new(None),
             granted: GrantedAccess::default(),
         })
+    }
+
+    /// Whether the client has an optional feature.
+    pub(super) const fn has_feature(&self, feature: u64) -> bool {
+        self.params.features & feature != 0
     }
 
     /// Waits for the next stream that the client opens. Cancel-safe.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
 use quorate_protocol::FEATURE_CERTIFICATES;
+use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
 use quorate_protocol::Hello;
 use quorate_protocol::HelloAck;
@@ -133,7 +134,9 @@ fn negotiate(
         hello,
         BrokerOffer {
             cluster: service.cluster(),
-            features: FEATURE_PATTERNS | if renews { FEATURE_CERTIFICATES } else { 0 },
+            features: FEATURE_PATTERNS
+                | FEATURE_FAILING_JOBS
+                | if renews { FEATURE_CERTIFICATES } else { 0 },
             batch_bytes_max,
         },
     )
@@ -196,6 +199,7 @@ async fn accept(
         id,
         program: printable(hello.client_name.as_str()).into(),
         batch_bytes_max,
+        features: agreement.features,
         lifetime,
     };
     let ack = hello_ack(&service, &connection, agreement, &params);

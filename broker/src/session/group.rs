@@ -6,8 +6,10 @@ use std::time::Duration;
 use quorate_protocol::Capacity;
 use quorate_protocol::Claim;
 use quorate_protocol::Credit;
+use quorate_protocol::Demand;
 use quorate_protocol::End;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::GroupJoin;
 use quorate_protocol::GroupParams;
 use quorate_protocol::Kind;
@@ -16,6 +18,7 @@ use quorate_protocol::Offset;
 use quorate_protocol::Ping;
 use quorate_protocol::Pong;
 use quorate_protocol::ProducerId;
+use quorate_protocol::Running;
 use quorate_protocol::Settle;
 use quorate_protocol::StreamAccept;
 use quorate_protocol::StreamOpen;
@@ -77,7 +80,8 @@ pub(super) async fn serve(
     let (frames, received) = mpsc::channel(FRAMES_MAX);
     let groups = session.service().consumer_groups();
     // The box frees the memory for joining, which an idle member would keep.
-    let joining = Box::pin(groups.join(session.identity(), &params, &join, frames));
+    let announces = session.has_feature(FEATURE_FAILING_JOBS);
+    let joining = Box::pin(groups.join(session.identity(), &params, &join, announces, frames));
     let joined = joining.await;
     drop(join);
     match joined {
@@ -137,14 +141,30 @@ async fn take(
             Ok(membership.settle(settle).await)
         }
         Kind::CAPACITY => {
-            let capacity = Capacity::decode_frame(&frame.header, &frame.body)?;
-            Ok(membership.set_capacity(capacity).await)
+            let Capacity { records } = Capacity::decode_frame(&frame.header, &frame.body)?;
+            Ok(membership
+                .set_demand(Demand {
+                    records,
+                    ..Demand::default()
+                })
+                .await)
+        }
+        Kind::DEMAND => {
+            let demand = Demand::decode_frame(&frame.header, &frame.body)?;
+            Ok(membership.set_demand(demand).await)
+        }
+        Kind::RUNNING => {
+            let running = Running::decode_frame(&frame.header, &frame.body)?;
+            Ok(membership.announce(running).await)
         }
         Kind::CLAIM => {
             let claim = Claim::decode_frame(&frame.header, &frame.body)?;
             Ok(membership.claim(&claim).await)
         }
-        Kind::END => Ok(membership.will_not_return().await),
+        Kind::END => {
+            let End { code, .. } = End::decode_frame(&frame.header, &frame.body)?;
+            Ok(membership.will_not_return(!code.is_ok()).await)
+        }
         kind => Err(StreamError::unexpected(kind, "GROUP")),
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::AlterTopic;
+use quorate_protocol::AnswerLeases;
 use quorate_protocol::Blob;
 use quorate_protocol::Body;
 use quorate_protocol::Bounded;
@@ -102,6 +103,7 @@ pub(super) async fn answer(
                 | Op::CHANGE_GROUP
                 | Op::SET_GROUP
                 | Op::SETTLE_LOANS
+                | Op::ANSWER_LEASES
                 | Op::CHANGE_ACCESS_RULES
                 | Op::CREATE_JOIN_TOKEN
                 | Op::WITHDRAW_JOIN_TOKEN
@@ -162,6 +164,7 @@ async fn execute(running: &Running<'_>, request: &Request) -> Result<Bytes, Refu
         Op::SET_GROUP => set_group(running, &parse(request)?).await,
         Op::LIST_ASIDE => list_aside(session, &parse(request)?),
         Op::SETTLE_LOANS => settle_loans(session, parse(request)?).await,
+        Op::ANSWER_LEASES => answer_leases(session, parse(request)?).await,
         Op::CLUSTER_STATUS => cluster_status(session, &parse(request)?).await,
         Op::CLUSTER_CHANGE => change_cluster(running, &parse(request)?).await,
         Op::CLUSTER_HISTORY => access_requests::history(session, &parse(request)?),
@@ -434,15 +437,27 @@ async fn change_group(running: &Running<'_>, wanted: &ChangeGroup) -> Result<Byt
     Ok(changed.to_bytes())
 }
 
-async fn settle_loans(session: &Session, wanted: SettleLoans) -> Result<Bytes, Refusal> {
+/// The name of the topic that receipts are of, if the client may answer for its records.
+fn topic_of_receipts(session: &Session, wanted: &SettleLoans) -> Result<String, Refusal> {
     let topology = session.service().topology();
     let topic = topology.topic(wanted.topic).ok_or_else(|| {
         let detail = "the topic of these receipts was deleted";
         Refusal::new(ErrorCode::UNKNOWN_TOPIC, detail)
     })?;
     session.check_topic(Operation::Subscribe, topic.name.as_str())?;
+    Ok(topic.name.as_str().to_owned())
+}
+
+async fn settle_loans(session: &Session, wanted: SettleLoans) -> Result<Bytes, Refusal> {
+    topic_of_receipts(session, &wanted)?;
     let groups = session.service().consumer_groups();
     Ok(groups.settle_loans(wanted).await?.to_bytes())
+}
+
+async fn answer_leases(session: &Session, wanted: AnswerLeases) -> Result<Bytes, Refusal> {
+    let topic = topic_of_receipts(session, &wanted.answers)?;
+    let groups = session.service().consumer_groups();
+    Ok(groups.answer_leases(wanted, &topic).await?.to_bytes())
 }
 
 async fn list_topics(session: &Session, _wanted: ListTopics) -> Result<Bytes, Refusal> {

@@ -30,7 +30,7 @@ pub enum Commit {
     OnAck,
     /// The same. In addition, asking for the next record acknowledges those returned before.
     OnNext,
-    /// When the program calls [`crate::Group::commit`], and when the group is closed.
+    /// Only when the program calls [`crate::Group::commit`]. Failures and rejections are stored at once.
     Manual,
 }
 

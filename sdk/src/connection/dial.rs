@@ -14,6 +14,7 @@ use quorate_protocol::Bounded;
 use quorate_protocol::ErrorClass;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::FEATURE_CERTIFICATES;
+use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
 use quorate_protocol::Hello;
 use quorate_protocol::HelloAck;
@@ -327,7 +328,7 @@ impl Dialer {
         Hello {
             min_version: PROTOCOL_VERSION,
             max_version: PROTOCOL_VERSION,
-            features: FEATURE_CERTIFICATES | FEATURE_PATTERNS,
+            features: FEATURE_CERTIFICATES | FEATURE_PATTERNS | FEATURE_FAILING_JOBS,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),
             instance_id: self.instance,

@@ -271,4 +271,6 @@ const KNOWN: &[Kind] = &[
     Kind::LOANS_ANSWERED,
     Kind::ASSIGN_TERM,
     Kind::MISSED,
+    Kind::ASSIGN_DETAILS,
+    Kind::SUSPECTS,
 ];

@@ -12,6 +12,7 @@ use quorate_protocol::Body;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::FEATURE_CERTIFICATES;
+use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
 use quorate_protocol::HelloAck;
 use quorate_protocol::Kind;
@@ -65,6 +66,8 @@ pub(crate) struct Link {
     pub(crate) renews_certificates: bool,
     /// Whether the broker takes patterns of topics.
     pub(crate) knows_patterns: bool,
+    /// Whether the broker has `FEATURE_FAILING_JOBS`.
+    pub(crate) knows_failing_jobs: bool,
     limits: Limits,
     slots: Arc<Semaphore>,
     calls: mpsc::Sender<Call>,
@@ -89,6 +92,10 @@ pub(crate) struct Stream {
     pub(crate) broker: BrokerId,
     /// The broker's name.
     pub(crate) name: Arc<str>,
+    /// Whether the broker has `FEATURE_FAILING_JOBS`.
+    pub(crate) knows_failing_jobs: bool,
+    /// The round-trip time of the connection when the stream was accepted.
+    pub(crate) rtt: Duration,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -165,6 +172,7 @@ impl Link {
             identity,
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
             knows_patterns: ack.features & FEATURE_PATTERNS != 0,
+            knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,
             limits: established(ack),
             slots: Arc::new(Semaphore::new(streams)),
             calls,
@@ -295,6 +303,8 @@ impl Link {
                 receiver,
                 broker: self.broker,
                 name: Arc::clone(&self.name),
+                knows_failing_jobs: self.knows_failing_jobs,
+                rtt: self.connection.rtt(),
                 _slot: slot,
             }),
             Kind::STREAM_REJECT => {

@@ -1,9 +1,12 @@
 //! The partitions that a member owns, shared by the member's streams and the program.
 
+mod answers;
 mod dead_letter;
+mod demand;
 mod lent;
 mod loan_answers;
 mod next;
+mod noticed;
 mod state;
 mod turns;
 
@@ -14,6 +17,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::Assign;
+use quorate_protocol::AssignDetails;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupOrder;
@@ -21,8 +25,11 @@ use quorate_protocol::GroupSettings;
 use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 use quorate_protocol::PartitionId;
+use quorate_protocol::RangeSet;
+use quorate_protocol::Running;
 use quorate_protocol::Settle;
 use quorate_protocol::Settled;
+use quorate_protocol::Suspects;
 use quorate_protocol::Term;
 use quorate_protocol::TopicPatterns;
 use tokio::sync::watch;
@@ -40,13 +47,10 @@ use crate::error::Result;
 use crate::group::assigned::dead_letter::DeadLetter;
 use crate::group::assigned::state::AssignedState;
 use crate::group::assigned::state::Ending;
-use crate::group::owned::Delivered;
-use crate::group::owned::NextDelivery;
+use crate::group::notice_queue::NoticeQueue;
 use crate::group::owned::OwnedPartition;
 use crate::group::owned::PartitionKey;
 use crate::group::owned::PartitionSource;
-use crate::group::owned::lost;
-use crate::group::progress::Answer;
 use crate::group::progress::RetryRules;
 
 /// The least that one partition may buffer.
@@ -62,6 +66,7 @@ pub(super) struct Assigned {
     /// Wakes the task that waits for records.
     pub(super) signals: Arc<SubscriptionSignals>,
     dead_letter: Mutex<Option<DeadLetter>>,
+    pub(super) settings: Mutex<GroupSettings>,
     /// Publishes to the dead-letter topic.
     handle: Weak<ClientHandle>,
     state: Mutex<AssignedState>,
@@ -81,6 +86,7 @@ impl Assigned {
             options,
             signals: Arc::default(),
             dead_letter: Mutex::default(),
+            settings: Mutex::default(),
             handle: Arc::downgrade(handle),
             state: Mutex::new(AssignedState::new(topics)),
         })
@@ -89,6 +95,7 @@ impl Assigned {
     /// What the group's members agree on.
     pub(super) fn set_settings(&self, settings: &GroupSettings) {
         *self.dead_letter.lock() = DeadLetter::of(settings);
+        self.settings.lock().clone_from(settings);
         let mut state = self.state.lock();
         state.rules = RetryRules {
             attempts_max: settings.retry_attempts_max,
@@ -108,6 +115,7 @@ impl Assigned {
             for key in keys {
                 state.remove(key);
             }
+            state.notices.iter_mut().for_each(NoticeQueue::wake);
         }
         drop(state);
         self.signals.wake();
@@ -118,147 +126,6 @@ impl Assigned {
             Ending::No | Ending::Ended(None) => None,
             Ending::Failed(error) | Ending::Ended(Some(error)) => Some(error.clone()),
         }
-    }
-
-    /// The next record, of the partition whose turn it is.
-    fn next_delivery(&self, one_per_partition: bool) -> NextDelivery {
-        let now = self.core.clock.monotonic();
-        let mut state = self.state.lock();
-        let state = &mut *state;
-        if let Ending::Failed(error) = &state.ending {
-            let error = error.clone();
-            state.ending = Ending::Ended(Some(error.clone()));
-            return NextDelivery::Item(Err(error));
-        }
-        if matches!(state.ending, Ending::Ended(_)) {
-            return NextDelivery::Ended;
-        }
-        if state.in_flight >= self.options.in_flight_max() {
-            return NextDelivery::Wait(None);
-        }
-        match state.outage.next_trial() {
-            Some(_) if state.in_flight > 0 => return NextDelivery::Wait(None),
-            Some(at) if at > now => return NextDelivery::Wait(Some(at)),
-            _ => {}
-        }
-        let next = match state.has_priority {
-            true => state.next_by_priority(now, one_per_partition, self.options.lent_max()),
-            false => state.next_in_turn(now, one_per_partition),
-        };
-        if matches!(next, NextDelivery::Wait(_)) {
-            state.starve();
-        }
-        next
-    }
-
-    pub(super) fn owns(&self, delivered: &Delivered) -> bool {
-        let now = self.core.clock.monotonic();
-        self.state.lock().owned(delivered, now).is_some()
-    }
-
-    /// The program still works on a record. Returns false if another member gets it.
-    pub(super) fn extend(&self, delivered: &Delivered) -> bool {
-        let now = self.core.clock.monotonic();
-        let mut state = self.state.lock();
-        let owned = state.owned(delivered, now);
-        owned.is_some_and(|owned| owned.progress.extend(delivered.record.offset, now))
-    }
-
-    /// Takes the answer for a record. An answer for a partition that the member has lost has no effect.
-    fn answer(&self, delivered: &Delivered, answer: Answer) {
-        let now = self.core.clock.monotonic();
-        let failed = !matches!(answer, Answer::Done);
-        let mut state = self.state.lock();
-        let was_out = state.outage.next_trial().is_some();
-        state.note_outcome(&answer, now, &self.name);
-        let rules = state.rules;
-        let Some(owned) = state.kept(delivered) else {
-            return;
-        };
-        let had = owned.answer(delivered.record.offset, answer, rules, now);
-        let (broker, recalled) = (owned.broker, owned.progress.recalled);
-        let next_of_key = owned.progress.has_turn();
-        state.pace.add(now);
-        let full = state.in_flight >= self.options.in_flight_max();
-        state.in_flight = state.in_flight.saturating_sub(usize::from(had));
-        if self.options.commit != Commit::Manual || recalled {
-            state.add_work(broker);
-        }
-        drop(state);
-        if full || failed || next_of_key || was_out {
-            self.signals.wake();
-        }
-    }
-
-    /// Counts all records that the program has as done.
-    pub(super) fn finish_delivered(&self) {
-        let mut state = self.state.lock();
-        if state.in_flight == 0 {
-            return;
-        }
-        let mut brokers = Vec::new();
-        for owned in state.partitions.values_mut() {
-            if owned.progress.delivered() > 0 {
-                owned.progress.finish_delivered();
-                brokers.push(owned.broker);
-            }
-        }
-        state.in_flight = 0;
-        for broker in brokers {
-            state.add_work(broker);
-        }
-    }
-
-    /// The record is done; waits until that is stored.
-    pub(super) async fn settle_and_wait(&self, delivered: Delivered) -> Result<()> {
-        let confirmed = {
-            let now = self.core.clock.monotonic();
-            let mut state = self.state.lock();
-            state.outage.succeeded();
-            let rules = state.rules;
-            let offset = delivered.record.offset;
-            let place = format!("{}/{}", delivered.record.topic, delivered.record.partition);
-            let owned = state.kept(&delivered).ok_or_else(|| lost(&place))?;
-            let had = owned.answer(offset, Answer::Done, rules, now);
-            if !had && !owned.progress.is_unconfirmed(offset) {
-                // It was acknowledged and confirmed before, or it was overdue.
-                return match self.options.handle_timeout {
-                    Some(_) => Err(lost(&place)),
-                    None => Ok(()),
-                };
-            }
-            let confirmed = owned.progress.wait_for(offset);
-            let broker = owned.broker;
-            state.pace.add(now);
-            state.in_flight = state.in_flight.saturating_sub(usize::from(had));
-            state.hurry(broker);
-            confirmed
-        };
-        self.signals.wake();
-        confirmed.await.map_err(|_| Error::closed("group"))?
-    }
-
-    /// Stores everything that is done, and waits for it.
-    pub(super) async fn commit(&self) -> Result<()> {
-        let waiting = {
-            let mut state = self.state.lock();
-            let mut waiting = Vec::new();
-            let mut brokers = Vec::new();
-            for owned in state.partitions.values_mut() {
-                for last in owned.progress.last_unconfirmed() {
-                    waiting.push(owned.progress.wait_for(last));
-                    brokers.push(owned.broker);
-                }
-            }
-            for broker in brokers {
-                state.hurry(broker);
-            }
-            waiting
-        };
-        for confirmed in waiting {
-            confirmed.await.map_err(|_| Error::closed("group"))??;
-        }
-        Ok(())
     }
 
     pub(super) fn assignment(&self) -> BTreeMap<(Arc<str>, PartitionId), Offset> {
@@ -272,15 +139,28 @@ impl Assigned {
             .collect()
     }
 
+    pub(super) fn in_flight(&self) -> usize {
+        self.state.lock().in_flight
+    }
+
     pub(super) fn lag(&self) -> u64 {
         let state = self.state.lock();
         state.partitions.values().map(OwnedPartition::lag).sum()
     }
 
-    /// A broker has answered a sign of life that was sent at `sent`.
-    pub(super) fn confirm_session(&self, broker: BrokerId, sent: Duration) {
+    /// A stream with a broker is open, with this round-trip time.
+    pub(super) fn connect(&self, broker: BrokerId, knows_failing_jobs: bool, rtt: Duration) {
         let mut state = self.state.lock();
         let session = state.brokers.entry(broker).or_default();
+        (session.knows_failing_jobs, session.rtt) = (knows_failing_jobs, rtt);
+    }
+
+    /// A broker has answered a sign of life that was sent at `sent`.
+    pub(super) fn confirm_session(&self, broker: BrokerId, sent: Duration) {
+        let now = self.core.clock.monotonic();
+        let mut state = self.state.lock();
+        let session = state.brokers.entry(broker).or_default();
+        session.rtt = session.rtt.min(now.saturating_sub(sent));
         session.confirm(sent, self.options.session_timeout);
     }
 
@@ -291,15 +171,25 @@ impl Assigned {
     }
 
     /// A broker assigns a partition that it leads in this term. After an error the member has to join this broker again.
-    pub(super) fn assign(&self, broker: BrokerId, term: Term, assign: &Assign) -> Result<()> {
+    pub(super) fn assign(
+        &self,
+        broker: BrokerId,
+        term: Term,
+        assign: &Assign,
+        (details, suspects): (&[AssignDetails], &[Suspects]),
+    ) -> Result<()> {
+        let now = self.core.clock.monotonic();
         let key = (assign.topic, assign.partition);
         let mut state = self.state.lock();
         if !matches!(state.ending, Ending::No) {
             return Ok(());
         }
         state.check_term(key, term)?;
-        state.remove_if_lapsed(key, self.core.clock.monotonic());
-        let same = |owned: &&mut OwnedPartition| owned.progress.generation == assign.generation;
+        state.remove_if_lapsed(key, now);
+        let same = |owned: &&mut OwnedPartition| {
+            owned.progress.generation == assign.generation
+                && !owned.progress.is_ahead_of(assign, details)
+        };
         if let Some(owned) = state.partitions.get_mut(&key).filter(same) {
             owned.progress.resume(assign);
             owned.term = term;
@@ -317,6 +207,23 @@ impl Assigned {
                 }
             };
             state.add((broker, term), assign, topic, source);
+        }
+        state.add_suspects(key, suspects, now);
+        let AssignedState {
+            partitions,
+            notices,
+            ..
+        } = &mut *state;
+        if let Some(owned) = partitions.get_mut(&key) {
+            details
+                .iter()
+                .for_each(|details| owned.progress.add_details(details));
+            if self.options.commit == Commit::Manual {
+                owned.progress.staged.get_or_insert_with(RangeSet::default);
+            }
+            if let Some(notices) = notices {
+                notices.update(key, owned, now);
+            }
         }
         state.add_work(broker);
         drop(state);
@@ -352,6 +259,7 @@ impl Assigned {
         let key = Self::key_of(&state, broker, assignment);
         if let Some(owned) = key.and_then(|key| state.partitions.get_mut(&key)) {
             owned.progress.recalled = true;
+            owned.commit_by = self.core.clock.monotonic() + self.options.session_timeout;
             state.hurry(broker);
         }
     }
@@ -378,6 +286,9 @@ impl Assigned {
         for key in assigned {
             state.suspend(key);
         }
+        state.guard.disconnect(broker);
+        drop(state);
+        self.signals.wake();
     }
 
     /// Waits until a partition of the member has lost its leader, unless one has since the last call. Cancel-safe.
@@ -412,44 +323,82 @@ impl Assigned {
         session.is_some_and(|session| std::mem::take(&mut session.expired))
     }
 
+    /// What a broker has to be told about the record that the program has.
+    pub(super) fn announcement(&self, broker: BrokerId) -> Option<Running> {
+        let mut state = self.state.lock();
+        let request = state.last_request + 1;
+        let frame = state.guard.take_frame(broker, request)?;
+        state.last_request = request;
+        Some(frame)
+    }
+
+    /// Whether a broker waits for a partition.
+    pub(super) fn is_recalled(&self, broker: BrokerId) -> bool {
+        let state = self.state.lock();
+        let mut owned = state.partitions.values();
+        owned.any(|owned| owned.broker == broker && owned.progress.recalled)
+    }
+
     /// The requests to send to a broker. `release`: give back all partitions.
     pub(super) fn requests(&self, broker: BrokerId, release: bool) -> Vec<Settle> {
+        let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
         let state = &mut *state;
         if let Some(session) = state.brokers.get_mut(&broker) {
             session.has_work = false;
         }
         let mut requests = Vec::new();
-        for owned in state.partitions.values_mut() {
-            if owned.broker == broker {
-                let request = owned.progress.next_request(state.last_request + 1, release);
-                state.last_request += u64::from(request.is_some());
-                requests.extend(request);
+        for (key, owned) in state
+            .partitions
+            .iter_mut()
+            .filter(|(_, owned)| owned.broker == broker)
+        {
+            if let Some(notices) = state.notices.as_mut().filter(|_| !release) {
+                notices.update(*key, owned, now);
             }
+            let release = release || owned.is_to_release(now);
+            let request = owned.progress.next_request(state.last_request + 1, release);
+            state.last_request += u64::from(request.is_some());
+            requests.extend(request);
         }
         requests
     }
 
-    /// A broker has answered a request.
-    pub(super) fn answered(&self, broker: BrokerId, settled: &Settled) {
+    /// A broker has answered a request. After an error the member has to join this broker again.
+    pub(super) fn answered(&self, broker: BrokerId, settled: &Settled) -> Result<()> {
         let Settled { request, code } = *settled;
         let mut state = self.state.lock();
-        let mut released = None;
-        let mut more = false;
-        for (key, owned) in &mut state.partitions {
-            if owned.broker == broker && owned.progress.answered(request, code) {
-                released = Some(*key);
+        let mut frees = state.guard.confirm(broker, request);
+        let (mut released, mut refused, mut more) = (None, None, false);
+        for (key, owned) in state
+            .partitions
+            .iter_mut()
+            .filter(|(_, owned)| owned.broker == broker)
+        {
+            if owned.progress.has_sent(request) {
+                frees |= owned.progress.has_unsent_failures();
+                refused = (code == ErrorCode::INVALID_ARGUMENT).then_some(*key);
+                released = owned.progress.answered(request, code).then_some(*key);
             }
             // A partition that the broker has asked for is given back with a request of its own.
-            let open = owned.progress.recalled || !owned.progress.is_confirmed();
-            more |= owned.broker == broker && open;
+            more |= owned.progress.recalled
+                || !owned.progress.is_confirmed()
+                || owned.progress.has_returned();
         }
-        if let Some(key) = released {
+        if let Some(key) = released.or(refused) {
             state.remove(key);
         }
         if more {
             state.add_work(broker);
         }
+        drop(state);
+        if frees {
+            self.signals.wake();
+        }
+        refused.map_or(Ok(()), |(_, partition)| {
+            tracing::warn!(group = self.name, %partition, "the broker refused answers; their records are delivered again");
+            Err(Error::new(ErrorCode::SESSION_EXPIRED, "the broker refused answers"))
+        })
     }
 
     /// Whether a broker has confirmed everything, and has its partitions back if `released`.
@@ -460,8 +409,19 @@ impl Assigned {
             .values()
             .filter(|owned| owned.broker == broker);
         owned.all(|owned| {
-            owned.progress.number.is_none() || (!released && owned.progress.is_confirmed())
+            let progress = &owned.progress;
+            progress.number.is_none()
+                || (!released && progress.is_confirmed() && progress.delivered() == 0)
         })
+    }
+
+    /// The program has crashed: the brokers are to count that.
+    pub(super) fn abort(&self) {
+        self.state.lock().is_aborted = true;
+    }
+
+    pub(super) fn is_aborted(&self) -> bool {
+        self.state.lock().is_aborted
     }
 
     /// The program wants no more records.
@@ -473,6 +433,7 @@ impl Assigned {
         for owned in state.partitions.values_mut() {
             owned.progress.abandon_delivered();
         }
+        state.notices.iter_mut().for_each(NoticeQueue::wake);
         drop(state);
         self.signals.wake();
     }

@@ -134,10 +134,8 @@ impl JoinGroup {
         self
     }
 
-    async fn join(self) -> Result<Group> {
-        if let Some(error) = self.wrong {
-            return Err(error);
-        }
+    /// The topics as they are sent, and as patterns.
+    fn check_names(&self) -> Result<(Vec<Text<128>>, TopicPatterns)> {
         if self.topics.is_empty() || self.topics.len() > TOPICS_MAX {
             let message = format!(
                 "a member consumes 1 to {TOPICS_MAX} topics, not {}",
@@ -155,6 +153,14 @@ impl JoinGroup {
             .map_err(|error| Error::invalid(format!("name of a topic: {error}")))?;
         let patterns = TopicPatterns::new(self.topics.iter().map(String::as_str));
         let patterns = patterns.map_err(Error::invalid)?;
+        Ok((topics, patterns))
+    }
+
+    async fn join(self) -> Result<Group> {
+        if let Some(error) = self.wrong {
+            return Err(error);
+        }
+        let (topics, patterns) = self.check_names()?;
         let core = Arc::clone(&self.handle.core);
         let named = self.options.member.clone();
         let (member, epoch) = match &named {
@@ -180,10 +186,15 @@ impl JoinGroup {
         };
         let tasks = TaskTracker::new();
         let streams = follow_brokers(template, tasks.clone());
-        core.tracker.spawn(tasks.track_future(streams));
+        core.spawn(tasks.track_future(streams));
         let group = Group {
             _handle: self.handle,
             commit: assigned.options.commit,
+            named: self
+                .topics
+                .into_iter()
+                .filter(|topic| !topic.contains('*'))
+                .collect(),
             assigned,
             timer: None,
             tasks,
@@ -201,8 +212,31 @@ impl JoinGroup {
             let message = format!("no broker accepted the member within {limit:?}");
             Err(Error::new(ErrorCode::TIMEOUT, message))
         })?;
+        warn_of_missing_topics(&group);
         Ok(group)
     }
+}
+
+/// A misspelt name would otherwise look like a topic without records.
+fn warn_of_missing_topics(group: &Group) {
+    let (missing, name, core) = (
+        group.missing_topics(),
+        group.name().to_owned(),
+        &group.assigned.core,
+    );
+    let cancel = core.cancel.clone();
+    core.spawn(async move {
+        for error in cancel
+            .run_until_cancelled(missing)
+            .await
+            .unwrap_or_default()
+        {
+            tracing::warn!(
+                group = name,
+                "{error}; the group gets its records once it is created"
+            );
+        }
+    });
 }
 
 /// Keeps a stream with each broker of the cluster.
@@ -218,7 +252,7 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
                     broker: broker.id,
                     ..template.clone()
                 };
-                core.tracker.spawn(tasks.track_future(stream.run()));
+                core.spawn(tasks.track_future(stream.run()));
             }
         }
         if assigned.failure().is_some() {

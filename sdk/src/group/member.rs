@@ -1,14 +1,17 @@
 //! The stream of a member with one broker: joins, gives signs of life, and settles records.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::Assign;
+use quorate_protocol::AssignDetails;
 use quorate_protocol::AssignTerm;
 use quorate_protocol::Body;
 use quorate_protocol::Bounded;
 use quorate_protocol::BrokerId;
 use quorate_protocol::Capacity;
+use quorate_protocol::Demand;
 use quorate_protocol::End;
 use quorate_protocol::ErrorClass;
 use quorate_protocol::ErrorCode;
@@ -28,6 +31,7 @@ use quorate_protocol::Recall;
 use quorate_protocol::Settled;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::StreamType;
+use quorate_protocol::Suspects;
 use quorate_protocol::Term;
 use quorate_protocol::Text;
 use quorate_protocol::TopicId;
@@ -102,9 +106,14 @@ struct Schedule {
     term: Term,
     /// What the next Records frame holds.
     lend: Option<Lend>,
+    /// What has come before the next Assign or Lend frame.
+    details: Vec<AssignDetails>,
+    suspects: Vec<Suspects>,
     broker_name: Arc<str>,
-    /// The last Capacity that was sent.
-    capacity: Option<Capacity>,
+    /// The last demand that was sent.
+    demand: Option<Demand>,
+    /// When to look at what the program does with its records.
+    watch_at: Option<Duration>,
     /// When to look for records that the program has had for too long.
     expire_at: Option<Duration>,
 }
@@ -112,7 +121,7 @@ struct Schedule {
 impl Schedule {
     /// When there is something to do.
     fn next(&self) -> Duration {
-        let others = [self.flush_at, self.expire_at];
+        let others = [self.flush_at, self.expire_at, self.watch_at];
         others
             .into_iter()
             .flatten()
@@ -141,7 +150,7 @@ impl MemberStream {
                 StreamEnd::Failed(error) => error,
             };
             let was_changed = error.code() == ErrorCode::ALREADY_EXISTS && *self.decided.borrow();
-            if was_changed && std::mem::take(&mut self.expects_all) {
+            if was_changed && take(&mut self.expects_all) {
                 continue;
             }
             if is_final(&error) && !core.pool.may_recover(&error) {
@@ -213,6 +222,8 @@ impl MemberStream {
             settings: Bounded::clipped(expected.cloned()),
         };
         stream.sender.send(&join).await?;
+        self.assigned
+            .connect(self.broker, stream.knows_failing_jobs, stream.rtt);
         let mut work = self.assigned.work_for(self.broker);
         work.mark_changed();
         let mut schedule = Schedule {
@@ -224,7 +235,10 @@ impl MemberStream {
             term: Term::default(),
             lend: None,
             broker_name: Arc::clone(&stream.name),
-            capacity: None,
+            details: Vec::new(),
+            suspects: Vec::new(),
+            demand: None,
+            watch_at: None,
             expire_at: self.assigned.expire_handlers(),
         };
         loop {
@@ -254,7 +268,14 @@ impl MemberStream {
         if schedule.expire_at.is_some_and(|at| at <= now) {
             schedule.expire_at = self.assigned.expire_handlers();
         }
-        if schedule.flush_at.is_some_and(|at| at <= now) {
+        let is_watched = schedule.watch_at.unwrap_or(schedule.ping_at) <= now;
+        if is_watched {
+            schedule.watch_at = self.assigned.watch_program(self.broker);
+        }
+        // A program that has become slow returns what it has not begun, and one that keeps a recalled partition too long loses it.
+        let has_changed =
+            is_watched && (self.assigned.is_work_queue() || self.assigned.is_recalled(self.broker));
+        if has_changed || schedule.flush_at.is_some_and(|at| at <= now) {
             self.flush(stream, schedule, false).await?;
         }
         if schedule.ping_at <= now {
@@ -268,10 +289,6 @@ impl MemberStream {
             schedule.pinged = Some(now);
             let nonce = schedule.nonce;
             stream.sender.send(&Ping { nonce }).await?;
-            // A program that has become slow returns what it has not begun.
-            if self.assigned.is_work_queue() {
-                self.flush(stream, schedule, false).await?;
-            }
         }
         Ok(())
     }
@@ -283,10 +300,19 @@ impl MemberStream {
         release: bool,
     ) -> Result<()> {
         schedule.flush_at = None;
-        let capacity = self.assigned.is_work_queue().then(|| match release {
-            true => Capacity { records: 0 },
-            false => self.assigned.capacity(self.broker),
-        });
+        let demand = self
+            .assigned
+            .is_work_queue()
+            .then(|| self.assigned.demand(self.broker));
+        let before = std::mem::replace(&mut schedule.demand, demand);
+        let mut demand = demand.filter(|demand| Some(*demand) != before);
+        // The broker lends again as soon as it has the answers, so it gets a narrower demand first.
+        let is_narrower = |demand: &mut Demand| {
+            before.is_some_and(|before| {
+                demand.records < before.records || demand.untried || demand.standby
+            })
+        };
+        send_demand(stream, demand.take_if(is_narrower)).await?;
         // A claim comes after failures, and before other answers.
         loop {
             for request in self.assigned.requests(self.broker, release) {
@@ -300,31 +326,29 @@ impl MemberStream {
                 stream.sender.send(&claim).await?;
             }
         }
-        if let Some(capacity) = capacity
-            && schedule.capacity != Some(capacity)
-        {
-            schedule.capacity = Some(capacity);
-            stream.sender.send(&capacity).await?;
+        if let Some(running) = self.assigned.announcement(self.broker) {
+            stream.sender.send(&running).await?;
         }
+        send_demand(stream, demand).await
+    }
+
+    fn take_settings(&self, joined: &GroupJoined, schedule: &mut Schedule) -> Result<()> {
+        let mut settings = GroupSettings::default();
+        let applied = settings.apply(&joined.settings);
+        applied.map_err(|error| Error::new(ErrorCode::UNSUPPORTED_VERSION, error.to_string()))?;
+        self.check_order(settings.order)?;
+        self.assigned.set_settings(&settings);
+        // The first of these frames answers the join. Later ones have changed settings.
+        if let Some(sent) = schedule.joined_at.take() {
+            self.assigned.confirm_session(self.broker, sent);
+        }
+        self.decided.send_replace(true);
         Ok(())
     }
 
     fn take(&self, frame: &Frame, schedule: &mut Schedule) -> Result<()> {
         match frame.header.kind {
-            Kind::GROUP_JOINED => {
-                let joined: GroupJoined = frame.decode()?;
-                let mut settings = GroupSettings::default();
-                settings.apply(&joined.settings).map_err(|error| {
-                    Error::new(ErrorCode::UNSUPPORTED_VERSION, error.to_string())
-                })?;
-                self.check_order(settings.order)?;
-                self.assigned.set_settings(&settings);
-                // The first of these frames answers the join. Later ones have changed settings.
-                if let Some(sent) = schedule.joined_at.take() {
-                    self.assigned.confirm_session(self.broker, sent);
-                }
-                self.decided.send_replace(true);
-            }
+            Kind::GROUP_JOINED => self.take_settings(&frame.decode()?, schedule)?,
             Kind::PONG => {
                 let Pong { nonce } = frame.decode()?;
                 if nonce == schedule.nonce
@@ -336,8 +360,13 @@ impl MemberStream {
             Kind::ASSIGN_TERM => schedule.term = frame.decode::<AssignTerm>()?.term,
             Kind::ASSIGN => {
                 let assign: Assign = frame.decode()?;
-                self.assigned.assign(self.broker, schedule.term, &assign)?;
+                let (details, suspects) =
+                    (take(&mut schedule.details), take(&mut schedule.suspects));
+                self.assigned
+                    .assign(self.broker, schedule.term, &assign, (&details, &suspects))?;
             }
+            Kind::ASSIGN_DETAILS => schedule.details.push(frame.decode()?),
+            Kind::SUSPECTS => schedule.suspects.push(frame.decode()?),
             Kind::RECALL => {
                 let Recall { assignment } = frame.decode()?;
                 self.assigned.recall(self.broker, assignment);
@@ -355,13 +384,17 @@ impl MemberStream {
             Kind::RECORDS => {
                 if let Some(lend) = schedule.lend.take() {
                     let (broker, name) = (self.broker, &schedule.broker_name);
+                    let suspects = take(&mut schedule.suspects);
                     self.assigned
-                        .lent(broker, &lend, frame.body.clone(), name)?;
+                        .lent(broker, (&lend, &suspects), frame.body.clone(), name)?;
+                    schedule
+                        .watch_at
+                        .get_or_insert_with(|| self.assigned.offer_end());
                 }
             }
             Kind::SETTLED => {
                 let settled: Settled = frame.decode()?;
-                self.assigned.answered(self.broker, &settled);
+                self.assigned.answered(self.broker, &settled)?;
             }
             Kind::END => {
                 let End { code, detail } = frame.decode()?;
@@ -391,10 +424,18 @@ impl MemberStream {
 
     /// Stores what is done, gives the partitions back, and ends the stream.
     async fn leave(&self, stream: &mut Stream, schedule: &mut Schedule) -> Result<()> {
-        let release = !self.identity.stays || self.leave.is_cancelled();
+        let is_aborted = self.assigned.is_aborted();
+        let release = !is_aborted && (!self.identity.stays || self.leave.is_cancelled());
+        // A dead letter may still be on its way.
+        let mut work = self.assigned.work_for(self.broker);
         let finishing = async {
-            if release && self.identity.stays {
-                let (code, detail) = (ErrorCode::OK, Text::default());
+            if is_aborted || (release && self.identity.stays) {
+                let code = if is_aborted {
+                    ErrorCode::SESSION_EXPIRED
+                } else {
+                    ErrorCode::OK
+                };
+                let detail = Text::default();
                 stream.sender.send(&End { code, detail }).await?;
             }
             loop {
@@ -402,9 +443,12 @@ impl MemberStream {
                 if self.assigned.is_finished(self.broker, release) {
                     return Ok(());
                 }
-                match stream.receiver.next().await? {
-                    Some(frame) => self.take(&frame, schedule)?,
-                    None => return Err(ended_by_broker()),
+                tokio::select! {
+                    frame = stream.receiver.next() => match frame? {
+                        Some(frame) => self.take(&frame, schedule)?,
+                        None => return Err(ended_by_broker()),
+                    },
+                    Ok(()) = work.changed() => {}
                 }
             }
         };
@@ -418,6 +462,14 @@ impl MemberStream {
         // The broker notices the end of the stream also without this.
         let _in_time = tokio::time::timeout(LEAVE_TIME_MAX, closing).await.is_ok();
         Ok(())
+    }
+}
+
+async fn send_demand(stream: &mut Stream, demand: Option<Demand>) -> Result<()> {
+    match demand {
+        Some(demand) if stream.knows_failing_jobs => stream.sender.send(&demand).await,
+        Some(Demand { records, .. }) => stream.sender.send(&Capacity { records }).await,
+        None => Ok(()),
     }
 }
 

@@ -6,7 +6,11 @@
 
 mod assigned;
 mod builder;
+mod crash_guard;
+mod letter;
 mod member;
+mod notice_queue;
+mod notices;
 mod outage;
 mod owned;
 mod pace;
@@ -15,13 +19,17 @@ mod progress;
 mod receipt;
 mod record;
 mod run;
+mod settle;
 
 pub use builder::JoinGroup;
+pub use notice_queue::PartitionChange;
+pub use notices::PartitionNotice;
+pub use notices::PartitionNotices;
 pub use receipt::LoanReceipt;
-pub use receipt::SettleRecords;
-pub use receipt::SettledRecords;
 pub use record::GroupRecord;
 pub use record::RecordPlace;
+pub use settle::SettleRecords;
+pub use settle::SettledRecords;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -32,6 +40,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_core::Stream;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupSettings;
 use quorate_protocol::Offset;
 use quorate_protocol::PartitionId;
 use tokio::time::Sleep;
@@ -41,6 +51,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::client_handle::ClientHandle;
 use crate::config::Commit;
+use crate::error::Error;
 use crate::error::Result;
 use crate::group::assigned::Assigned;
 use crate::group::owned::NextDelivery;
@@ -77,6 +88,8 @@ pub struct Group {
     _handle: Arc<ClientHandle>,
     assigned: Arc<Assigned>,
     commit: Commit,
+    /// The topics that the member has named without a `*`.
+    named: Vec<String>,
     timer: Option<Pin<Box<Sleep>>>,
     tasks: TaskTracker,
     cancel: Option<DropGuard>,
@@ -103,6 +116,51 @@ impl Group {
         poll_fn(|cx| self.poll_record(cx, false)).await
     }
 
+    /// As [`Self::next`], for handlers that run side by side: unless the group is a work queue, returns no record of a partition
+    /// while the program has another one of it. Never acknowledges earlier records, also with `group.commit = on_next`.
+    ///
+    /// Cancel-safe: no record is lost if this future is dropped.
+    ///
+    /// # Errors
+    /// As for [`Self::next`].
+    pub async fn next_independent(&mut self) -> Option<Result<GroupRecord>> {
+        poll_fn(|cx| self.poll_record(cx, true)).await
+    }
+
+    /// The settings that all members share, as the brokers have last sent them.
+    #[must_use]
+    pub fn settings(&self) -> GroupSettings {
+        self.assigned.settings.lock().clone()
+    }
+
+    /// Notices of the partitions that this member gets and loses, beginning with those that it owns now. A partition waits until
+    /// its notice is dropped, so read them beside the records. There are none in a work queue, and none while the result of an
+    /// earlier call exists.
+    #[must_use]
+    pub fn notices(&self) -> PartitionNotices {
+        PartitionNotices::new(&self.assigned)
+    }
+
+    /// Asks which of the topics that the member has named do not exist, and returns the error for each, which suggests similar
+    /// names. The member gets the records of such a topic once it is created; it has logged a warning when it joined.
+    ///
+    /// If this future is dropped, the requests end.
+    pub fn missing_topics(&self) -> impl Future<Output = Vec<Error>> + Send + use<> {
+        let (core, named) = (Arc::clone(&self.assigned.core), self.named.clone());
+        async move {
+            let mut missing = Vec::new();
+            for topic in named {
+                let found = core.topic(&topic, false).await;
+                missing.extend(
+                    found
+                        .err()
+                        .filter(|error| error.code() == ErrorCode::UNKNOWN_TOPIC),
+                );
+            }
+            missing
+        }
+    }
+
     fn poll_record(
         &mut self,
         cx: &mut Context<'_>,
@@ -125,7 +183,11 @@ impl Group {
             NextDelivery::Wait(wake) => wake,
         };
         let now = self.assigned.core.clock.monotonic();
-        self.timer = wake.map(|wake| Box::pin(tokio::time::sleep(wake.saturating_sub(now))));
+        let core = &self.assigned.core;
+        self.timer = wake.map(|wake| {
+            let _runtime = core.executor.enter();
+            Box::pin(tokio::time::sleep(wake.saturating_sub(now)))
+        });
         if let Some(timer) = &mut self.timer
             && timer.as_mut().poll(cx).is_ready()
         {
@@ -134,8 +196,8 @@ impl Group {
         Poll::Pending
     }
 
-    /// Stores which records were acknowledged, and waits until brokers have confirmed it. The group can be used
-    /// meanwhile.
+    /// Stores all answers that were given so far, and waits until brokers have confirmed them and their dead letters. The group
+    /// can be used meanwhile.
     ///
     /// Cancel-safe: what was acknowledged is stored also if this future is dropped.
     ///
@@ -143,13 +205,19 @@ impl Group {
     /// A partition was assigned to another member meanwhile.
     pub fn commit(&self) -> impl Future<Output = Result<()>> + Send + use<> {
         let assigned = Arc::clone(&self.assigned);
-        async move { assigned.commit().await }
+        async move { assigned.commit(true).await }
     }
 
     /// How many committed records of its partitions the member did not return yet, as far as the client knows.
     #[must_use]
     pub fn lag(&self) -> u64 {
         self.assigned.lag()
+    }
+
+    /// How many records the program has without an answer, including those that it has handed on with receipts.
+    #[must_use]
+    pub fn in_flight(&self) -> usize {
+        self.assigned.in_flight()
     }
 
     /// The partitions that this member owns, and the first record of each that is not done.
@@ -160,12 +228,13 @@ impl Group {
 
     /// Stores what was acknowledged, and leaves the group: other members get the partitions at once. A member
     /// with a name keeps them for its session time, so that it can come back; see [`Self::leave`]. Records
-    /// without an answer are delivered again. Takes at most 10 s.
+    /// without an answer are delivered again, and with `group.commit = manual` so are those acknowledged since the last commit.
+    /// Takes at most 10 s.
     ///
     /// If this future is dropped, closing continues in the background.
     pub async fn close(mut self) {
         // If a leader fails now, the next one assigns its partitions, and stores what was acknowledged.
-        let stored = tokio::time::timeout(STORE_TIME_MAX, self.assigned.commit()).await;
+        let stored = tokio::time::timeout(STORE_TIME_MAX, self.assigned.commit(false)).await;
         if !matches!(stored, Ok(Ok(()))) {
             let group = self.name();
             tracing::warn!(
@@ -188,6 +257,12 @@ impl Group {
     pub async fn leave(self) {
         self.leave.cancel();
         self.close().await;
+    }
+
+    /// Leaves the group as a member whose program has crashed, without the wait for its session time: a record without an answer
+    /// may count a failed attempt. For a member that passes its records to another process, when that has gone.
+    pub fn abort(self) {
+        self.assigned.abort();
     }
 
     fn fail_if_ended(&self) -> Result<()> {

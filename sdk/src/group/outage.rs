@@ -1,37 +1,92 @@
-//! Spares the attempts of the backlog while a program fails with every record, as when its database is down.
+//! Circuit breaker: slows delivery while every handler call fails, as when a database is down, so that the backlog keeps its attempts.
+//!
+//! Only failures of different records open it. While it is open the program gets one record at a time: often one that has not been
+//! tried, which shows whether the failed ones were simply bad, and rarely one that has.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// After so many failures in a row, the program gets one record at a time.
+use quorate_protocol::Offset;
+
+use crate::group::owned::PartitionKey;
+
+/// After so many different records have failed in a row, the program gets one record at a time.
 pub(super) const FAILURES_MAX: u32 = 16;
-/// The pause before each of these records. It doubles with every failure.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pause before a record that has failed before. It doubles with every such failure.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pause before any record. It doubles after so many trials.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+const TRIALS_PER_PAUSE: u32 = 256;
+/// Failed records that are remembered. Beyond this, they count as different ones again.
+const REMEMBERED_MAX: usize = 16_384;
+
+/// Which record the program may get during an outage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trial {
+    /// None until this time.
+    Pause(Duration),
+    /// Until this time only one that has not been tried.
+    Untried(Duration),
+    Any,
+}
 
 /// The failures since the last success.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
+    failed: BTreeSet<(PartitionKey, Offset)>,
+    /// Records that have failed for the first time.
     failures: u32,
+    /// Failures during the outage of records that had failed before.
+    retries: u32,
     next: Duration,
+    next_retry: Duration,
 }
 
 impl Outage {
     /// The program was able to handle a record.
     pub(super) fn succeeded(&mut self) {
-        self.failures = 0;
+        (self.failures, self.retries) = (0, 0);
     }
 
-    /// Returns whether an outage begins.
-    pub(super) fn failed(&mut self, now: Duration) -> bool {
-        self.failures = self.failures.saturating_add(1);
-        let doubled = self.failures.saturating_sub(FAILURES_MAX).min(16);
+    /// `is_cheap`: this was a first attempt, and a trial with such a record costs it little. Returns whether an outage begins.
+    pub(super) fn failed(
+        &mut self,
+        now: Duration,
+        record: (PartitionKey, Offset),
+        is_cheap: bool,
+    ) -> bool {
+        if self.failed.len() >= REMEMBERED_MAX {
+            self.failed.clear();
+        }
+        let was_open = self.is_open();
+        self.failures = self
+            .failures
+            .saturating_add(u32::from(self.failed.insert(record)));
+        let doubled = (self.failures / TRIALS_PER_PAUSE).min(16);
         self.next = now + (PAUSE_MIN * 2_u32.pow(doubled)).min(PAUSE_MAX);
-        self.failures == FAILURES_MAX
+        if !was_open || !is_cheap {
+            self.retries = (self.retries + u32::from(was_open)).min(16);
+            self.next_retry =
+                now + (RETRY_PAUSE_MIN * 2_u32.pow(self.retries)).min(RETRY_PAUSE_MAX);
+        }
+        !was_open && self.is_open()
     }
 
-    /// During an outage: when the program gets the next record.
-    pub(super) fn next_trial(&self) -> Option<Duration> {
-        (self.failures >= FAILURES_MAX).then_some(self.next)
+    pub(super) const fn is_open(&self) -> bool {
+        self.failures >= FAILURES_MAX
+    }
+
+    /// What the program may get now, during an outage. `has_cheap`: records that have not been tried can be asked for, and have a
+    /// further attempt.
+    pub(super) fn trial(&self, now: Duration, has_cheap: bool) -> Trial {
+        match has_cheap {
+            _ if now >= self.next.max(self.next_retry) => Trial::Any,
+            true if now >= self.next => Trial::Untried(self.next_retry),
+            true => Trial::Pause(self.next),
+            false => Trial::Pause(self.next.max(self.next_retry)),
+        }
     }
 }
 
@@ -39,17 +94,61 @@ impl Outage {
 mod tests {
     use super::*;
 
+    fn record(offset: u64) -> (PartitionKey, Offset) {
+        (PartitionKey::default(), Offset::new(offset))
+    }
+
+    /// The trials of untried records and of others in an hour of failures.
+    fn hour_of_failures(has_cheap: bool) -> (u64, u64) {
+        let mut outage = Outage::default();
+        for offset in 0..u64::from(FAILURES_MAX) {
+            assert_eq!(
+                outage.failed(Duration::ZERO, record(offset), has_cheap),
+                offset == 15
+            );
+        }
+        let (mut now, mut untried, mut others) = (Duration::ZERO, 0, 0);
+        while now < Duration::from_secs(3600) {
+            match outage.trial(now, has_cheap) {
+                Trial::Pause(until) => now = until,
+                Trial::Untried(_) => {
+                    untried += 1;
+                    outage.failed(now, record(100 + untried), true);
+                }
+                Trial::Any => {
+                    others += 1;
+                    outage.failed(now, record(0), false);
+                }
+            }
+        }
+        outage.succeeded();
+        assert!(!outage.is_open());
+        (untried, others)
+    }
+
     #[test]
     fn an_hour_without_a_database_costs_few_attempts() {
+        let (untried, others) = hour_of_failures(true);
+        assert!(
+            (3_600..5_000).contains(&untried) && (60..100).contains(&others),
+            "{untried} {others}"
+        );
+        let (untried, others) = hour_of_failures(false);
+        assert!(
+            untried == 0 && (60..100).contains(&others),
+            "{untried} {others}"
+        );
+    }
+
+    #[test]
+    fn failures_of_the_same_records_are_no_outage() {
         let mut outage = Outage::default();
-        let (mut now, mut attempts) = (Duration::ZERO, 0);
-        while now < Duration::from_secs(3600) {
-            now = now.max(outage.next_trial().unwrap_or_default());
-            assert_eq!(outage.failed(now), attempts == 15);
-            attempts += 1;
+        for turn in 0..100 {
+            assert!(!outage.failed(Duration::ZERO, record(turn % 5), false));
         }
-        assert!((60..100).contains(&attempts), "{attempts}");
-        outage.succeeded();
-        assert_eq!(outage.next_trial(), None);
+        for offset in 0..=REMEMBERED_MAX as u64 {
+            outage.failed(Duration::ZERO, record(offset), true);
+        }
+        assert_eq!(outage.failed.len(), 1);
     }
 }

@@ -1,5 +1,6 @@
 //! One partition that a member owns, with its records, and the session with the broker that assigned it.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::consumer::NextRecord;
 use crate::consumer::PartitionFeed;
 use crate::error::Error;
 use crate::error::Result;
+use crate::group::pace::Pace;
 use crate::group::progress::Answer;
 use crate::group::progress::KeyTurns;
 use crate::group::progress::PartitionProgress;
@@ -32,6 +34,17 @@ pub(super) struct Delivered {
     pub(super) partition: PartitionKey,
     /// See [`OwnedPartition::period`].
     pub(super) period: u64,
+    /// Tells this delivery from later ones of the same record.
+    pub(super) serial: u64,
+}
+
+/// Which records the program may get.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wanted {
+    /// Only of partitions of which it has none.
+    pub(super) one: bool,
+    /// Only those that have not failed.
+    pub(super) untried: bool,
 }
 
 /// What comes next for the program.
@@ -76,6 +89,12 @@ pub(super) struct OwnedPartition {
     pub(super) suspended_until: Option<Duration>,
     /// Whether records were missing that compaction has removed. They count as done, which the broker has to know.
     pub(super) skipped: bool,
+    /// Whether the last notice of the partition says that it is assigned.
+    pub(super) is_noticed: bool,
+    /// The number of a notice that the program has not dropped, and until when deliveries and the release wait for that.
+    pub(super) notice: Option<(u64, Duration)>,
+    /// Until when a partition that the broker has asked for waits for a commit of the program.
+    pub(super) commit_by: Duration,
 }
 
 /// The session with one broker.
@@ -88,6 +107,12 @@ pub(super) struct BrokerSession {
     pub(super) has_work: bool,
     /// Whether the member has given up partitions that the broker may still count as its own.
     pub(super) expired: bool,
+    /// Whether the broker has `FEATURE_FAILING_JOBS`.
+    pub(super) knows_failing_jobs: bool,
+    /// The shortest round-trip time of the stream.
+    pub(super) rtt: Duration,
+    /// How fast the broker sends records of a work queue.
+    pub(super) received: Pace,
 }
 
 impl Default for BrokerSession {
@@ -97,6 +122,9 @@ impl Default for BrokerSession {
             work: watch::Sender::new(0),
             has_work: false,
             expired: false,
+            knows_failing_jobs: false,
+            rtt: Duration::ZERO,
+            received: Pace::default(),
         }
     }
 }
@@ -129,6 +157,33 @@ impl OwnedPartition {
         self.suspended_until.or(session).unwrap_or_default()
     }
 
+    /// Whether the broker has asked for the partition, and the program has had its time to store what it has done.
+    pub(super) fn is_to_release(&self, now: Duration) -> bool {
+        let has_staged = self
+            .progress
+            .staged
+            .as_ref()
+            .is_some_and(|staged| !staged.is_empty());
+        self.progress.recalled
+            && !self.is_noticed
+            && self.notice.is_none_or(|(_, until)| now >= until)
+            && (!has_staged || now >= self.commit_by)
+    }
+
+    /// Gives back the lent records that the program has not begun, and frees their memory.
+    pub(super) fn return_unbegun(&mut self) {
+        let PartitionSource::Lent(records) = &mut self.source else {
+            return;
+        };
+        self.progress.return_unbegun();
+        // No record can be begun any more, so only errors are left.
+        let errors = std::iter::from_fn(|| next_lent(records, &mut self.progress, Duration::ZERO));
+        let errors: Vec<_> = errors.filter_map(|next| next.err().map(Err)).collect();
+        if let Some(front) = self.progress.front() {
+            front.extend(errors);
+        }
+    }
+
     /// Committed records that the program did not get yet, as far as the broker has reported.
     pub(super) fn lag(&self) -> u64 {
         match &self.source {
@@ -151,6 +206,14 @@ impl OwnedPartition {
         self.progress.answer(offset, answer, rules, now)
     }
 
+    /// Another program has answered for a record. Returns false if this one had it no longer.
+    pub(super) fn answered_elsewhere(&mut self, offset: Offset, passed: bool) -> bool {
+        if !passed {
+            self.find_keys();
+        }
+        self.progress.answered_elsewhere(offset, passed)
+    }
+
     /// Looks at the keys of all records that have arrived: after a failure, the later ones of its key are
     /// given back.
     fn find_keys(&mut self) {
@@ -171,17 +234,29 @@ impl OwnedPartition {
         }
     }
 
-    pub(super) fn next(&mut self, key: PartitionKey, now: Duration, one: bool) -> NextDelivery {
-        let period = self.period;
+    pub(super) fn next(
+        &mut self,
+        key: PartitionKey,
+        now: Duration,
+        wanted: Wanted,
+    ) -> NextDelivery {
+        if let Some((_, until)) = self.notice.filter(|(_, until)| now < *until) {
+            return NextDelivery::Wait(Some(until));
+        }
+        let (period, serial) = (self.period, self.progress.last_serial() + 1);
         let delivered = |record, attempt| {
             NextDelivery::Item(Ok(Delivered {
                 record,
                 attempt,
                 partition: key,
                 period,
+                serial,
             }))
         };
         let feed = match &mut self.source {
+            PartitionSource::Followed(_) if wanted.untried && self.progress.is_retry_next() => {
+                return NextDelivery::Wait(None);
+            }
             PartitionSource::Followed(feed) => feed,
             PartitionSource::Lent(records) => {
                 return match next_lent(records, &mut self.progress, now) {
@@ -196,7 +271,7 @@ impl OwnedPartition {
             Some(Err(due)) => return NextDelivery::Wait(Some(due)),
             None => {}
         }
-        while self.progress.may_deliver(feed.position(), one) {
+        while self.progress.may_deliver(feed.position(), wanted.one) {
             let expected = feed.position();
             let taken = feed.take();
             let found = match &taken {
@@ -241,7 +316,8 @@ fn next_lent(
     now: Duration,
 ) -> Option<Result<(Record, u32)>> {
     loop {
-        let kept = progress.keys().and_then(KeyTurns::take);
+        let kept = progress.front().and_then(VecDeque::pop_front);
+        let kept = kept.or_else(|| progress.keys().and_then(KeyTurns::take));
         let next = match kept {
             Some(next) => next,
             None => match records.take() {
@@ -264,5 +340,13 @@ fn next_lent(
 /// The error for an answer to a record of a partition that the member has lost.
 pub(super) fn lost(place: &str) -> Error {
     let message = format!("{place} is assigned to another member, which gets the record again");
+    Error::new(ErrorCode::STALE_GENERATION, message)
+}
+
+/// The error for an answer that comes after `group.handle_timeout_ms`.
+pub(super) fn late(place: &str) -> Error {
+    let message = format!(
+        "the answer for a record of {place} came after group.handle_timeout_ms; the record is delivered again"
+    );
     Error::new(ErrorCode::STALE_GENERATION, message)
 }

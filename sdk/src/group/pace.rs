@@ -2,25 +2,32 @@
 
 use std::time::Duration;
 
+/// The shortest window.
 const WINDOW: Duration = Duration::from_millis(100);
 
-/// Counts records in windows of a tenth of a second.
+/// Counts records in windows of a tenth of a second, or longer ones.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     /// When the current window began.
     began: Duration,
     current: usize,
     before: usize,
+    /// The length of a window, if it is longer.
+    pub(super) window: Duration,
 }
 
 impl Pace {
     /// Counts a record.
     pub(super) fn add(&mut self, now: Duration) {
-        self.turn(now);
-        self.current += 1;
+        self.add_many(now, 1);
     }
 
-    /// About how many records the program handles in a tenth of a second.
+    pub(super) fn add_many(&mut self, now: Duration, records: usize) {
+        self.turn(now);
+        self.current += records;
+    }
+
+    /// About how many records the program handles in a window.
     pub(super) fn recent(&mut self, now: Duration) -> usize {
         self.turn(now);
         self.current.max(self.before)
@@ -28,8 +35,9 @@ impl Pace {
 
     fn turn(&mut self, now: Duration) {
         let passed = now.saturating_sub(self.began);
-        if passed >= WINDOW {
-            self.before = if passed < WINDOW * 2 { self.current } else { 0 };
+        let window = self.window.max(WINDOW);
+        if passed >= window {
+            self.before = if passed < window * 2 { self.current } else { 0 };
             self.current = 0;
             self.began = now;
         }

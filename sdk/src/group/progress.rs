@@ -2,6 +2,7 @@
 //! has confirmed. No I/O, no clock.
 
 mod key_turns;
+mod requests;
 mod retry_rules;
 
 use std::collections::BTreeMap;
@@ -9,15 +10,15 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_protocol::Assign;
+use quorate_protocol::AssignDetails;
 use quorate_protocol::Bounded;
 use quorate_protocol::Claim;
-use quorate_protocol::ErrorCode;
 use quorate_protocol::FailedRecord;
 use quorate_protocol::Generation;
 use quorate_protocol::GroupOrder;
 use quorate_protocol::Offset;
 use quorate_protocol::RangeSet;
-use quorate_protocol::Settle;
+use quorate_protocol::Suspects;
 use quorate_protocol::Text;
 use quorate_protocol::offset_ranges;
 use quorate_protocol::offset_runs;
@@ -32,12 +33,20 @@ pub(super) use retry_rules::RetryRules;
 
 /// How far the program may be ahead of the first record that is not done.
 const SPAN_MAX: u64 = 16_384;
-/// Failed records in one request.
-const FAILED_MAX: usize = 128;
-/// Pairs of numbers in one request.
-const RUNS_MAX: usize = 8_192;
-/// Pairs of numbers in one request for records that are given back.
-const RETURNED_MAX: usize = 1_024;
+/// Failures that may wait to be sent. With so many, the program gets no further record.
+const UNSENT_MAX: usize = 4_096;
+/// Pairs of numbers in a claim.
+const CLAIM_RUNS_MAX: usize = 8_192;
+
+/// Whether a member may have crashed with a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Suspicion {
+    None,
+    /// The record is announced if the program has no other.
+    Announce,
+    /// The program is to have no other record meanwhile.
+    Alone,
+}
 
 /// How the program has dealt with a record.
 #[derive(Debug)]
@@ -66,6 +75,10 @@ struct Begun {
     attempt: u32,
     /// When the program got it, or has asked for more time.
     since: Duration,
+    /// Differs for each delivery, so that a late answer does not count for the next one.
+    serial: u64,
+    /// Whether the program has answered, and the dead letter is being published.
+    is_copied: bool,
 }
 
 /// A record that is to be delivered again.
@@ -95,6 +108,8 @@ struct LentState {
     claim_due: bool,
     /// None unless the records of each key stay in order.
     keys: Option<KeyTurns>,
+    /// What the program gets before the records that have arrived.
+    front: VecDeque<Result<Record>>,
 }
 
 /// One partition that a member owns.
@@ -112,6 +127,13 @@ pub(super) struct PartitionProgress {
     confirmed: RangeSet,
     /// Done, and not yet sent.
     settled: RangeSet,
+    /// With `group.commit = manual`: done, and not to be sent before the program commits.
+    pub(super) staged: Option<RangeSet>,
+    /// Parked, and not confirmed. Only the failure is sent: a broker would store a settled record as done.
+    parked: RangeSet,
+    /// The suspects of crashes, and those of them that come alone.
+    suspects: [RangeSet; 2],
+    last_serial: u64,
     failed: Vec<FailedRecord>,
     sent: Option<Unconfirmed>,
     waiting: Vec<(Offset, oneshot::Sender<Result<()>>)>,
@@ -136,6 +158,10 @@ impl PartitionProgress {
             attempts: assign.failed.iter().copied().collect(),
             confirmed: RangeSet::default(),
             settled: RangeSet::default(),
+            staged: None,
+            parked: RangeSet::default(),
+            suspects: Default::default(),
+            last_serial: 0,
             failed: Vec::new(),
             sent: None,
             waiting: Vec::new(),
@@ -157,6 +183,43 @@ impl PartitionProgress {
         }
     }
 
+    /// Takes the settled and failed records that did not fit the assignment.
+    pub(super) fn add_details(&mut self, details: &AssignDetails) {
+        for (start, end) in offset_ranges(details.from, &details.settled) {
+            self.confirmed.insert(start, end);
+        }
+        for (offset, attempts) in &details.failed {
+            let known = self.attempts.entry(*offset).or_default();
+            *known = (*known).max(*attempts);
+        }
+    }
+
+    /// Whether the log has lost what a broker has confirmed, as that of a topic without a flush may. Its offsets are used again.
+    pub(super) fn is_ahead_of(&self, assign: &Assign, details: &[AssignDetails]) -> bool {
+        let details = details
+            .iter()
+            .map(|details| (details.from, &*details.settled));
+        let lists = details.chain([(assign.next, &*assign.settled)]);
+        let ends = lists.filter_map(|(from, runs)| offset_ranges(from, runs).last());
+        let reach = ends.fold(assign.next, |reach, (_, end)| reach.max(end));
+        // An earlier broker cuts a long list without saying so.
+        assign.settled.len() < 16_384 && self.confirmed.next_range(reach).is_some()
+    }
+
+    pub(super) fn add_suspects(&mut self, suspects: &Suspects) {
+        let [announced, alone] = &mut self.suspects;
+        let known = if suspects.alone { alone } else { announced };
+        known.extend(offset_ranges(suspects.from, &suspects.records).collect());
+    }
+
+    pub(super) fn suspicion(&self, offset: Offset) -> Suspicion {
+        match self.suspects.each_ref().map(|set| set.contains(offset)) {
+            [_, true] => Suspicion::Alone,
+            [true, _] => Suspicion::Announce,
+            _ => Suspicion::None,
+        }
+    }
+
     /// Another broker leads the partition, or the connection was replaced. What was not confirmed is sent
     /// again.
     pub(super) fn resume(&mut self, assign: &Assign) {
@@ -170,18 +233,6 @@ impl PartitionProgress {
     pub(super) fn suspend(&mut self) {
         self.number = None;
         self.take_back();
-    }
-
-    /// Counts what was sent and not confirmed as not sent.
-    fn take_back(&mut self) {
-        if let Some(Unconfirmed {
-            settled, failed, ..
-        }) = self.sent.take()
-        {
-            self.settled.extend(settled);
-            let later = std::mem::replace(&mut self.failed, failed);
-            self.failed.extend(later);
-        }
     }
 
     /// A work queue lends records to this member.
@@ -239,7 +290,7 @@ impl PartitionProgress {
         held.extend(self.settled.clone());
         let from = held.first().unwrap_or(Offset::ZERO);
         // What is left out is delivered again.
-        let runs = offset_runs(from, held.iter(), RUNS_MAX);
+        let runs = offset_runs(from, held.iter(), CLAIM_RUNS_MAX);
         Some(Claim {
             assignment,
             from,
@@ -249,13 +300,20 @@ impl PartitionProgress {
 
     /// Whether a record is done already, so that it must not be delivered.
     pub(super) fn is_settled(&self, offset: Offset) -> bool {
-        self.confirmed.contains(offset) || self.is_unconfirmed(offset)
+        self.confirmed.contains(offset)
+            || self.is_unconfirmed(offset)
+            || self.parked.contains(offset)
     }
 
     /// Whether a record is done, and no broker has confirmed that yet.
     pub(super) fn is_unconfirmed(&self, offset: Offset) -> bool {
         let sent = self.sent.as_ref();
-        self.settled.contains(offset) || sent.is_some_and(|sent| sent.settled.contains(offset))
+        let sets = [
+            Some(&self.settled),
+            self.staged.as_ref(),
+            sent.map(|sent| &sent.settled),
+        ];
+        sets.into_iter().flatten().any(|set| set.contains(offset))
     }
 
     /// Whether the next record may be delivered now. `one`: only if the program has none of this partition.
@@ -263,7 +321,34 @@ impl PartitionProgress {
         let first = self.delivered.first_key_value().map(|(offset, _)| *offset);
         let span = first.map_or(0, |first| next.distance_from(first));
         // A record that is to be delivered again holds back the records after it.
-        !self.recalled && self.again.is_empty() && !(one && first.is_some()) && span < SPAN_MAX
+        let is_free = self.again.is_empty() && !(one && first.is_some());
+        is_free && !self.recalled && span < SPAN_MAX && !self.is_congested()
+    }
+
+    /// Whether so many failures wait to be sent that the program gets no further record.
+    pub(super) fn is_congested(&self) -> bool {
+        self.failed.len() >= UNSENT_MAX
+    }
+
+    /// Whether the next record of a partition in order has failed before.
+    pub(super) fn is_retry_next(&self) -> bool {
+        let first = self.again.front();
+        first.is_some_and(|again| self.attempts.contains_key(&again.record.offset))
+    }
+
+    /// The program does not get a record yet that counts as delivered. It is the next one again.
+    pub(super) fn put_back(&mut self, record: Record) {
+        self.delivered.remove(&record.offset);
+        let due = Duration::ZERO;
+        match &mut self.lent {
+            Some(lent) => lent.front.push_front(Ok(record)),
+            None => self.again.push_front(Again { record, due }),
+        }
+    }
+
+    /// What the program gets before the records of a work queue that have arrived.
+    pub(super) fn front(&mut self) -> Option<&mut VecDeque<Result<Record>>> {
+        self.lent.as_mut().map(|lent| &mut lent.front)
     }
 
     /// The next record to deliver again: at once, or the time when it is due.
@@ -283,9 +368,34 @@ impl PartitionProgress {
     /// Notes that the program gets a record. Returns the number of the attempt, from 1.
     pub(super) fn deliver(&mut self, offset: Offset, now: Duration) -> u32 {
         let attempt = self.attempts.get(&offset).copied().unwrap_or_default() + 1;
-        let since = now;
-        self.delivered.insert(offset, Begun { attempt, since });
+        self.last_serial += 1;
+        let begun = Begun {
+            attempt,
+            since: now,
+            serial: self.last_serial,
+            is_copied: false,
+        };
+        self.delivered.insert(offset, begun);
         attempt
+    }
+
+    /// The number of the last delivery.
+    pub(super) const fn last_serial(&self) -> u64 {
+        self.last_serial
+    }
+
+    /// Whether the program still has a record from this delivery.
+    pub(super) fn has(&self, offset: Offset, serial: u64) -> bool {
+        self.delivered
+            .get(&offset)
+            .is_some_and(|begun| begun.serial == serial)
+    }
+
+    /// The dead letter of a record is being published. The record counts as delivered until that is over, also if the member closes.
+    pub(super) fn begin_copy(&mut self, offset: Offset) {
+        self.delivered
+            .entry(offset)
+            .and_modify(|begun| begun.is_copied = true);
     }
 
     /// The program still works on a record. Returns false if it has the record no longer.
@@ -294,11 +404,13 @@ impl PartitionProgress {
         begun.map(|begun| begun.since = now).is_some()
     }
 
-    /// The records that the program has since `since` or longer.
-    pub(super) fn begun_before(&self, since: Duration) -> Vec<Offset> {
+    /// The records that the program has since `since` or longer, each with the number of its attempt.
+    pub(super) fn begun_before(&self, since: Duration) -> Vec<(Offset, u32)> {
         let begun = self.delivered.iter();
-        let early = begun.filter(|(_, begun)| begun.since <= since);
-        early.map(|(offset, _)| *offset).collect()
+        let early = begun.filter(|(_, begun)| begun.since <= since && !begun.is_copied);
+        early
+            .map(|(offset, begun)| (*offset, begun.attempt))
+            .collect()
     }
 
     pub(super) fn delivered(&self) -> usize {
@@ -310,21 +422,29 @@ impl PartitionProgress {
         self.settled.insert(start, end);
     }
 
-    /// All records that the program has are done.
-    pub(super) fn finish_delivered(&mut self) {
-        for offset in std::mem::take(&mut self.delivered).into_keys() {
-            self.finish(offset);
-        }
+    /// All records that the program has are done. Returns their number.
+    pub(super) fn finish_delivered(&mut self) -> usize {
+        let done = self.delivered.extract_if(.., |_, begun| !begun.is_copied);
+        let done: Vec<Offset> = done.map(|(offset, _)| offset).collect();
+        done.iter().for_each(|offset| self.finish(*offset, false));
+        done.len()
     }
 
-    fn finish(&mut self, offset: Offset) {
-        self.settled.insert(offset, offset.next());
+    /// `at_once`: it is sent without a commit of the program.
+    fn finish(&mut self, offset: Offset, at_once: bool) {
+        let staged = self.staged.as_mut().filter(|_| !at_once);
+        staged
+            .unwrap_or(&mut self.settled)
+            .insert(offset, offset.next());
         self.forget(offset, true);
     }
 
     /// A record has an answer. `passed`: the group goes on without it, so that later ones of its key follow.
     fn forget(&mut self, offset: Offset, passed: bool) {
         self.attempts.remove(&offset);
+        for suspects in self.suspects.iter_mut().filter(|set| !set.is_empty()) {
+            suspects.remove(offset, offset.next());
+        }
         let Some(lent) = &mut self.lent else {
             return;
         };
@@ -381,13 +501,16 @@ impl PartitionProgress {
         rules: RetryRules,
         now: Duration,
     ) -> bool {
-        let Some(Begun { attempt, .. }) = self.delivered.remove(&offset) else {
+        let Some(Begun {
+            attempt, is_copied, ..
+        }) = self.delivered.remove(&offset)
+        else {
             return false;
         };
         let is_last = rules.attempts_max > 0 && attempt >= rules.attempts_max;
         let (reason, aside) = match &answer {
             Answer::Done => {
-                self.finish(offset);
+                self.finish(offset, is_copied);
                 return true;
             }
             Answer::Reject { reason } => (reason.as_str(), true),
@@ -400,6 +523,7 @@ impl PartitionProgress {
         };
         let delay = match &answer {
             Answer::Retry { delay, .. } => delay.unwrap_or_else(|| rules.wait(attempt)),
+            Answer::Overdue if is_last => Duration::ZERO,
             Answer::Overdue => rules.wait(attempt),
             Answer::Early { wait } => *wait,
             Answer::Done | Answer::Reject { .. } => Duration::ZERO,
@@ -415,7 +539,8 @@ impl PartitionProgress {
             // The broker sets the record aside, or lends it again later.
             self.forget(offset, aside);
         } else if aside {
-            self.finish(offset);
+            self.parked.insert(offset, offset.next());
+            self.forget(offset, true);
         } else if let Answer::Retry { record, .. } = answer {
             self.attempts.insert(offset, attempt);
             let due = now.saturating_add(delay);
@@ -437,127 +562,18 @@ impl PartitionProgress {
         had
     }
 
-    /// Resolves the returned channel once a broker has confirmed that a record is done.
-    pub(super) fn wait_for(&mut self, offset: Offset) -> oneshot::Receiver<Result<()>> {
-        let (confirmed, waiting) = oneshot::channel();
-        self.waiting.push((offset, confirmed));
-        waiting
-    }
-
-    pub(super) fn is_waited_for(&self) -> bool {
-        !self.waiting.is_empty()
-    }
-
-    /// Whether everything that the program has done is confirmed.
-    pub(super) fn is_confirmed(&self) -> bool {
-        self.settled.is_empty() && self.failed.is_empty() && self.sent.is_none()
-    }
-
-    /// The next request to the broker, if there is something to say and no other one is unanswered.
-    /// `release`: the member gives the partition back as soon as the program has no record of it.
-    pub(super) fn next_request(&mut self, request: u64, release: bool) -> Option<Settle> {
-        let number = self.number?;
-        let release = (release || self.recalled) && self.delivered.is_empty();
-        if self.failed.is_empty() && self.lent.as_ref().is_some_and(|lent| lent.claim_due) {
-            return None;
-        }
-        let returned = self.lent.as_ref().map(|lent| &lent.returned);
-        let first = returned.and_then(RangeSet::first);
-        let idle = self.settled.is_empty() && self.failed.is_empty() && first.is_none();
-        if self.sent.is_some() || (idle && !release) {
-            return None;
-        }
-        let from = [self.settled.first(), first].into_iter().flatten().min();
-        let from = from.unwrap_or(Offset::ZERO);
-        let returned = self.take_returned(from);
-        let settled = std::mem::take(&mut self.settled);
-        let runs = offset_runs(from, settled.iter(), RUNS_MAX);
-        let rest = self.failed.split_off(self.failed.len().min(FAILED_MAX));
-        let failed = std::mem::replace(&mut self.failed, rest);
-        let sent = offset_ranges(from, &runs).last().map(|(_, end)| end);
-        let mut left = RangeSet::default();
-        for (start, end) in settled.iter() {
-            let sent = sent.unwrap_or(start);
-            left.insert(start.max(sent), end);
-        }
-        let release = release && left.is_empty() && self.failed.is_empty();
-        let mut done = RangeSet::default();
-        for (start, end) in offset_ranges(from, &runs) {
-            done.insert(start, end);
-        }
-        self.settled = left;
-        self.sent = Some(Unconfirmed {
-            request,
-            settled: done,
-            failed: failed.clone(),
-            release,
-        });
-        Some(Settle {
-            request,
-            assignment: number,
-            from,
-            settled: Bounded::clipped(runs),
-            failed: Bounded::clipped(failed),
-            returned: Bounded::clipped(returned),
-            release,
-        })
-    }
-
-    /// The records to give back, as pairs counted from `from`. Those that do not fit are given back later.
-    fn take_returned(&mut self, from: Offset) -> Vec<(u32, u32)> {
-        let Some(lent) = &mut self.lent else {
-            return Vec::new();
-        };
-        let runs = offset_runs(from, lent.returned.iter(), RETURNED_MAX);
-        for (start, end) in offset_ranges(from, &runs) {
-            lent.returned.remove(start, end);
-        }
-        runs
-    }
-
-    /// Takes the broker's answer to a request. Returns whether the partition is given back.
-    pub(super) fn answered(&mut self, request: u64, code: ErrorCode) -> bool {
-        let current = |sent: &Unconfirmed| sent.request == request;
-        if !self.sent.as_ref().is_some_and(current) {
-            return false;
-        }
-        if !code.is_ok() {
-            self.take_back();
-            return false;
-        }
-        let Some(sent) = self.sent.take() else {
-            return false;
-        };
-        if self.lent.is_none() {
-            self.confirmed.extend(sent.settled);
-        }
-        let waiting = std::mem::take(&mut self.waiting);
-        let (done, waiting) = waiting
-            .into_iter()
-            .partition(|(offset, _)| !self.settled.contains(*offset));
-        self.waiting = waiting;
-        for (_, confirmed) in done {
-            // The caller may have stopped waiting.
-            let _left = confirmed.send(Ok(())).is_err();
-        }
-        sent.release
-    }
-
-    /// The last record that waits to be sent, and the last one that was sent. With them, all that is done now is confirmed.
-    pub(super) fn last_unconfirmed(&self) -> Vec<Offset> {
-        let sent = self.sent.as_ref().map(|sent| &sent.settled);
-        let sets = [Some(&self.settled), sent].into_iter().flatten();
-        let ranges = sets.filter_map(|set| set.iter().last());
-        let last = ranges.map(|(_, end)| Offset::new(end.get().saturating_sub(1)));
-        last.collect()
-    }
-
     /// The first record that is not done.
     pub(super) fn next_open(&self) -> Offset {
         let sent = self.sent.as_ref().map(|sent| &sent.settled);
         let mut next = Offset::ZERO;
         loop {
-            let sets = [Some(&self.confirmed), Some(&self.settled), sent];
+            let sets = [
+                Some(&self.confirmed),
+                Some(&self.settled),
+                Some(&self.parked),
+                self.staged.as_ref(),
+                sent,
+            ];
             let after = sets.into_iter().flatten().map(|set| set.end_of(next)).max();
             match after {
                 Some(after) if after > next => next = after,
@@ -568,7 +584,7 @@ impl PartitionProgress {
 
     /// The program has ended: records without an answer count as not delivered.
     pub(super) fn abandon_delivered(&mut self) {
-        self.delivered.clear();
+        self.delivered.retain(|_, begun| begun.is_copied);
         self.again.clear();
     }
 

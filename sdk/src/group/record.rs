@@ -62,6 +62,13 @@ impl GroupRecord {
             .map_or(1, |delivered| delivered.attempt)
     }
 
+    /// Whether a failure of this attempt parks the record, or publishes its dead letter.
+    #[must_use]
+    pub fn is_last_attempt(&self) -> bool {
+        let most = self.assigned.settings.lock().retry_attempts_max;
+        most > 0 && self.attempt() >= most
+    }
+
     /// Where the record is stored. A program whose group keeps the order of partitions writes this to its database in the same
     /// transaction as its result, one row per partition, and skips records up to that offset. That also skips what a redrive or a reset
     /// delivers again. For those, and in a work queue, see [`Record::derived_id`].
@@ -74,8 +81,8 @@ impl GroupRecord {
         }
     }
 
-    /// Whether this member still owns the partition. If not, the record is delivered to another member,
-    /// whatever the answer is.
+    /// Whether this member still owns the partition, and `group.handle_timeout_ms` is not over. If not, the record is delivered
+    /// again, whatever the answer is.
     #[must_use]
     pub fn is_owned(&self) -> bool {
         let delivered = self.delivered.as_ref();
@@ -92,7 +99,8 @@ impl GroupRecord {
 
     /// Keeps the record in delivery, and returns a receipt with which any program can answer for it: see
     /// [`Client::settle`](crate::Client::settle). Set `group.handle_timeout_ms`, so that the record is delivered again if no
-    /// answer comes. This member has to stay connected until then.
+    /// answer comes. This member has to stay connected until then, unless [`SettleRecords::hold`](crate::SettleRecords::hold)
+    /// leaves the record to the brokers.
     ///
     /// # Errors
     /// The group is no work queue. The record is given back.
@@ -112,6 +120,13 @@ impl GroupRecord {
     /// The record is done. Does not wait: `group.commit` says when this is stored.
     pub fn ack(mut self) {
         self.answer(Answer::Done);
+    }
+
+    /// As [`Self::ack`]. Returns false if the answer comes too late, so that the record is delivered again.
+    #[must_use = "if it does not matter, use `ack`"]
+    pub fn try_ack(mut self) -> bool {
+        let was_acked = self.acked_by_next && self.is_owned();
+        self.answer(Answer::Done) || was_acked
     }
 
     /// The record is done. Waits until a majority of brokers has stored that.
@@ -150,10 +165,9 @@ impl GroupRecord {
         self.answer(Answer::Reject { reason });
     }
 
-    fn answer(&mut self, answer: Answer) {
-        if let Some(delivered) = self.delivered.take() {
-            self.assigned.take_answer(delivered, answer);
-        }
+    fn answer(&mut self, answer: Answer) -> bool {
+        let delivered = self.delivered.take();
+        delivered.is_some_and(|delivered| self.assigned.take_answer(delivered, answer))
     }
 }
 
@@ -179,7 +193,7 @@ impl fmt::Display for GroupRecord {
 
 impl Drop for GroupRecord {
     fn drop(&mut self) {
-        if self.delivered.is_some() && !self.acked_by_next {
+        if self.delivered.is_some() && (!self.acked_by_next || std::thread::panicking()) {
             let record = Box::new(self.record.clone());
             let reason = "the program dropped it without an answer".to_owned();
             let delay = None;

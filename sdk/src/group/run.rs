@@ -1,7 +1,6 @@
 //! Runs a program's handler for the records of a group.
 
 use std::fmt::Display;
-use std::future::poll_fn;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
@@ -66,7 +65,7 @@ impl Group {
             tokio::select! {
                 () = &mut stop => break Ok(()),
                 Some(_) = handlers.join_next(), if !handlers.is_empty() => {}
-                next = poll_fn(|cx| self.poll_record(cx, true)), if room => match next {
+                next = self.next_independent(), if room => match next {
                     Some(Ok(record)) => {
                         handlers.spawn_on(handler(record), &core.executor);
                     }

@@ -65,10 +65,10 @@ pub(super) const ALL: &[Planted] = &[
     Planted {
         name: "holder-not-stored",
         file: "broker/src/partition/cursors/cursor.rs",
-        right: "                    self.holders.insert(member, session_ms);",
-        wrong: "                    if !PLANTED {
-                        self.holders.insert(member, session_ms);
-                    }",
+        right: "            self.holders.insert(member, session_ms);",
+        wrong: "            if !PLANTED {
+                self.holders.insert(member, session_ms);
+            }",
     },
     Planted {
         name: "open-lost-in-checkpoint",

@@ -5,11 +5,11 @@ use quorate_protocol::Offset;
 
 use crate::consumer_groups::balance::PartitionKey;
 use crate::consumer_groups::dispatcher::Dispatcher;
-use crate::consumer_groups::events::KeysRead;
 use crate::consumer_groups::events::Loan;
 use crate::consumer_groups::events::LoanResult;
 use crate::consumer_groups::events::QueueEvent;
 use crate::consumer_groups::lending;
+use crate::consumer_groups::scanning;
 
 /// What a work queue has asked for.
 pub(super) enum Lent {
@@ -19,12 +19,8 @@ pub(super) enum Lent {
         result: LoanResult,
         frames: Vec<Bytes>,
     },
-    Keys {
-        partition: PartitionKey,
-        term: u64,
-        from: Offset,
-        read: KeysRead,
-    },
+    /// Keys or times were read.
+    Event(QueueEvent),
     Committed {
         partition: PartitionKey,
         term: u64,
@@ -49,20 +45,7 @@ impl Dispatcher {
                 let event = QueueEvent::Lent { loan, term, result };
                 self.state.take_event(now, event);
             }
-            Ok(Lent::Keys {
-                partition,
-                term,
-                from,
-                read,
-            }) => {
-                let event = QueueEvent::Keys {
-                    partition,
-                    term,
-                    from,
-                    read,
-                };
-                self.state.take_event(now, event);
-            }
+            Ok(Lent::Event(event)) => self.state.take_event(now, event),
             Ok(Lent::Committed { partition, term }) => {
                 let known = self.partition(partition);
                 let high_watermark = known.map(|known| *known.high_watermark().borrow());
@@ -106,12 +89,26 @@ impl Dispatcher {
             return;
         };
         self.loans.spawn(async move {
-            Lent::Keys {
+            Lent::Event(QueueEvent::Keys {
                 partition: key,
                 term,
                 from,
                 read: lending::read_keys(&partition, from).await,
-            }
+            })
+        });
+    }
+
+    pub(super) fn read_times(&mut self, key: PartitionKey, from: Offset) {
+        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+            return;
+        };
+        self.loans.spawn(async move {
+            Lent::Event(QueueEvent::Times {
+                partition: key,
+                term,
+                from,
+                read: scanning::read_times(&partition, from).await,
+            })
         });
     }
 

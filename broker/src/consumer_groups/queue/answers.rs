@@ -12,106 +12,181 @@ use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 use quorate_protocol::RangeSet;
 use quorate_protocol::Settle;
-use quorate_protocol::SettleLoans;
 use quorate_protocol::offset_runs;
 use quorate_protocol::retry_wait;
 
 use crate::consumer_groups::balance::PartitionKey;
 use crate::consumer_groups::events::Action;
+use crate::consumer_groups::events::DeadLetterWriter;
+use crate::consumer_groups::events::ReceiptAnswers;
+use crate::consumer_groups::events::UnusedAnswers;
 use crate::consumer_groups::queue::WorkQueue;
+use crate::consumer_groups::queue_partition::QueuePartition;
 use crate::partition::cursors::RetryDelay;
 
+/// Records in the list of failed ones of a LoansAnswered frame.
+const FAILED_MAX: usize = 128;
+
+/// Answers whose receipts hold.
+#[derive(Default)]
+struct ValidAnswers {
+    done: Vec<Offset>,
+    failed: Vec<FailedRecord>,
+    /// Leases that begin or are extended, with their times.
+    leases: Vec<(LentRecord, Duration)>,
+    /// Records whose time the member counts.
+    extended: Vec<Offset>,
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 impl WorkQueue {
-    /// Takes the answers, whose request has stream number 0. Returns the records that the member does not have; `None` if this
-    /// broker cannot say that yet.
+    /// Takes the answers, whose request has stream number 0. Returns `None` if this broker cannot say yet whether the receipts hold.
     pub(super) fn settle_received(
         &mut self,
         now: Duration,
         request: u64,
-        wanted: &SettleLoans,
-    ) -> Option<Vec<Offset>> {
-        let (id, key) = (wanted.member, (wanted.topic, wanted.partition));
+        wanted: &ReceiptAnswers,
+    ) -> Option<UnusedAnswers> {
+        let (id, key) = (
+            wanted.answers.member,
+            (wanted.answers.topic, wanted.answers.partition),
+        );
         let partition = self.partitions.get(&key);
         let partition = partition.filter(|partition| partition.is_loaded())?;
-        let only_done = wanted.failed.is_empty() && wanted.extended.is_empty();
-        if !only_done && !partition.knows_loans_of(id) {
-            return None;
-        }
+        let (valid, unused) = self.check_receipts(partition, wanted)?;
         let told = partition.holders.get(&id).and_then(|holder| holder.told);
-        let mut lost = Vec::new();
-        let mut has = |lent: &LentRecord| {
-            let has = partition.has_lent(id, lent);
-            if !has {
-                lost.push(lent.offset);
-            }
-            has
-        };
-        let done = wanted.done.iter().filter(|lent| has(lent));
-        let done: Vec<Offset> = done.map(|lent| lent.offset).collect();
-        let failed = wanted.failed.iter().filter(|failed| has(&failed.record));
-        let failed: Vec<&FailedLoan> = failed.collect();
-        let answered = done.iter().copied();
-        let answered = answered.chain(failed.iter().map(|failed| failed.record.offset));
-        if !answered
-            .into_iter()
-            .all(|offset| partition.has_turn(offset))
-        {
-            // If the member died now, an earlier record of the key would be handled after this one.
-            return None;
-        }
-        let failed = failed.into_iter();
-        let failed: Vec<FailedRecord> = failed.map(|failed| self.failure(failed)).collect();
-        let extended = wanted.extended.iter().filter(|lent| has(lent));
-        let extended: Vec<Offset> = extended.map(|lent| lent.offset).collect();
-        if told.is_none() {
-            // The member counts the time, and it cannot be told.
-            lost.extend(&extended);
-        }
-        let aside = failed.iter().filter(|failed| failed.aside);
-        let passed = done
-            .iter()
-            .copied()
-            .chain(aside.map(|failed| failed.offset));
-        let passed: Vec<Offset> = passed.collect();
-        let retried = failed.iter().filter(|failed| !failed.aside);
-        let retried: Vec<Offset> = retried.map(|failed| failed.offset).collect();
-        match done.is_empty() && failed.is_empty() {
+        match valid.done.is_empty() && valid.failed.is_empty() && valid.leases.is_empty() {
             true => self.answer(0, request, ErrorCode::OK),
-            false => self.settle_for(now, request, wanted, (&done, &failed)),
+            false => self.settle_for(now, request, (id, key), &valid),
         }
-        if let Some(told) = told {
+        let Some(told) = told else {
+            return Some(unused);
+        };
+        let (parked, retried): (Vec<_>, Vec<_>) =
+            valid.failed.iter().partition(|failed| failed.aside);
+        let mut passed = valid.done;
+        passed.extend(parked.iter().map(|failed| failed.offset));
+        // For the member, a lease is like a failure: the record is gone, and later ones of its key have to wait.
+        let leased = valid.leases.iter().map(|(record, _)| record.offset);
+        let gone: Vec<Offset> = retried
+            .iter()
+            .map(|failed| failed.offset)
+            .chain(leased)
+            .collect();
+        let mut parts = gone.chunks(FAILED_MAX);
+        let first = (passed, parts.next().unwrap_or_default(), valid.extended);
+        let others = parts.map(|part| (Vec::new(), part, Vec::new()));
+        for (passed, failed, extended) in std::iter::once(first).chain(others) {
             self.actions.push(Action::LoansAnswered {
                 stream: told.stream,
                 answered: LoansAnswered {
                     assignment: told.number,
                     passed: Bounded::clipped(passed),
-                    failed: Bounded::clipped(retried),
+                    failed: Bounded::clipped(failed.iter().copied()),
                     extended: Bounded::clipped(extended),
                 },
             });
         }
-        Some(lost)
+        Some(unused)
     }
 
-    /// Takes what became of records that a member has. Returns how many it has no longer.
+    /// Sorts answers by whether their receipts hold. `None` if that is not known yet.
+    fn check_receipts(
+        &self,
+        partition: &QueuePartition,
+        wanted: &ReceiptAnswers,
+    ) -> Option<(ValidAnswers, UnusedAnswers)> {
+        let (answers, id) = (&wanted.answers, wanted.answers.member);
+        let (mut valid, mut unused) = (ValidAnswers::default(), UnusedAnswers::default());
+        let is_leased = |record: &LentRecord| partition.lease_of(id, record).is_some();
+        let failed = answers.failed.iter().map(|failed| &failed.record);
+        let mut not_done = failed.chain(&answers.extended).chain(&wanted.held);
+        if !partition.knows_loans_of(id) && !not_done.all(is_leased) {
+            return None;
+        }
+        let mut holds = |record: &LentRecord| {
+            let holds = is_leased(record) || partition.has_lent(id, record);
+            unused.lost.extend((!holds).then_some(record.offset));
+            holds
+        };
+        let done = answers.done.iter().filter(|record| holds(record));
+        valid.done.extend(done.map(|record| record.offset));
+        for failed in answers.failed.iter().filter(|failed| holds(&failed.record)) {
+            match self.failure(failed, wanted.dead_letters) {
+                Some(failed) => valid.failed.push(failed),
+                None => unused.to_copy.push(failed.record.offset),
+            }
+        }
+        let held = wanted.held.iter().filter(|record| holds(record));
+        valid
+            .leases
+            .extend(held.map(|record| (*record, wanted.hold)));
+        for record in answers.extended.iter().filter(|record| holds(record)) {
+            match partition.lease_of(id, record) {
+                Some(time) => valid.leases.push((*record, time)),
+                None => valid.extended.push(record.offset),
+            }
+        }
+        if partition
+            .holders
+            .get(&id)
+            .is_none_or(|holder| holder.told.is_none())
+        {
+            // The member counts the time, and it cannot be told.
+            unused.lost.append(&mut valid.extended);
+        }
+        // A record that a request also answers is not leased again.
+        let failed = valid.failed.iter().map(|failed| failed.offset);
+        let answered: RangeSet = valid
+            .done
+            .iter()
+            .copied()
+            .chain(failed)
+            .map(|at| (at, at.next()))
+            .collect();
+        valid
+            .leases
+            .retain(|(record, _)| !answered.contains(record.offset));
+        valid
+            .failed
+            .retain(|failed| !valid.done.contains(&failed.offset));
+        // If the member died now, an earlier record of the key would be handled after this one.
+        let mut offsets = answered.iter().flat_map(|(from, to)| from.get()..to.get());
+        let have_turn = offsets.all(|offset| partition.has_turn(Offset::new(offset)));
+        have_turn.then_some((valid, unused))
+    }
+
+    /// A wait that begins now.
+    fn wait_from(&self, now: Duration, delay_ms: u64) -> RetryDelay {
+        let since_us = (self.wall_start + now).as_micros();
+        RetryDelay {
+            since_us: u64::try_from(since_us).unwrap_or(u64::MAX),
+            delay_ms,
+        }
+    }
+
+    /// Takes what became of records that a member has. `checked`: by receipts that hold. Returns how many it has no longer.
     pub(super) fn take_answers(
         &mut self,
         now: Duration,
         (id, key): (MemberId, PartitionKey),
         settle: &Settle,
+        checked: bool,
     ) -> u64 {
+        let wait = self.wait_from(now, 0);
         let Some(partition) = self.partitions.get_mut(&key) else {
             return 0;
         };
         let mut freed = partition.settle(id, settle);
         for failed in &settle.failed {
-            let due = now + Duration::from_millis(failed.delay_ms);
-            let since_us = (self.wall_start + now).as_micros();
-            let delay = RetryDelay {
-                since_us: u64::try_from(since_us).unwrap_or(u64::MAX),
-                delay_ms: failed.delay_ms,
-            };
-            freed += partition.fail(id, failed, due, delay);
+            if checked || partition.may_have_had(id, failed) {
+                let delay_ms = failed.delay_ms;
+                let due = now + Duration::from_millis(delay_ms);
+                freed += partition.fail(id, failed, due, RetryDelay { delay_ms, ..wait });
+            }
         }
         // The records of a member count for its stream from its claim on.
         let holder = partition.holders.get(&id);
@@ -121,8 +196,8 @@ impl WorkQueue {
         }
     }
 
-    /// What becomes of a failed record, by the settings of the group.
-    fn failure(&self, failed: &FailedLoan) -> FailedRecord {
+    /// What becomes of a failed record, by the settings of the group. `None`: the caller has to publish its dead letter.
+    fn failure(&self, failed: &FailedLoan, writer: DeadLetterWriter) -> Option<FailedRecord> {
         let FailedLoan {
             record,
             reject,
@@ -131,53 +206,59 @@ impl WorkQueue {
         } = *failed;
         let most = self.settings.retry_attempts_max;
         let is_last = reject || (most > 0 && record.attempt >= most);
-        // The next member publishes a record to the dead-letter topic that has had its last attempt.
-        let has_dead_letter = most > 0 && !self.settings.dead_letter.is_empty();
+        let is_dead = is_last && !self.settings.dead_letter.is_empty();
+        if is_dead && writer == DeadLetterWriter::Caller {
+            return None;
+        }
+        // A member publishes the dead letter of a record that it gets after its last attempt.
+        let is_passed_on = is_dead && most > 0 && writer == DeadLetterWriter::NextMember;
         let backoff = Duration::from_millis(self.settings.retry_backoff_ms);
-        let wait = || retry_wait(backoff, record.attempt).as_millis();
-        FailedRecord {
+        Some(FailedRecord {
             offset: record.offset,
-            attempts: match is_last && has_dead_letter {
+            attempts: match is_passed_on {
                 true => record.attempt.max(most),
                 false => record.attempt,
             },
-            aside: is_last && !has_dead_letter,
+            aside: is_last && !is_passed_on,
             delay_ms: match is_last {
                 true => 0,
-                false => delay_ms.unwrap_or_else(|| u64::try_from(wait()).unwrap_or(u64::MAX)),
+                false => {
+                    delay_ms.unwrap_or_else(|| milliseconds(retry_wait(backoff, record.attempt)))
+                }
             },
             reason: reason.clone(),
-        }
+        })
     }
 
     fn settle_for(
         &mut self,
         now: Duration,
         request: u64,
-        wanted: &SettleLoans,
-        (done, failed): (&[Offset], &[FailedRecord]),
+        (id, key): (MemberId, PartitionKey),
+        valid: &ValidAnswers,
     ) {
-        let mut settled = RangeSet::default();
-        for offset in done {
-            settled.insert(*offset, offset.next());
-        }
+        let settled: RangeSet = valid.done.iter().map(|at| (*at, at.next())).collect();
         let from = settled.first().unwrap_or(Offset::ZERO);
         let settle = Settle {
             request,
             assignment: 0,
             from,
-            settled: Bounded::clipped(offset_runs(from, settled.iter(), done.len())),
-            failed: Bounded::clipped(failed.iter().cloned()),
+            settled: Bounded::clipped(offset_runs(from, settled.iter(), usize::MAX)),
+            failed: Bounded::clipped(valid.failed.iter().cloned()),
             returned: Bounded::empty(),
             release: false,
         };
-        let key = (wanted.topic, wanted.partition);
-        let freed = self.take_answers(now, (wanted.member, key), &settle);
+        let mut freed = self.take_answers(now, (id, key), &settle, true);
+        let wait = self.wait_from(now, 0);
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
+        for (record, time) in &valid.leases {
+            let delay_ms = milliseconds(*time);
+            freed += partition.lease(id, *record, now, RetryDelay { delay_ms, ..wait });
+        }
         partition.requests.push((0, request));
-        let holder = partition.holders.get(&wanted.member);
+        let holder = partition.holders.get(&id).filter(|holder| holder.answered);
         let stream = holder
             .and_then(|holder| holder.told)
             .map(|told| told.stream);

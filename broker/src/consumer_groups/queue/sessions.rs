@@ -8,6 +8,7 @@ use crate::consumer_groups::balance::PartitionKey;
 use crate::consumer_groups::events::Action;
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue_partition::QueuePartition;
+use crate::consumer_groups::sharing::attempts_max;
 
 impl WorkQueue {
     /// Tells a connected member about the partitions of which it may have records.
@@ -51,14 +52,39 @@ impl WorkQueue {
         }
     }
 
+    /// Counts an attempt for the record that each crashed member had, or notes which ones it may have had.
+    pub(super) fn count_crashes(&mut self) {
+        let attempts_max = attempts_max(&self.settings);
+        for crash in self.members.take_crashes() {
+            let id = crash.member;
+            // An earlier client announces nothing, and gets the suspects of two crashes one at a time.
+            let partitions = self.partitions.iter().filter(|_| !crash.announces);
+            let held = partitions
+                .flat_map(|(key, partition)| partition.held_by(id).map(|record| (*key, record)));
+            let running = match held.take(2).collect::<Vec<_>>().as_slice() {
+                [only] => Some(*only),
+                _ => crash.running,
+            };
+            for (key, partition) in &mut self.partitions {
+                match running {
+                    Some((of, record)) if of == *key => {
+                        partition.count_crash(id, record, attempts_max);
+                        self.changed.insert(*key);
+                    }
+                    Some(_) => {}
+                    None => partition.suspect(id),
+                }
+            }
+        }
+    }
+
     /// Looks at the sessions of members that are away, and takes back what those have whose session is over.
     pub(super) fn look_at_sessions(&mut self, now: Duration) {
         self.sessions_at = now + Duration::from_secs(60);
-        let attempts_max = self.attempts_max();
         for (key, partition) in &mut self.partitions {
             let sessions = partition.look_at_sessions(now, &self.members);
             for id in sessions.over {
-                partition.forget(id, false, attempts_max);
+                partition.forget(id);
             }
             self.sessions_at = self
                 .sessions_at

@@ -11,6 +11,7 @@ mod steps;
 use proptest::prelude::*;
 use quorate_protocol::Bounded;
 use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::Demand;
 use quorate_protocol::FailedRecord;
 use quorate_protocol::ProducerEpoch;
 use quorate_protocol::Text;
@@ -20,6 +21,8 @@ use super::*;
 use crate::auth::PrincipalKey;
 use crate::consumer_groups::events::KeysRead;
 use crate::consumer_groups::events::Led;
+use crate::consumer_groups::events::Loan;
+use crate::consumer_groups::events::TimesRead;
 use crate::consumer_groups::key_order::KeyHash;
 use crate::consumer_groups::queue::tests::member::FakeMember;
 use crate::consumer_groups::queue::tests::records::Place;
@@ -288,10 +291,14 @@ impl World {
                     topics: TopicPatterns::new(["t"].into_iter()).unwrap(),
                     session: SESSION,
                     stays: false,
+                    announces: client.id.is_multiple_of(2),
                 };
                 let stream = leader.join(now, joining).unwrap();
-                let records = 5;
-                leader.take_event(now, QueueEvent::Capacity { stream, records });
+                let demand = Demand {
+                    records: 5,
+                    ..Demand::default()
+                };
+                leader.take_event(now, QueueEvent::Demand { stream, demand });
                 client.stream = Some(stream);
                 stream
             }
@@ -436,6 +443,7 @@ impl World {
                 }
             }
             Action::ReadKeys { partition, from } => self.read_keys(leader, partition, from),
+            Action::ReadTimes { partition, from } => self.read_times(leader, partition, from),
             Action::Lend(loan) => self.reads.push((self.leaders[leader].term, loan)),
             Action::Assign {
                 stream,
@@ -471,7 +479,7 @@ impl World {
                 }
             }
             Action::Missed { .. } => panic!("no record was removed"),
-            Action::Recall { .. } => panic!("a work queue recalls no partition"),
+            other => panic!("a work queue within its limits does not ask for {other:?}"),
         }
     }
 
@@ -509,6 +517,28 @@ impl World {
             self.clients[at].unconfirmed.clear();
             self.confirmed.extend(done);
         }
+    }
+
+    /// Every seventh record is delayed, some of them until after the first events.
+    fn read_times(&mut self, leader: usize, partition: PartitionKey, from: Offset) {
+        let Leader { state, term, .. } = &mut self.leaders[leader];
+        let delayed = (from.get()..self.end).filter(|at| at % 7 == 6);
+        let times = delayed
+            .map(|at| (Offset::new(at), (100 + at / 2) * 1_000_000))
+            .collect();
+        let read = TimesRead::Times {
+            to: Offset::new(self.end),
+            times,
+        };
+        state.take_event(
+            self.now,
+            QueueEvent::Times {
+                partition,
+                term: *term,
+                from,
+                read,
+            },
+        );
     }
 
     fn read_keys(&mut self, leader: usize, partition: PartitionKey, from: Offset) {

@@ -9,6 +9,7 @@ use crate::consumer_groups::events::Loan;
 use crate::consumer_groups::events::StreamNumber;
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::workers::LoanLimits;
+use crate::consumer_groups::workers::Pick;
 
 impl WorkQueue {
     /// Lends what is ready to the members that have room.
@@ -78,6 +79,12 @@ impl WorkQueue {
         let Some(holder) = partition.holders.get(&id).filter(|holder| holder.stored) else {
             if partition.add_holder(id, member.joining.session) {
                 self.changed.insert(key);
+            } else if partition.has_all_holders() && !partition.holders.contains_key(&id) {
+                let what = "too many members have records of the partition; further ones get none";
+                self.actions.push(Action::Warn {
+                    partition: key,
+                    what,
+                });
             }
             return false;
         };
@@ -88,8 +95,18 @@ impl WorkQueue {
             room: worker.room(),
             share: (partition.shared() / shares).max(1),
             has_none: worker.lent == 0,
+            isolates: !member.joining.announces,
+            pick: if worker.demand.untried {
+                Pick::Untried
+            } else {
+                Pick::Oldest
+            },
         };
         let Some((records, alone)) = partition.next_loan(limits) else {
+            if !partition.has_work(now) {
+                self.ready.remove(&key);
+                self.changed.insert(key);
+            }
             return false;
         };
         let failed = partition.lend(id, &records);
@@ -100,6 +117,10 @@ impl WorkQueue {
             stream,
             assignment: told.number,
             partition: key,
+            suspects: match limits.isolates {
+                true => Vec::new(),
+                false => partition.crashes.notices(&records),
+            },
             records,
             failed,
             bytes_max: worker.bytes_left(),

@@ -10,10 +10,13 @@ use crate::consumer_groups::members::Members;
 use crate::consumer_groups::queue_partition::QueuePartition;
 use crate::partition::cursors::CursorChange;
 
+/// Ranges of records in one change. A log with many more in one change could not be read.
+const RANGES_MAX: usize = 8_192;
+
 impl QueuePartition {
     /// The records before `start` were removed. Members can still answer for those that they have.
     pub(in crate::consumer_groups) fn miss(&mut self, start: Offset) {
-        let mut missing = RangeSet::default();
+        let mut missing = self.delayed.remove(Offset::ZERO, start);
         for (from, to) in self.free.remove(Offset::ZERO, start) {
             missing.insert(from, to);
         }
@@ -21,8 +24,11 @@ impl QueuePartition {
             missing.insert(offset, offset.next());
         }
         if let Some((from, (_, to))) = missing.first().zip(missing.iter().last()) {
-            let runs = offset_runs(from, missing.iter(), usize::MAX);
-            self.changes.push(CursorChange::Settle { from, runs });
+            for ranges in missing.iter().collect::<Vec<_>>().chunks(RANGES_MAX) {
+                let from = ranges.first().map_or(from, |(from, _)| *from);
+                let runs = offset_runs(from, ranges.iter().copied(), usize::MAX);
+                self.changes.push(CursorChange::Settle { from, runs });
+            }
             let (first, end) = self.missed.unwrap_or((from, to));
             self.missed = Some((first.min(from), end.max(to)));
         }

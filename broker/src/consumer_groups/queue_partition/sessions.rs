@@ -24,13 +24,18 @@ pub(in crate::consumer_groups) struct Sessions {
 }
 
 impl QueuePartition {
+    /// Whether no further member can get records.
+    pub(in crate::consumer_groups) fn has_all_holders(&self) -> bool {
+        self.holders.len() >= HOLDERS_MAX
+    }
+
     /// A member is to get records. Returns whether the log has to say so first.
     pub(in crate::consumer_groups) fn add_holder(
         &mut self,
         id: MemberId,
         session: Duration,
     ) -> bool {
-        if self.holders.contains_key(&id) || self.holders.len() >= HOLDERS_MAX {
+        if self.holders.contains_key(&id) || self.has_all_holders() {
             return false;
         }
         self.holders.insert(id, Holder::new(session));

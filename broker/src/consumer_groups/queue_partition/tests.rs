@@ -4,12 +4,16 @@ use std::num::NonZeroU64;
 
 use quorate_protocol::Bounded;
 use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::FailedRecord;
 use quorate_protocol::Text;
 
 use super::*;
 use crate::consumer_groups::events::Ownership;
+use crate::consumer_groups::events::TimesRead;
 use crate::consumer_groups::members::Members;
+use crate::partition::cursors::BLOCK;
 use crate::partition::cursors::Cursors;
+use crate::partition::cursors::RetryDelay;
 use crate::partition::cursors::encode_changes;
 
 const GROUP: ConsumerGroupId = ConsumerGroupId::new(1);
@@ -31,7 +35,10 @@ fn take_over(log: &Cursors, now: Duration) -> QueuePartition {
         ownership: Ownership::of(log.get(GROUP)),
         high_watermark: Offset::new(3),
     };
-    QueuePartition::new(&led, log.get(GROUP), now, START)
+    let mut partition = QueuePartition::new(&led, log.get(GROUP), now, START);
+    let (to, times) = (led.high_watermark, Vec::new());
+    partition.times_read((now, now), Offset::ZERO, TimesRead::Times { to, times });
+    partition
 }
 
 /// A new leader that knows what its one member has.
@@ -66,6 +73,8 @@ fn lend(partition: &mut QueuePartition, room: u64) -> (Vec<u64>, Vec<(Offset, u3
         room,
         share: room,
         has_none: true,
+        isolates: false,
+        pick: Pick::Oldest,
     };
     let (records, _) = partition.next_loan(limits).unwrap_or_default();
     let offsets = records.iter().flat_map(|(from, to)| from.get()..to.get());
@@ -105,13 +114,13 @@ fn next_leader_knows_which_record_failed_and_when_it_is_due() {
         delay_ms: failed.delay_ms,
     };
     partition.fail(MEMBER, &failed, due, delay);
-    partition.forget(MEMBER, true, 0);
+    partition.forget(MEMBER);
     write(&mut partition, &mut log);
 
     let mut partition = lead(&mut log, due / 2);
     assert_eq!(lend(&mut partition, 3), (vec![0, 2], vec![]));
-    assert_eq!(partition.next_change(due / 2), Some(due));
-    partition.end_waits(due);
+    assert_eq!(partition.next_change(due / 2, START), Some(due));
+    partition.end_waits(due, 0);
     assert_eq!(lend(&mut partition, 3), (vec![1], vec![(offset, 1)]));
 }
 
@@ -140,7 +149,7 @@ fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
     log.apply(&encode_changes(&[(GROUP, failure)])).unwrap();
     let mut partition = lead(&mut log, START);
     assert_eq!(partition.claim(MEMBER, &[(offset, offset.next())]), 1);
-    partition.end_waits(Duration::from_secs(2));
+    partition.end_waits(Duration::from_secs(2), 0);
     assert_eq!(lend(&mut partition, 3).0, [1, 2]);
 }
 
@@ -162,12 +171,14 @@ fn record_that_was_lent_again_stays_with_its_second_member() {
             claim(&mut partition);
         }
         let due = Duration::from_secs(1);
-        partition.fail(MEMBER, &failed, due, RetryDelay::default());
+        if partition.may_have_had(MEMBER, &failed) {
+            partition.fail(MEMBER, &failed, due, RetryDelay::default());
+        }
         partition.claim(MEMBER, &[]);
         if failure_comes_first {
             claim(&mut partition);
         }
-        partition.end_waits(Duration::from_secs(2));
+        partition.end_waits(Duration::from_secs(2), 0);
         assert_eq!(lend(&mut partition, 3).0, [1, 2]);
     }
 }
@@ -178,9 +189,103 @@ fn next_leader_takes_a_failure_that_the_last_did_not_store() {
     lead(&mut log, START);
     let mut partition = take_over(&log, START);
     let failed = first_failure(offset, 60_000);
+    assert!(partition.may_have_had(MEMBER, &failed));
     partition.fail(MEMBER, &failed, due, RetryDelay::default());
     partition.claim(MEMBER, &[]);
     assert_eq!(lend(&mut partition, 3), (vec![1, 2], vec![]));
-    partition.end_waits(due);
+    partition.end_waits(due, 0);
     assert_eq!(lend(&mut partition, 3), (vec![0], vec![(offset, 1)]));
+}
+
+#[test]
+fn next_leader_reads_a_block_of_delayed_records_when_it_is_due() {
+    let (mut log, due, end) = (log(), Duration::from_secs(60), 2 * BLOCK + 1);
+    let delayed = |from: u64, to: u64| TimesRead::Times {
+        to: Offset::new(to),
+        times: (from..to.min(end - 1))
+            .map(|at| (Offset::new(at), 60_000_000 + at * 1_000))
+            .collect(),
+    };
+    let mut partition = lead(&mut log, START);
+    partition.times_read((START, START), Offset::ZERO, delayed(0, end));
+    partition.end_delays(START, START);
+    partition.forget(MEMBER);
+    write(&mut partition, &mut log);
+
+    let led = Led {
+        term: 2,
+        since: START,
+        ownership: Ownership::of(log.get(GROUP)),
+        high_watermark: Offset::new(end),
+    };
+    let mut partition = QueuePartition::new(&led, log.get(GROUP), START, START);
+    let from = partition.take_times_read(START).unwrap();
+    assert_eq!(from.get(), end - 1);
+    partition.times_read((START, START), from, delayed(end - 1, end));
+    assert_eq!(lend(&mut partition, 9).0, [end - 1]);
+    assert_eq!(partition.counts().delayed, end - 1);
+    assert_eq!(
+        (
+            partition.take_times_read(START),
+            partition.next_change(START, START)
+        ),
+        (None, Some(due))
+    );
+    partition.end_delays(due, due);
+    assert_eq!(partition.take_times_read(due), Some(Offset::ZERO));
+    partition.times_read((due, due), Offset::ZERO, delayed(0, end));
+    assert_eq!(
+        (lend(&mut partition, 9).0, partition.counts().delayed),
+        (vec![0], end - 2)
+    );
+}
+
+#[test]
+fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
+    let (mut log, hold) = (log(), Duration::from_secs(60));
+    let mut partition = lead(&mut log, START);
+    assert_eq!(lend(&mut partition, 1).0, [0]);
+    let record = LentRecord {
+        offset: Offset::ZERO,
+        attempt: 1,
+    };
+    partition.lease(
+        MEMBER,
+        record,
+        START,
+        RetryDelay {
+            since_us: 0,
+            delay_ms: 60_000,
+        },
+    );
+    partition.forget(MEMBER);
+    write(&mut partition, &mut log);
+    for (attempts_max, again) in [(2, vec![0]), (1, vec![])] {
+        let mut partition = lead(&mut log.clone(), hold / 2);
+        assert_eq!(partition.lease_of(MEMBER, &record), Some(hold));
+        assert_eq!(
+            (partition.counts().running, partition.counts().delayed),
+            (1, 0)
+        );
+        assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+        partition.end_waits(hold, attempts_max);
+        assert_eq!(partition.lease_of(MEMBER, &record), None);
+        assert_eq!(lend(&mut partition, 3).0, again);
+        assert_eq!(partition.aside.len(), u64::from(again.is_empty()));
+    }
+}
+
+#[test]
+fn scattered_removed_records_take_several_changes() {
+    let mut log = log();
+    let mut partition = lead(&mut log, START);
+    let times = (0..70_000)
+        .map(|at| (Offset::new(at * 2), u64::MAX))
+        .collect();
+    let to = Offset::new(140_000);
+    partition.times_read((START, START), Offset::ZERO, TimesRead::Times { to, times });
+    while !lend(&mut partition, 4_096).0.is_empty() {}
+    partition.miss(to);
+    write(&mut partition, &mut log);
+    assert_eq!(log.get(GROUP).unwrap().lag(to), 70_000);
 }

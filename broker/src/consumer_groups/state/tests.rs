@@ -11,6 +11,7 @@ use quorate_protocol::TopicPatterns;
 use super::*;
 use crate::auth::PrincipalKey;
 use crate::partition::cursors::Cursors;
+use crate::partition::cursors::RetryDelay;
 use crate::partition::cursors::encode_changes;
 
 const SESSION: Duration = Duration::from_secs(6);
@@ -269,6 +270,7 @@ impl World {
                     topics: TopicPatterns::new(["t"].into_iter()).unwrap(),
                     session: SESSION,
                     stays: false,
+                    announces: true,
                 };
                 let stream = self.leader.join(now, joining).unwrap();
                 client.stream = Some(stream);
@@ -324,10 +326,12 @@ impl World {
                     self.clients[at].recalled.clear();
                 }
             }
-            Action::Answer { .. } => {}
+            Action::Answer { .. } | Action::Suspect { .. } => {}
             Action::Lend(_)
             | Action::Await { .. }
             | Action::ReadKeys { .. }
+            | Action::ReadTimes { .. }
+            | Action::Warn { .. }
             | Action::Missed { .. }
             | Action::LoansAnswered { .. } => {
                 panic!("no work queue")

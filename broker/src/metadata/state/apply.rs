@@ -178,6 +178,7 @@ impl State {
             Command::Plan(command) => self.apply_plan(command),
             Command::RaiseLevel { level } => {
                 self.feature_level = self.feature_level.max(level);
+                self.upgrade_groups();
                 Ok(self.unchanged())
             }
             Command::Group(command) => self.apply_group(command),

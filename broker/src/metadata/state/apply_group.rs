@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_protocol::ConsumerGroupId;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupId;
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::apply::State;
@@ -14,6 +15,24 @@ use crate::metadata::state::consumer_groups::unknown_group;
 use crate::metadata::state::effect::Effect;
 
 impl State {
+    /// The first partition that a consumer group of this moment counts as created later.
+    fn later_partitions(&self) -> Option<GroupId> {
+        (self.feature_level >= 3).then_some(GroupId::new(self.next_group))
+    }
+
+    /// Gives the consumer groups of an earlier feature level what the present one stores about them.
+    pub(crate) fn upgrade_groups(&mut self) {
+        let later = self.later_partitions();
+        let mut groups = self.topology.consumer_groups.values();
+        if later.is_some() && groups.any(|group| group.later_partitions.is_none()) {
+            self.update_topology(|topology| {
+                for group in topology.consumer_groups.values_mut() {
+                    Arc::make_mut(group).later_partitions = later;
+                }
+            });
+        }
+    }
+
     pub(crate) fn apply_group(&mut self, command: GroupCommand) -> Result<Effect, MetadataError> {
         match command {
             GroupCommand::Create { name, .. }
@@ -39,6 +58,7 @@ impl State {
                     name: name.clone(),
                     created_us,
                     settings,
+                    later_partitions: self.later_partitions(),
                 });
                 let epoch = self.update_topology(|topology| {
                     topology.consumer_groups.insert(name, group);

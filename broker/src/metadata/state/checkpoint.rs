@@ -22,7 +22,9 @@ use crate::metadata::state::apply::LastCommand;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::command::decode_level;
 use crate::metadata::state::consumer_groups::decode_groups;
+use crate::metadata::state::consumer_groups::decode_later_partitions;
 use crate::metadata::state::consumer_groups::encode_groups;
+use crate::metadata::state::consumer_groups::encode_later_partitions;
 use crate::metadata::state::encoding::decode_broker;
 use crate::metadata::state::encoding::decode_flag;
 use crate::metadata::state::encoding::decode_ids;
@@ -112,6 +114,9 @@ fn encode_parts(writer: &mut Writer, state: &State) {
         writer.u8(CONSUMER_GROUPS);
         let groups = &state.topology.consumer_groups;
         encode_groups(writer, state.last_consumer_group, groups);
+        if state.feature_level >= 3 {
+            encode_later_partitions(writer, groups);
+        }
     }
     if state.topology.access_rules.version > 0 {
         writer.u8(ACCESS_RULES);
@@ -183,7 +188,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, CodecError> {
 fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecError> {
     let mut part = reader.u8()?;
     if part == CONSUMER_GROUPS {
-        let (last, groups) = decode_groups(reader)?;
+        let (last, mut groups) = decode_groups(reader)?;
+        if state.feature_level >= 3 {
+            decode_later_partitions(reader, &mut groups)?;
+        }
         state.last_consumer_group = last;
         Arc::make_mut(&mut state.topology).consumer_groups = groups;
         part = reader.u8()?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_protocol::ConsumerGroupId;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupId;
 use quorate_protocol::GroupSetting;
 use quorate_protocol::GroupSettings;
 use quorate_protocol::Text;
@@ -37,6 +38,9 @@ pub struct ConsumerGroup {
     pub created_us: u64,
     /// What all members share.
     pub settings: GroupSettings,
+    /// Partitions whose Raft group has this number or a higher one were created after the consumer group. None below feature
+    /// level 3; a group from before that level counts as created when it was reached.
+    pub later_partitions: Option<GroupId>,
 }
 
 /// A change of the consumer groups.
@@ -127,6 +131,7 @@ pub(crate) fn decode_groups(reader: &mut Reader<'_>) -> Result<(u32, ConsumerGro
             id: ConsumerGroupId::new(reader.u32()?),
             created_us: reader.u64()?,
             settings: decode_settings(reader)?,
+            later_partitions: None,
         };
         let before = groups.last_key_value();
         if before.is_some_and(|(before, _)| *before >= group.name) {
@@ -135,6 +140,23 @@ pub(crate) fn decode_groups(reader: &mut Reader<'_>) -> Result<(u32, ConsumerGro
         groups.insert(group.name.clone(), Arc::new(group));
     }
     Ok((last, groups))
+}
+
+/// Encodes [`ConsumerGroup::later_partitions`] of all groups, in the order of their names.
+pub(crate) fn encode_later_partitions(writer: &mut Writer, groups: &ConsumerGroups) {
+    for group in groups.values() {
+        writer.u32(group.later_partitions.unwrap_or_default().get());
+    }
+}
+
+pub(crate) fn decode_later_partitions(
+    reader: &mut Reader<'_>,
+    groups: &mut ConsumerGroups,
+) -> Result<(), CodecError> {
+    for group in groups.values_mut() {
+        Arc::make_mut(group).later_partitions = Some(GroupId::new(reader.u32()?));
+    }
+    Ok(())
 }
 
 fn decode_name(reader: &mut Reader<'_>) -> Result<String, CodecError> {

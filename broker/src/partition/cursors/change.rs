@@ -20,10 +20,13 @@ const RESET: u8 = 5;
 const END: u8 = 6;
 const HOLD: u8 = 7;
 const REOPEN: u8 = 8;
+const PARK: u8 = 9;
+const LEASE: u8 = 10;
+const DEFER: u8 = 11;
 
 /// Changes and runs in one control record.
 const CHANGES_MAX: usize = 65_536;
-const REASON_BYTES_MAX: usize = 200;
+pub(super) const REASON_BYTES_MAX: usize = 200;
 
 /// How long a work queue waits before it delivers a record again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -88,9 +91,60 @@ pub(crate) enum CursorChange {
     },
     /// Removes the cursor.
     End,
+    /// A last failure whose attempts and reason the cursor keeps. From feature level 3 on.
+    Park {
+        offset: Offset,
+        attempts: u32,
+        reason: String,
+    },
+    /// A program with a receipt has a record. The attempt counts as failed unless it answers before the time is over. From feature
+    /// level 3 on.
+    Lease {
+        offset: Offset,
+        attempt: u32,
+        time: RetryDelay,
+    },
+    /// All records of a block that are not settled are delayed until this Unix time in microseconds, or longer. From feature
+    /// level 3 on.
+    Defer { block: u64, due_us: u64 },
 }
 
 impl CursorChange {
+    /// The change as a cluster of this feature level stores it, if it does.
+    pub(crate) fn at_level(self, level: u16) -> Option<Self> {
+        match self {
+            Self::Fail {
+                offset,
+                attempts,
+                aside: true,
+                reason,
+                ..
+            } if level >= 3 => Some(Self::Park {
+                offset,
+                attempts,
+                reason,
+            }),
+            Self::Park { .. } | Self::Lease { .. } | Self::Defer { .. } if level < 3 => None,
+            change => Some(change),
+        }
+    }
+
+    const fn tag(&self) -> u8 {
+        match self {
+            Self::Begin { .. } => BEGIN,
+            Self::Own { .. } => OWN,
+            Self::Settle { .. } => SETTLE,
+            Self::Fail { .. } => FAIL,
+            Self::Hold { .. } => HOLD,
+            Self::Reopen => REOPEN,
+            Self::Reset { .. } => RESET,
+            Self::End => END,
+            Self::Park { .. } => PARK,
+            Self::Lease { .. } => LEASE,
+            Self::Defer { .. } => DEFER,
+        }
+    }
+
     /// Whether the change says how long a member may be silent.
     pub(crate) const fn has_session(&self) -> bool {
         matches!(self, Self::Own { session_ms, .. } | Self::Hold { session_ms, .. } if *session_ms > 0)
@@ -103,64 +157,78 @@ pub(crate) fn encode_changes(changes: &[(ConsumerGroupId, CursorChange)]) -> Vec
     writer.u8(VERSION);
     writer.count(changes.len());
     for (group, change) in changes {
-        let tag = |tag| (tag, group.get());
-        let mut begin = |(tag, group): (u8, u32)| {
-            writer.u8(tag);
-            writer.varint(u64::from(group));
-        };
-        match change {
-            CursorChange::Begin { next } => {
-                begin(tag(BEGIN));
-                writer.varint(next.get());
-            }
-            CursorChange::Own {
-                generation,
-                member,
-                session_ms,
-            } => {
-                begin(tag(OWN));
-                writer.varint(u64::from(generation.get()));
-                writer.u128(member.get());
-                writer.varint(u64::from(*session_ms));
-            }
-            CursorChange::Settle { from, runs } => {
-                begin(tag(SETTLE));
-                writer.varint(from.get());
-                writer.count(runs.len());
-                for (gap, length) in runs {
-                    writer.varint(u64::from(*gap));
-                    writer.varint(u64::from(*length));
-                }
-            }
-            CursorChange::Fail {
-                offset,
-                attempts,
-                aside,
-                delay,
-                reason,
-            } => {
-                begin(tag(FAIL));
-                writer.varint(offset.get());
-                writer.varint(u64::from(*attempts));
-                writer.u8(u8::from(*aside));
-                delay.encode(&mut writer);
-                writer.text(reason);
-            }
-            CursorChange::Hold { member, session_ms } => {
-                begin(tag(HOLD));
-                writer.u128(member.get());
-                writer.varint(u64::from(*session_ms));
-            }
-            CursorChange::Reopen => begin(tag(REOPEN)),
-            CursorChange::Reset { next, generation } => {
-                begin(tag(RESET));
-                writer.varint(next.get());
-                writer.varint(u64::from(generation.get()));
-            }
-            CursorChange::End => begin(tag(END)),
-        }
+        writer.u8(change.tag());
+        writer.varint(u64::from(group.get()));
+        encode_change(change, &mut writer);
     }
     writer.into_bytes()
+}
+
+fn encode_change(change: &CursorChange, writer: &mut Writer) {
+    match change {
+        CursorChange::Begin { next } => writer.varint(next.get()),
+        CursorChange::Own {
+            generation,
+            member,
+            session_ms,
+        } => {
+            writer.varint(u64::from(generation.get()));
+            writer.u128(member.get());
+            writer.varint(u64::from(*session_ms));
+        }
+        CursorChange::Settle { from, runs } => {
+            writer.varint(from.get());
+            writer.count(runs.len());
+            for (gap, length) in runs {
+                writer.varint(u64::from(*gap));
+                writer.varint(u64::from(*length));
+            }
+        }
+        CursorChange::Fail {
+            offset,
+            attempts,
+            aside,
+            delay,
+            reason,
+        } => {
+            writer.varint(offset.get());
+            writer.varint(u64::from(*attempts));
+            writer.u8(u8::from(*aside));
+            delay.encode(writer);
+            writer.text(reason);
+        }
+        CursorChange::Hold { member, session_ms } => {
+            writer.u128(member.get());
+            writer.varint(u64::from(*session_ms));
+        }
+        CursorChange::Reset { next, generation } => {
+            writer.varint(next.get());
+            writer.varint(u64::from(generation.get()));
+        }
+        CursorChange::Reopen | CursorChange::End => {}
+        CursorChange::Park {
+            offset,
+            attempts,
+            reason,
+        } => {
+            writer.varint(offset.get());
+            writer.varint(u64::from(*attempts));
+            writer.text(reason);
+        }
+        CursorChange::Lease {
+            offset,
+            attempt,
+            time,
+        } => {
+            writer.varint(offset.get());
+            writer.varint(u64::from(*attempt));
+            time.encode(writer);
+        }
+        CursorChange::Defer { block, due_us } => {
+            writer.varint(*block);
+            writer.varint(*due_us);
+        }
+    }
 }
 
 /// Decodes the content of a control record.
@@ -221,6 +289,22 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
             session_ms: reader.varint_u32()?,
         },
         REOPEN => CursorChange::Reopen,
+        PARK => CursorChange::Park {
+            offset: Offset::new(reader.varint()?),
+            attempts: reader.varint_u32()?,
+            reason: reader
+                .text("bytes of a reason", REASON_BYTES_MAX)?
+                .to_owned(),
+        },
+        LEASE => CursorChange::Lease {
+            offset: Offset::new(reader.varint()?),
+            attempt: reader.varint_u32()?,
+            time: RetryDelay::decode(reader)?,
+        },
+        DEFER => CursorChange::Defer {
+            block: reader.varint()?,
+            due_us: reader.varint()?,
+        },
         _ => return Err(CodecError::Invalid("unknown change of a cursor")),
     })
 }

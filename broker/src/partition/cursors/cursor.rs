@@ -12,6 +12,9 @@ use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
 use crate::partition::cursors::change::CursorChange;
 use crate::partition::cursors::change::RetryDelay;
+use crate::partition::cursors::details::BLOCK;
+use crate::partition::cursors::details::CursorDetails;
+use crate::partition::cursors::details::ParkReason;
 use crate::partition::cursors::offset_set::OffsetSet;
 
 /// How many failed records a cursor remembers.
@@ -37,6 +40,7 @@ pub(crate) struct GroupCursor {
     aside: OffsetSet,
     /// The members that may have records of a work queue, and how long they may be silent, in milliseconds.
     holders: BTreeMap<MemberId, u32>,
+    pub(super) details: CursorDetails,
 }
 
 /// The failed attempts to handle a record.
@@ -109,6 +113,11 @@ impl GroupCursor {
             .map(|(offset, failure)| (*offset, *failure))
     }
 
+    /// Whether the failures of further records are not stored.
+    pub(crate) fn is_full_of_failures(&self) -> bool {
+        self.failed.len() >= FAILED_MAX
+    }
+
     /// The number of records that were set aside.
     pub(crate) fn aside(&self) -> u64 {
         self.aside.len()
@@ -117,6 +126,22 @@ impl GroupCursor {
     /// The records that were set aside.
     pub(crate) fn aside_ranges(&self) -> impl Iterator<Item = (Offset, Offset)> + '_ {
         self.aside.ranges()
+    }
+
+    /// Why a record was parked, if that is stored.
+    pub(crate) fn park_reason(&self, offset: Offset) -> Option<&ParkReason> {
+        self.details.reasons.get(&offset)
+    }
+
+    /// Whether a program with a receipt has a record of [`Self::failed`], and may answer until its delay is over.
+    pub(crate) fn is_leased(&self, offset: Offset) -> bool {
+        self.details.leases.contains(&offset)
+    }
+
+    /// The blocks whose open records are all delayed, with the earliest time of each.
+    pub(crate) fn deferred(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
+        let deferred = self.details.deferred.iter();
+        deferred.map(|(block, due_us)| (*block, *due_us))
     }
 
     /// The members that may have records of a work queue.
@@ -146,6 +171,10 @@ impl GroupCursor {
                 for (start, end) in offset_ranges(from, &runs) {
                     self.settle(start, end);
                 }
+                if !self.details.deferred.is_empty() {
+                    let passed = Offset::new(self.next().get() / BLOCK * BLOCK);
+                    self.details.undefer(Offset::ZERO, passed);
+                }
             }
             CursorChange::Fail {
                 offset,
@@ -153,28 +182,24 @@ impl GroupCursor {
                 aside: false,
                 delay,
                 ..
-            } => self.fail(offset, FailedAttempts { attempts, delay }),
-            CursorChange::Fail { offset, .. } => {
-                self.settle(offset, offset.next());
-                self.aside.insert(offset, offset.next());
-            }
-            CursorChange::Hold {
-                member,
-                session_ms: 0,
+            } => self.fail(offset, FailedAttempts { attempts, delay }, false),
+            CursorChange::Fail { offset, .. } => self.park(offset),
+            CursorChange::Park {
+                offset,
+                attempts,
+                reason,
             } => {
-                self.holders.remove(&member);
+                self.park(offset);
+                self.details.park(offset, ParkReason { attempts, reason });
             }
-            CursorChange::Hold { member, session_ms } => {
-                if self.holders.len() < HOLDERS_MAX || self.holders.contains_key(&member) {
-                    self.holders.insert(member, session_ms);
-                }
-            }
-            CursorChange::Reopen => {
-                for (start, end) in std::mem::take(&mut self.aside).ranges() {
-                    self.open.insert(start, end);
-                    self.passed = self.owner().is_some();
-                }
-            }
+            CursorChange::Lease {
+                offset,
+                attempt: attempts,
+                time: delay,
+            } => self.fail(offset, FailedAttempts { attempts, delay }, true),
+            CursorChange::Defer { block, due_us } => self.details.defer(block, due_us),
+            CursorChange::Hold { member, session_ms } => self.hold(member, session_ms),
+            CursorChange::Reopen => self.reopen(),
             CursorChange::Reset { next, generation } => {
                 if generation > self.generation {
                     *self = Self {
@@ -190,7 +215,32 @@ impl GroupCursor {
         }
     }
 
+    fn hold(&mut self, member: MemberId, session_ms: u32) {
+        if session_ms == 0 {
+            self.holders.remove(&member);
+            return;
+        }
+        if self.holders.len() < HOLDERS_MAX || self.holders.contains_key(&member) {
+            self.holders.insert(member, session_ms);
+        }
+    }
+
+    fn park(&mut self, offset: Offset) {
+        self.settle(offset, offset.next());
+        self.aside.insert(offset, offset.next());
+    }
+
+    fn reopen(&mut self) {
+        for (start, end) in std::mem::take(&mut self.aside).ranges() {
+            self.open.insert(start, end);
+            self.details.undefer(start, end);
+            self.passed = self.owner().is_some();
+        }
+        self.details.reasons.clear();
+    }
+
     fn settle(&mut self, start: Offset, end: Offset) {
+        self.details.settle(start, end);
         if start > self.reach {
             self.open.insert(self.reach, start);
         }
@@ -203,7 +253,7 @@ impl GroupCursor {
         }
     }
 
-    fn fail(&mut self, offset: Offset, failure: FailedAttempts) {
+    fn fail(&mut self, offset: Offset, failure: FailedAttempts, is_lease: bool) {
         // An answer that comes late must not open a record again.
         if offset < self.reach && !self.open.contains(offset) {
             return;
@@ -212,6 +262,10 @@ impl GroupCursor {
             let known = self.failed.entry(offset).or_default();
             known.attempts = failure.attempts.max(known.attempts);
             known.delay = failure.delay;
+            match is_lease {
+                true => self.details.leases.insert(offset),
+                false => self.details.leases.remove(&offset),
+            };
         }
     }
 
@@ -221,6 +275,8 @@ impl GroupCursor {
         self.reach = self.reach.min(from);
         drop(self.failed.split_off(&from));
         self.aside.remove(from, Offset::new(u64::MAX));
+        self.details.settle(from, Offset::new(u64::MAX));
+        self.details.undefer(from, Offset::new(u64::MAX));
     }
 
     pub(super) fn encode(&self, writer: &mut Writer) {
@@ -255,6 +311,7 @@ impl GroupCursor {
             failed: decode_failed(reader)?,
             aside: OffsetSet::decode(reader)?,
             holders: decode_holders(reader)?,
+            details: CursorDetails::default(),
         })
     }
 }

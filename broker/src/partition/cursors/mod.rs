@@ -6,6 +6,7 @@
 
 mod change;
 mod cursor;
+mod details;
 mod offset_set;
 
 use std::collections::BTreeMap;
@@ -21,8 +22,11 @@ pub(crate) use crate::partition::cursors::change::CursorChange;
 pub(crate) use crate::partition::cursors::change::RetryDelay;
 use crate::partition::cursors::change::decode_changes;
 pub(crate) use crate::partition::cursors::change::encode_changes;
+pub(crate) use crate::partition::cursors::cursor::FAILED_MAX;
 pub(crate) use crate::partition::cursors::cursor::GroupCursor;
 pub(crate) use crate::partition::cursors::cursor::HOLDERS_MAX;
+pub(crate) use crate::partition::cursors::details::BLOCK;
+use crate::partition::cursors::details::CursorDetails;
 
 /// How many consumer groups may have a cursor in one partition.
 pub(crate) const CURSORS_MAX: usize = 1_000;
@@ -104,6 +108,26 @@ impl Cursors {
         }
         Ok(cursors)
     }
+
+    /// Whether a cursor has something that only feature level 3 stores.
+    pub(crate) fn has_details(&self) -> bool {
+        let mut cursors = self.by_group.values();
+        cursors.any(|cursor| cursor.details != CursorDetails::default())
+    }
+
+    /// Encodes the details of all cursors, in the order of [`Self::encode`].
+    pub(crate) fn encode_details(&self, writer: &mut Writer) {
+        for cursor in self.by_group.values() {
+            cursor.details.encode(writer);
+        }
+    }
+
+    pub(crate) fn decode_details(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        for cursor in self.by_group.values_mut() {
+            cursor.details = CursorDetails::decode(reader, FAILED_MAX)?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -160,6 +184,18 @@ mod tests {
                 session_ms,
             }),
             Just(CursorChange::Reopen),
+            (offset(), 1_u32..20).prop_map(|(offset, attempts)| CursorChange::Park {
+                offset,
+                attempts,
+                reason: "it failed".to_owned(),
+            }),
+            (offset(), 1_u32..20).prop_map(|(offset, attempt)| CursorChange::Lease {
+                offset,
+                attempt,
+                time: RetryDelay::default(),
+            }),
+            (0_u64..6, any::<u64>())
+                .prop_map(|(block, due_us)| CursorChange::Defer { block, due_us }),
             Just(CursorChange::End),
         ]
     }
@@ -177,9 +213,11 @@ mod tests {
                 restored.apply(&record).unwrap();
                 let mut writer = Writer::default();
                 cursors.encode(&mut writer);
+                cursors.encode_details(&mut writer);
                 let bytes = writer.into_bytes();
                 let mut reader = Reader::new(&bytes);
                 restored = Cursors::decode(&mut reader).unwrap();
+                restored.decode_details(&mut reader).unwrap();
                 prop_assert_eq!(reader.finish(), Ok(()));
                 prop_assert_eq!(&restored, &cursors);
             }
@@ -262,7 +300,22 @@ mod tests {
                 reason: String::new(),
             };
             apply(0, failure);
+            let (attempts, reason) = (1, String::new());
+            apply(
+                1,
+                CursorChange::Park {
+                    offset,
+                    attempts,
+                    reason,
+                },
+            );
+            let (block, due_us) = (number.into(), 1);
+            apply(1, CursorChange::Defer { block, due_us });
         }
+        let second = cursors.get(group(1)).unwrap();
+        assert_eq!(second.deferred().count(), details::DEFERRED_MAX);
+        assert_eq!(second.details.reasons.len(), details::REASONS_MAX);
+        assert!(second.park_reason(Offset::new(19_999)).is_some());
         let first = cursors.get(group(0)).unwrap();
         assert_eq!(
             (
@@ -270,12 +323,67 @@ mod tests {
                 first.holders().count(),
                 first.failed().count()
             ),
-            (CURSORS_MAX, HOLDERS_MAX, cursor::FAILED_MAX)
+            (CURSORS_MAX, HOLDERS_MAX, FAILED_MAX)
         );
         let mut writer = Writer::default();
         cursors.encode(&mut writer);
-        let restored = Cursors::decode(&mut Reader::new(&writer.into_bytes()));
-        assert_eq!(restored, Ok(cursors));
+        cursors.encode_details(&mut writer);
+        let bytes = writer.into_bytes();
+        let mut reader = Reader::new(&bytes);
+        let mut restored = Cursors::decode(&mut reader).unwrap();
+        restored.decode_details(&mut reader).unwrap();
+        assert_eq!(restored, cursors);
+    }
+
+    #[test]
+    fn details_have_stable_bytes_and_need_level_three() {
+        let (at, time) = (
+            Offset::new,
+            RetryDelay {
+                since_us: 5,
+                delay_ms: 6,
+            },
+        );
+        let changes = [
+            CursorChange::Begin { next: at(0) },
+            CursorChange::Fail {
+                offset: at(1),
+                attempts: 2,
+                aside: true,
+                delay: time,
+                reason: "no".to_owned(),
+            },
+            CursorChange::Lease {
+                offset: at(3),
+                attempt: 4,
+                time,
+            },
+            CursorChange::Defer {
+                block: 7,
+                due_us: 8,
+            },
+        ];
+        let stored = |level| {
+            let changes = changes
+                .iter()
+                .filter_map(|change| Some((group(1), change.clone().at_level(level)?)));
+            let record = encode_changes(&changes.collect::<Vec<_>>());
+            let mut cursors = Cursors::default();
+            cursors.apply(&record).unwrap();
+            (record, cursors)
+        };
+        assert!(!stored(2).1.has_details());
+        let (record, cursors) = stored(3);
+        assert_eq!(
+            record,
+            b"\x01\x04\x01\x01\0\x09\x01\x01\x02\x02no\x0a\x01\x03\x04\x05\x06\x0b\x01\x07\x08"
+        );
+        let mut writer = Writer::default();
+        cursors.encode_details(&mut writer);
+        assert_eq!(
+            writer.into_bytes(),
+            b"\x01\x01\x02\x02no\x01\x03\x01\x07\x08"
+        );
     }
 
     #[test]

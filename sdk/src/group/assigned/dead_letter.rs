@@ -5,16 +5,13 @@
 use std::sync::Arc;
 
 use quorate_protocol::GroupSettings;
-use quorate_protocol::MessageId;
 
 use crate::error::Error;
-use crate::error::Result;
 use crate::group::assigned::Assigned;
+use crate::group::letter::FailedDelivery;
+use crate::group::letter::without_letter;
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
-use crate::level::AckLevel;
-use crate::message::Message;
-use crate::producer::Publish;
 
 /// Where records go after their last attempt.
 #[derive(Debug, Clone)]
@@ -56,48 +53,27 @@ impl DeadLetter {
     }
 }
 
-/// The copy of a record. Its id is made from the record's place, so that a repeated copy is a duplicate.
-fn copy(group: &str, delivered: &Delivered, reason: &str) -> Message {
-    let record = &delivered.record;
-    let (topic, partition) = delivered.partition;
-    let place = format!("{group}\n{topic}\n{partition}\n{}", record.offset);
-    let mut message = Message {
-        value: record.value.clone(),
-        key: record.key.clone(),
-        ..Message::default()
-    };
-    for (name, value) in record.headers.iter() {
-        message = match value {
-            Some(value) => message.header(name, value.clone()),
-            None => message.header_without_value(name),
-        };
-    }
-    let from = format!("{}/{partition}@{}", record.topic, record.offset);
-    message
-        .id(MessageId::hash(place))
-        .header("quorate-from", from)
-        .header("quorate-group", group.to_owned())
-        .header("quorate-attempts", delivered.attempt.to_string())
-        .header("quorate-why", reason.to_owned())
-}
-
 impl Assigned {
     /// The dead-letter topic, if it `may_matter`: most records do without this lock.
     fn dead_letter(&self, may_matter: bool) -> Option<DeadLetter> {
         may_matter.then(|| self.dead_letter.lock().clone())?
     }
 
-    /// Takes the program's answer for a record.
-    pub(crate) fn take_answer(self: &Arc<Self>, delivered: Delivered, answer: Answer) {
+    /// Takes the program's answer for a record. Returns false if it has no effect.
+    pub(crate) fn take_answer(self: &Arc<Self>, delivered: Delivered, answer: Answer) -> bool {
         let dead_letter = self.dead_letter(!matches!(answer, Answer::Done));
         let dead = dead_letter.and_then(|dead_letter| {
             let reason = dead_letter.reason(&delivered, &answer)?;
             Some((dead_letter.topic, reason))
         });
-        match dead {
-            Some((topic, reason)) => self.publish_dead_letter(delivered, &topic, reason),
-            None => self.answer(&delivered, answer),
-        }
+        let Some((topic, reason)) = dead else {
+            return self.answer(&delivered, answer, true);
+        };
+        let now = self.core.clock.monotonic();
+        self.state
+            .lock()
+            .note_outcome(&delivered, &answer, now, &self.name);
+        self.publish_dead_letter(delivered, topic, reason)
     }
 
     /// Publishes a record whose last attempt has failed before this member got it. Otherwise gives it back.
@@ -111,42 +87,43 @@ impl Assigned {
         };
         delivered.attempt -= 1;
         let reason = "the last attempt had no answer, or its member ended".to_owned();
-        self.publish_dead_letter(delivered, &dead_letter.topic, reason);
+        self.publish_dead_letter(delivered, dead_letter.topic, reason);
         None
     }
 
-    /// Publishes a record in the background. Until then, the program counts as having it.
+    /// Publishes a record in the background, on the client's runtime. Until then, the program counts as having it. Returns false if
+    /// it has it no longer.
     fn publish_dead_letter(
         self: &Arc<Self>,
         delivered: Delivered,
-        topic: &Arc<str>,
+        topic: Arc<str>,
         reason: String,
-    ) {
-        let (assigned, topic) = (Arc::clone(self), Arc::clone(topic));
-        self.core.tracker.spawn(async move {
-            // Another member has the record now, and publishes it if necessary.
-            if !assigned.owns(&delivered) {
-                return;
-            }
-            let copy = copy(&assigned.name, &delivered, &reason);
-            let answer = match assigned.publish(&topic, copy).await {
-                Ok(()) => Answer::Done,
-                Err(error) => {
-                    let (group, offset) = (&assigned.name, delivered.record.offset);
-                    tracing::warn!(group, %topic, %offset, %error, "record set aside without a copy in the dead-letter topic");
-                    let reason = format!("{reason}; no copy in {topic}: {error}");
-                    Answer::Reject { reason }
-                }
+    ) -> bool {
+        match self.state.lock().begun(&delivered) {
+            Some(owned) => owned.progress.begin_copy(delivered.record.offset),
+            None => return false,
+        }
+        let (assigned, handle) = (Arc::clone(self), self.handle.upgrade());
+        self.core.spawn(async move {
+            let failed = FailedDelivery {
+                group: &assigned.name,
+                record: &delivered.record,
+                topic_id: delivered.partition.0,
+                attempts: delivered.attempt,
+                reason: &reason,
             };
-            assigned.answer(&delivered, answer);
+            let published = match handle {
+                Some(handle) => failed.publish(&handle, &topic).await,
+                None => Err(Error::closed("client")),
+            };
+            let answer = published.map_or_else(
+                |error| Answer::Reject {
+                    reason: without_letter(&assigned.name, &topic, &reason, &error),
+                },
+                |()| Answer::Done,
+            );
+            assigned.answer(&delivered, answer, false);
         });
-    }
-
-    async fn publish(&self, topic: &str, message: Message) -> Result<()> {
-        let handle = self.handle.upgrade();
-        let handle = handle.ok_or_else(|| Error::closed("client"))?;
-        let publish = Publish::new(&handle, topic, message).ack(AckLevel::Quorum);
-        publish.await?;
-        Ok(())
+        true
     }
 }

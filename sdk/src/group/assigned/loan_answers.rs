@@ -32,7 +32,8 @@ impl Assigned {
         let mut state = self.state.lock();
         let state = &mut *state;
         let key = Self::key_of(state, broker, answered.assignment);
-        let Some(owned) = key.and_then(|key| state.partitions.get_mut(&key)) else {
+        let Some((key, owned)) = key.and_then(|key| Some((key, state.partitions.get_mut(&key)?)))
+        else {
             return;
         };
         for offset in answered.extended.iter() {
@@ -44,13 +45,14 @@ impl Assigned {
         }
         let passed = answered.passed.iter().map(|offset| (*offset, true));
         let failed = answered.failed.iter().map(|offset| (*offset, false));
-        let mut settled = 0;
-        for (offset, passed) in passed.chain(failed) {
-            settled += usize::from(owned.progress.answered_elsewhere(offset, passed));
-        }
-        state.in_flight = state.in_flight.saturating_sub(settled);
-        for _ in 0..settled {
-            state.pace.add(now);
+        let settled = passed
+            .chain(failed)
+            .filter(|(offset, passed)| owned.answered_elsewhere(*offset, *passed));
+        let settled: Vec<_> = settled.collect();
+        state.in_flight = state.in_flight.saturating_sub(settled.len());
+        state.pace.add_many(now, settled.len());
+        for (offset, _) in settled {
+            state.finished(now, key, Some(offset), false);
         }
         state.add_work(broker);
         self.signals.wake();

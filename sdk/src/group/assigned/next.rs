@@ -3,16 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::DELIVER_AT_HEADER;
+
 use crate::group::assigned::Assigned;
+use crate::group::assigned::state::Ending;
+use crate::group::assigned::turns::earliest;
+use crate::group::outage::Trial;
 use crate::group::owned::Delivered;
 use crate::group::owned::NextDelivery;
+use crate::group::owned::Wanted;
 use crate::group::progress::Answer;
-use crate::message::DELIVER_AT;
+
+/// By how much this clock may be behind that of a broker that keeps the time of delayed records.
+const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
 /// How much too early it is for a record.
 fn early(delivered: &Delivered, now_us: u64) -> Option<Duration> {
     let headers = &delivered.record.headers;
-    let time = std::str::from_utf8(headers.get(DELIVER_AT)?).ok()?;
+    let time = std::str::from_utf8(headers.get(DELIVER_AT_HEADER)?).ok()?;
     let due = time.parse::<u64>().ok()?.checked_sub(now_us)?;
     Some(Duration::from_micros(due)).filter(|wait| !wait.is_zero())
 }
@@ -29,21 +37,84 @@ impl Assigned {
                 let now = self.core.clock.wall_micros();
                 if delivered.record.is_expired(now) {
                     if !self.core.expiry(&delivered.record.topic).deletes {
-                        self.answer(&delivered, Answer::Done);
+                        self.answer(&delivered, Answer::Done, false);
                         continue;
                     }
                     delivered.record.value = None;
                 }
                 if let Some(wait) = early(&delivered, now)
-                    && self.is_work_queue()
+                    && self.is_too_early(&delivered, wait)
                 {
-                    self.answer(&delivered, Answer::Early { wait });
+                    self.answer(&delivered, Answer::Early { wait }, false);
                     continue;
                 }
             }
             if let Some(delivered) = self.keep_from_program(delivered) {
                 return NextDelivery::Item(Ok(delivered));
             }
+        }
+    }
+
+    /// Whether a work queue has to get a record back whose time is `wait` ahead. A broker of version 0.2 sends such records.
+    fn is_too_early(&self, delivered: &Delivered, wait: Duration) -> bool {
+        let mut state = self.state.lock();
+        let broker = state.kept(delivered).map(|owned| owned.broker);
+        let session = broker.and_then(|broker| state.brokers.get(&broker));
+        let keeps_time = session.is_some_and(|session| session.knows_failing_jobs);
+        state.is_work_queue() && (!keeps_time || wait > CLOCK_MARGIN)
+    }
+
+    /// The next record, of the partition whose turn it is.
+    fn next_delivery(&self, one: bool) -> NextDelivery {
+        let now = self.core.clock.monotonic();
+        let mut state = self.state.lock();
+        let state = &mut *state;
+        if let Ending::Failed(error) = &state.ending {
+            let error = error.clone();
+            state.ending = Ending::Ended(Some(error.clone()));
+            return NextDelivery::Item(Err(error));
+        }
+        if matches!(state.ending, Ending::Ended(_)) {
+            return NextDelivery::Ended;
+        }
+        state.offered = None;
+        if state.in_flight >= self.options.in_flight_max() {
+            return NextDelivery::Wait(None);
+        }
+        let mut retry_at = None;
+        if state.outage.is_open() {
+            let can_choose = !state.is_work_queue()
+                || state
+                    .brokers
+                    .values()
+                    .any(|broker| broker.knows_failing_jobs);
+            match state
+                .outage
+                .trial(now, can_choose && state.rules.attempts_max != 1)
+            {
+                _ if state.in_flight > 0 => return NextDelivery::Wait(None),
+                Trial::Pause(until) => return NextDelivery::Wait(Some(until)),
+                Trial::Untried(until) => retry_at = Some(until),
+                Trial::Any => {}
+            }
+        }
+        let wanted = Wanted {
+            one,
+            untried: retry_at.is_some(),
+        };
+        let waiting = state.guard.waiting.take();
+        let next = match waiting.map(|key| state.next_of(key, now, wanted)) {
+            Some(NextDelivery::Item(item)) => NextDelivery::Item(item),
+            _ if state.has_priority => state.next_by_priority(now, wanted, self.options.lent_max()),
+            _ => state.next_in_turn(now, wanted),
+        };
+        match next {
+            NextDelivery::Item(Ok(delivered)) => state.hand_out(delivered, now),
+            NextDelivery::Wait(wake) => {
+                state.starve(wanted.untried);
+                NextDelivery::Wait(earliest(wake, retry_at))
+            }
+            next => next,
         }
     }
 }

@@ -8,12 +8,19 @@ use quorate_protocol::Assign;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupOrder;
+use quorate_protocol::LentRecord;
+use quorate_protocol::Offset;
+use quorate_protocol::Suspects;
 use quorate_protocol::Term;
 use quorate_protocol::TopicPatterns;
 use tokio::sync::Notify;
 
 use crate::error::Error;
 use crate::error::Result;
+use crate::group::crash_guard::Candidate;
+use crate::group::crash_guard::CrashGuard;
+use crate::group::notice_queue::NoticeQueue;
+use crate::group::notice_queue::PartitionChange;
 use crate::group::outage::FAILURES_MAX;
 use crate::group::outage::Outage;
 use crate::group::owned::BrokerSession;
@@ -22,6 +29,7 @@ use crate::group::owned::NextDelivery;
 use crate::group::owned::OwnedPartition;
 use crate::group::owned::PartitionKey;
 use crate::group::owned::PartitionSource;
+use crate::group::owned::Wanted;
 use crate::group::owned::lost;
 use crate::group::pace::Pace;
 use crate::group::priority::TopicPriority;
@@ -44,6 +52,17 @@ pub(super) struct AssignedState {
     pub(super) collecting: Pace,
     /// Whether the program waits for a record of a work queue.
     pub(super) starving: bool,
+    /// Since when records are there for a program that waited, and has not asked again.
+    pub(super) offered: Option<Duration>,
+    /// Whether the program has stopped waiting.
+    pub(super) is_standby: bool,
+    /// Whether it waits for a record that has not failed.
+    pub(super) wants_untried: bool,
+    pub(super) guard: CrashGuard,
+    /// None unless the program reads notices.
+    pub(super) notices: Option<NoticeQueue>,
+    /// Whether the program has crashed.
+    pub(super) is_aborted: bool,
     pub(super) outage: Outage,
     /// Records that the program has.
     pub(super) in_flight: usize,
@@ -82,6 +101,12 @@ impl AssignedState {
             pace: Pace::default(),
             collecting: Pace::default(),
             starving: false,
+            offered: None,
+            is_standby: false,
+            wants_untried: false,
+            guard: CrashGuard::default(),
+            notices: None,
+            is_aborted: false,
             outage: Outage::default(),
             in_flight: 0,
             turn: None,
@@ -133,20 +158,34 @@ impl AssignedState {
             term,
             suspended_until: None,
             skipped: false,
+            is_noticed: false,
+            notice: None,
+            commit_by: Duration::ZERO,
         };
         self.partitions
             .insert((assign.topic, assign.partition), owned);
     }
 
     /// Notices when the program cannot handle any record.
-    pub(super) fn note_outcome(&mut self, answer: &Answer, now: Duration, group: &str) {
+    pub(super) fn note_outcome(
+        &mut self,
+        delivered: &Delivered,
+        answer: &Answer,
+        now: Duration,
+        group: &str,
+    ) {
         match answer {
             Answer::Done | Answer::Reject { .. } => self.outage.succeeded(),
             Answer::Retry { delay: None, .. } => {
-                if self.outage.failed(now) {
+                let is_cheap = delivered.attempt == 1 && self.rules.attempts_max != 1;
+                if self.outage.failed(
+                    now,
+                    (delivered.partition, delivered.record.offset),
+                    is_cheap,
+                ) {
                     tracing::warn!(
                         group,
-                        "{FAILURES_MAX} records failed in a row; will try one at a time until one succeeds"
+                        "{FAILURES_MAX} different records failed in a row; will try one at a time until one succeeds"
                     );
                 }
             }
@@ -162,7 +201,16 @@ impl AssignedState {
         (owned.period == delivered.period).then_some(owned)
     }
 
-    /// The same, if no other member can have the partition.
+    /// The same, if the program still has the record from this delivery.
+    pub(super) fn begun(&mut self, delivered: &Delivered) -> Option<&mut OwnedPartition> {
+        let owned = self.kept(delivered)?;
+        owned
+            .progress
+            .has(delivered.record.offset, delivered.serial)
+            .then_some(owned)
+    }
+
+    /// As [`Self::kept`], if no other member can have the partition.
     pub(super) fn owned(
         &mut self,
         delivered: &Delivered,
@@ -175,7 +223,12 @@ impl AssignedState {
     }
 
     /// The next record of one partition.
-    pub(super) fn next_of(&mut self, key: PartitionKey, now: Duration, one: bool) -> NextDelivery {
+    pub(super) fn next_of(
+        &mut self,
+        key: PartitionKey,
+        now: Duration,
+        wanted: Wanted,
+    ) -> NextDelivery {
         let Some(owned) = self.partitions.get_mut(&key) else {
             return NextDelivery::Wait(None);
         };
@@ -183,30 +236,101 @@ impl AssignedState {
         if owned.valid_until(session) <= now {
             return NextDelivery::Wait(None);
         }
-        let step = owned.next(key, now, one);
+        let step = owned.next(key, now, wanted);
         let (broker, skipped) = (owned.broker, std::mem::take(&mut owned.skipped));
         if skipped {
             self.add_work(broker);
         }
-        match &step {
-            NextDelivery::Item(Ok(_)) => {
-                self.in_flight += 1;
-                self.begin_lent(now);
-            }
-            // A gap counts as done, which the broker has to know.
-            NextDelivery::Item(Err(_)) => self.add_work(broker),
-            NextDelivery::Wait(_) | NextDelivery::Ended => {}
+        // A gap counts as done, which the broker has to know.
+        if matches!(step, NextDelivery::Item(Err(_))) {
+            self.add_work(broker);
         }
         step
     }
 
-    /// Whether a caller waits for a confirmation of this broker, or the broker for a partition.
+    /// A broker names records that a member may have had when it crashed.
+    pub(super) fn add_suspects(&mut self, key: PartitionKey, suspects: &[Suspects], now: Duration) {
+        for suspects in suspects {
+            self.guard
+                .allow(now, Duration::from_millis(u64::from(suspects.wait_ms)));
+            if let Some(owned) = self.partitions.get_mut(&key) {
+                owned.progress.add_suspects(suspects);
+            }
+        }
+    }
+
+    /// A record as the crash guard sees it.
+    pub(super) fn candidate(
+        &self,
+        partition: PartitionKey,
+        (offset, attempt): (Offset, u32),
+    ) -> Option<Candidate> {
+        let owned = self.partitions.get(&partition)?;
+        let session = self.brokers.get(&owned.broker);
+        let number = owned
+            .progress
+            .number
+            .filter(|_| session.is_some_and(|session| session.knows_failing_jobs));
+        Some(Candidate {
+            partition,
+            record: LentRecord { offset, attempt },
+            assignment: number.map(|number| (owned.broker, number)),
+            suspicion: owned.progress.suspicion(offset),
+        })
+    }
+
+    /// Gives a record to the program, or puts it back until a broker knows what the program has.
+    pub(super) fn hand_out(&mut self, delivered: Delivered, now: Duration) -> NextDelivery {
+        let record = (delivered.record.offset, delivered.attempt);
+        if !self.guard.is_passive()
+            && let Some(candidate) = self.candidate(delivered.partition, record)
+            && let Err(until) = self.guard.admit(now, candidate, self.in_flight)
+            && let Some(owned) = self.partitions.get_mut(&delivered.partition)
+        {
+            owned.progress.put_back(delivered.record);
+            self.send_announcements();
+            return NextDelivery::Wait(Some(until));
+        }
+        self.in_flight += 1;
+        self.begin_lent(now);
+        NextDelivery::Item(Ok(delivered))
+    }
+
+    /// The program has a record no longer; see [`CrashGuard::finished`].
+    pub(super) fn finished(
+        &mut self,
+        now: Duration,
+        partition: PartitionKey,
+        offset: Option<Offset>,
+        has_failed: bool,
+    ) {
+        if !self.guard.is_passive() {
+            self.guard.finished(now, partition, offset, has_failed);
+            self.send_announcements();
+        }
+    }
+
+    pub(super) fn send_announcements(&mut self) {
+        for broker in self.guard.unsent() {
+            self.brokers.entry(broker).or_default().hurry();
+        }
+    }
+
+    /// Whether a caller waits for a confirmation of this broker, or the broker for a partition or an announcement. A program
+    /// may exit after a failure, so that is urgent too where answers wait for long.
     pub(super) fn is_urgent(&self, broker: BrokerId) -> bool {
         let mut owned = self
             .partitions
             .values()
             .filter(|owned| owned.broker == broker);
-        owned.any(|owned| owned.progress.is_waited_for() || owned.progress.recalled)
+        let waits_long = !self.is_work_queue();
+        let is_urgent = |progress: &PartitionProgress| {
+            progress.is_waited_for()
+                || progress.recalled
+                || (waits_long && progress.has_unsent_failures())
+        };
+        owned.any(|owned| is_urgent(&owned.progress))
+            || self.guard.unsent().any(|other| other == broker)
     }
 
     pub(super) fn add_work(&mut self, broker: BrokerId) {
@@ -235,6 +359,10 @@ impl AssignedState {
             return;
         };
         self.in_flight = self.in_flight.saturating_sub(owned.progress.delivered());
+        self.guard.forget(key);
+        if let Some(notices) = self.notices.as_mut().filter(|_| owned.is_noticed) {
+            notices.push(key, &owned.topic, PartitionChange::Lost);
+        }
         let place = format!("{}/{}", owned.topic, key.1);
         owned.progress.lose(&lost(&place));
     }

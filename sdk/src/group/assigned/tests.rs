@@ -9,6 +9,8 @@ use quorate_protocol::TopicId;
 use super::*;
 use crate::group::outage::FAILURES_MAX;
 use crate::group::owned::BrokerSession;
+use crate::group::owned::Delivered;
+use crate::group::progress::Answer;
 use crate::record::Record;
 
 const BROKER: BrokerId = BrokerId::new(1);
@@ -90,6 +92,7 @@ fn records_from_before_a_loss_are_not_owned_again() {
         attempt: 1,
         partition: PARTITION,
         period,
+        serial: 1,
     };
     let before = delivered(own(&mut state));
     assert!(state.owned(&before, now).is_some());
@@ -111,19 +114,26 @@ fn failures_in_a_row_end_with_one_record_at_a_time() {
         delay,
         reason: String::new(),
     };
-    for _ in 1..FAILURES_MAX {
-        state.note_outcome(&failure(None), now, "g");
+    let record = |offset: u32| Delivered {
+        record: Record::sample(offset.into()),
+        attempt: 1,
+        partition: PARTITION,
+        period: 1,
+        serial: 1,
+    };
+    for offset in 1..FAILURES_MAX {
+        state.note_outcome(&record(offset), &failure(None), now, "g");
         // The program has chosen the time: it is able to work.
-        state.note_outcome(&failure(Some(now)), now, "g");
+        state.note_outcome(&record(offset + 100), &failure(Some(now)), now, "g");
         // Only the program that had this record may have ended.
-        state.note_outcome(&Answer::Overdue, now, "g");
+        state.note_outcome(&record(offset + 200), &Answer::Overdue, now, "g");
     }
-    assert_eq!(state.outage.next_trial(), None);
-    state.note_outcome(&failure(None), now, "g");
-    assert!(state.outage.next_trial().is_some_and(|at| at > now));
+    assert!(!state.outage.is_open());
+    state.note_outcome(&record(0), &failure(None), now, "g");
+    assert!(state.outage.is_open());
     let reason = String::new();
-    state.note_outcome(&Answer::Reject { reason }, now, "g");
-    assert_eq!(state.outage.next_trial(), None);
+    state.note_outcome(&record(0), &Answer::Reject { reason }, now, "g");
+    assert!(!state.outage.is_open());
 }
 
 #[test]
@@ -143,7 +153,7 @@ fn waiting_program_wakes_a_stream_that_has_planned_to_send() {
     let work = state.brokers[&BROKER].work.subscribe();
     state.add_work(BROKER);
     assert!(!work.has_changed().unwrap());
-    state.starve();
+    state.starve(false);
     assert!(work.has_changed().unwrap());
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::group::assigned::state::AssignedState;
 use crate::group::owned::NextDelivery;
 use crate::group::owned::PartitionKey;
+use crate::group::owned::Wanted;
 use crate::group::priority::Reserve;
 
 /// Records of one partition that are delivered before those of the next one.
@@ -13,17 +14,17 @@ const TURN: u32 = 256;
 /// With fewer records in advance, those of one broker can run out before it has sent more.
 const RESERVE_ENOUGH: usize = 64;
 
-fn earliest(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
+pub(super) fn earliest(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
     one.into_iter().chain(other).min()
 }
 
 impl AssignedState {
-    /// The next record, of one partition after the other. `one`: only of partitions of which the program has none.
-    pub(super) fn next_in_turn(&mut self, now: Duration, one: bool) -> NextDelivery {
+    /// The next record, of one partition after the other.
+    pub(super) fn next_in_turn(&mut self, now: Duration, wanted: Wanted) -> NextDelivery {
         let last = self.turn;
         if let Some((key, taken)) = last
             && taken < TURN
-            && let NextDelivery::Item(item) = self.next_of(key, now, one)
+            && let NextDelivery::Item(item) = self.next_of(key, now, wanted)
         {
             self.turn = Some((key, taken + 1));
             return NextDelivery::Item(item);
@@ -35,7 +36,7 @@ impl AssignedState {
         let keys: Vec<PartitionKey> = keys.map(|(key, _)| *key).collect();
         let mut wake = None;
         for key in keys {
-            match self.next_of(key, now, one) {
+            match self.next_of(key, now, wanted) {
                 NextDelivery::Item(item) => {
                     self.turn = Some((key, 1));
                     return NextDelivery::Item(item);
@@ -52,7 +53,7 @@ impl AssignedState {
     pub(super) fn next_by_priority(
         &mut self,
         now: Duration,
-        one: bool,
+        wanted: Wanted,
         lent_max: usize,
     ) -> NextDelivery {
         let reserve = match self.speed(now) {
@@ -72,7 +73,7 @@ impl AssignedState {
             if let Some(until) = self.priority.wait(rank, reserve, now) {
                 return NextDelivery::Wait(earliest(wake, Some(until)));
             }
-            match self.next_of(key, now, one) {
+            match self.next_of(key, now, wanted) {
                 NextDelivery::Item(item) => {
                     if let Some(owned) = self.partitions.get_mut(&key) {
                         owned.last_turn = self.priority.delivered(owned.position);

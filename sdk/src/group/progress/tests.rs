@@ -1,5 +1,6 @@
 //! The rules of one partition of a group.
 
+use quorate_protocol::ErrorCode;
 use quorate_protocol::PartitionId;
 use quorate_protocol::TopicId;
 
@@ -106,9 +107,9 @@ fn recalled_partition_is_released_after_the_last_answer() {
     progress.deliver(at(0), NOW);
     progress.recalled = true;
     assert!(!progress.may_deliver(at(1), false));
-    assert!(progress.next_request(1, false).is_none());
+    assert!(progress.next_request(1, true).is_none());
     progress.answer(at(0), Answer::Done, RULES, NOW);
-    assert!(progress.next_request(2, false).unwrap().release);
+    assert!(progress.next_request(2, true).unwrap().release);
     assert!(progress.answered(2, ErrorCode::OK));
 }
 
@@ -120,7 +121,7 @@ fn overdue_record_counts_as_failed_once() {
     progress.deliver(at(0), NOW);
     progress.deliver(at(1), NOW);
     assert!(progress.extend(at(1), NOW + seconds(5)));
-    assert_eq!(progress.begun_before(NOW + seconds(4)), [at(0)]);
+    assert_eq!(progress.begun_before(NOW + seconds(4)), [(at(0), 1)]);
     assert!(progress.answer(at(0), Answer::Overdue, RULES, NOW + seconds(4)));
     assert!(!progress.answer(at(0), Answer::Done, RULES, NOW + seconds(9)));
     assert!(!progress.extend(at(0), NOW));
@@ -153,7 +154,7 @@ fn commit_waits_for_an_earlier_record_that_was_done_later() {
     progress.answer(at(1), Answer::Done, RULES, NOW);
     assert!(progress.next_request(1, false).is_some());
     progress.answer(at(0), Answer::Done, RULES, NOW);
-    for last in progress.last_unconfirmed() {
+    for last in progress.commit() {
         drop(progress.wait_for(last));
     }
     progress.answered(1, ErrorCode::OK);
@@ -196,4 +197,62 @@ fn failure_is_not_sent_again_once_its_record_is_back() {
     progress.resume(&assign(0, &[]));
     assert_eq!(claimed(&mut progress), Some(vec![(at(0), at(3))]));
     assert!(progress.next_request(2, false).is_none());
+}
+
+#[test]
+fn rejected_records_are_never_sent_as_done() {
+    let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::Partition);
+    let count = UNSENT_MAX as u64;
+    for offset in (0..count).map(at) {
+        assert!(progress.may_deliver(offset, false));
+        progress.deliver(offset, NOW);
+        let reason = String::new();
+        progress.answer(offset, Answer::Reject { reason }, RULES, NOW);
+    }
+    assert!(!progress.may_deliver(at(count), false));
+    assert_eq!(progress.next_open(), at(count));
+    let last = progress.commit();
+    let _confirmed = progress.wait_for(last[0]);
+    let mut parked = 0;
+    while progress.is_waited_for() {
+        let request = progress.next_request(1, false).unwrap();
+        assert!(request.settled.is_empty());
+        parked += request.failed.len();
+        progress.answered(1, ErrorCode::OK);
+    }
+    assert_eq!(parked, UNSENT_MAX);
+}
+
+#[test]
+fn scattered_answers_take_several_requests() {
+    let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::Partition);
+    (0..5_000).for_each(|number| progress.skip(at(number * 2), at(number * 2 + 1)));
+    let mut sizes = Vec::new();
+    while let Some(request) = progress.next_request(1, false) {
+        sizes.push(request.settled.len());
+        progress.answered(1, ErrorCode::OK);
+    }
+    assert_eq!(sizes, [2_048, 2_048, 904]);
+    assert!(progress.is_settled(at(9_998)) && !progress.is_settled(at(9_997)));
+}
+
+#[test]
+fn program_is_not_far_ahead_of_its_first_open_record() {
+    let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::Partition);
+    progress.deliver(at(0), NOW);
+    assert!(
+        progress.may_deliver(at(SPAN_MAX - 1), false) && !progress.may_deliver(at(SPAN_MAX), false)
+    );
+}
+
+#[test]
+fn log_that_lacks_confirmed_answers_is_another_one() {
+    let progress = PartitionProgress::new(&assign(5, &[(2, 1)]), GroupOrder::Partition);
+    assert!(
+        progress.is_ahead_of(&assign(0, &[]), &[]) && progress.is_ahead_of(&assign(7, &[]), &[])
+    );
+    assert!(
+        !progress.is_ahead_of(&assign(8, &[]), &[])
+            && !progress.is_ahead_of(&assign(0, &[(7, 1)]), &[])
+    );
 }

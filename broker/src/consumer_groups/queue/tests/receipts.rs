@@ -1,5 +1,7 @@
 //! Programs that have receipts of a member's records.
 
+use std::time::Duration;
+
 use quorate_protocol::Bounded;
 use quorate_protocol::LentRecord;
 use quorate_protocol::LoansAnswered;
@@ -7,6 +9,8 @@ use quorate_protocol::MemberId;
 use quorate_protocol::SettleLoans;
 use quorate_protocol::Text;
 
+use crate::consumer_groups::events::DeadLetterWriter;
+use crate::consumer_groups::events::ReceiptAnswers;
 use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::Place;
 use crate::consumer_groups::sharing::Sharing;
@@ -20,7 +24,7 @@ impl World {
             let ((topic, partition), offset) = place;
             let client = &self.clients[at];
             let attempt = client.failed.get(&place).copied().unwrap_or_default() + 1;
-            let wanted = SettleLoans {
+            let answers = SettleLoans {
                 group: Text::default(),
                 member: MemberId::new(client.id),
                 topic,
@@ -29,12 +33,18 @@ impl World {
                 failed: Bounded::empty(),
                 extended: Bounded::empty(),
             };
+            let wanted = ReceiptAnswers {
+                answers,
+                held: Vec::new(),
+                hold: Duration::ZERO,
+                dead_letters: DeadLetterWriter::Caller,
+            };
             self.last_received += 1;
             let state = &mut self.leaders[0].state;
             let lost = state.settle_loans(self.now, self.last_received, &wanted);
             // The member has returned the record, which a leader that is cut off may lend again.
             let is_late = !self.clients[at].running && self.leaders.len() > 1;
-            if lost.is_some_and(|lost| lost.is_empty()) && !is_late {
+            if lost.is_some_and(|unused| unused.lost.is_empty()) && !is_late {
                 self.received.insert(self.last_received, place);
             }
         }

@@ -1,0 +1,304 @@
+//! Handlers that fail, crash or answer late: no record is lost, and none holds back another.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate::Client;
+use quorate::Commit;
+use quorate::Group;
+use quorate::GroupPartition;
+use quorate::GroupRecord;
+use quorate::JoinGroup;
+use quorate::Message;
+use quorate_broker::Broker;
+
+use crate::sdk::connect;
+use crate::world::Site;
+use crate::world::within;
+
+const ORDERS: [&str; 3] = ["partition", "none", "key"];
+
+pub(crate) async fn start(site: &Site, jobs: u64) -> (Broker, Client) {
+    let broker = site.start().await;
+    let client = connect(site, broker.client_address()).await;
+    within(client.admin().create_topic("jobs")).await.unwrap();
+    publish(&client, (0..jobs).map(|_| Message::new("x"))).await;
+    (broker, client)
+}
+
+pub(crate) async fn publish(client: &Client, messages: impl Iterator<Item = Message>) {
+    let producer = within(client.producer("jobs")).await.unwrap();
+    let mut deliveries = Vec::new();
+    for message in messages {
+        deliveries.push(within(producer.send(message)).await.unwrap());
+    }
+    for delivery in deliveries {
+        within(delivery).await.unwrap();
+    }
+}
+
+/// A member of the group that is named after its order.
+pub(crate) fn member(client: &Client, order: &str) -> JoinGroup {
+    let joining = client.group(order).topics(["jobs"]);
+    joining
+        .set("group.order", order)
+        .set("group.retry_backoff_ms", "0")
+}
+
+pub(crate) async fn next(group: &mut Group) -> GroupRecord {
+    within(group.next()).await.unwrap().unwrap()
+}
+
+pub(crate) async fn position(client: &Client, group: &str) -> GroupPartition {
+    within(client.admin().group(group))
+        .await
+        .unwrap()
+        .partitions
+        .remove(0)
+}
+
+/// Members take up to `parallel` records at a time, and crash when one of them is `deadly`, until the group is done with `jobs`
+/// records. Returns the attempts at which they crashed.
+async fn crash_until_parked(
+    client: &Client,
+    order: &str,
+    (deadly, jobs): (u64, u64),
+    parallel: usize,
+) -> Vec<u32> {
+    let (mut attempts, mut done) = (Vec::new(), BTreeSet::new());
+    loop {
+        let mut group = within(member(client, order).set("group.retry_attempts_max", "2"))
+            .await
+            .unwrap();
+        let mut running: Vec<GroupRecord> = Vec::new();
+        while running.iter().all(|job| job.offset.get() != deadly) {
+            let has_place = running.len() < parallel;
+            let is_over = async { while position(client, order).await.lag > 0 {} };
+            within(async {
+                tokio::select! {
+                    biased;
+                    job = group.next(), if has_place => running.push(job.unwrap().unwrap()),
+                    () = tokio::task::yield_now(), if !running.is_empty() => {
+                        let job = running.remove(0);
+                        assert_eq!(job.attempt(), 1, "{job} has not crashed a member");
+                        done.insert(job.offset);
+                        job.ack();
+                    }
+                    () = is_over, if running.is_empty() && done.len() as u64 == jobs - 1 => done.clear(),
+                }
+            })
+            .await;
+            if done.is_empty() && running.is_empty() {
+                return attempts;
+            }
+        }
+        attempts.extend(running.last().map(GroupRecord::attempt));
+        assert!(attempts.len() < 8, "{order}: {attempts:?}");
+        group.abort();
+    }
+}
+
+#[tokio::test]
+async fn crash_counts_an_attempt_in_every_order() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 6).await;
+    for order in ORDERS {
+        assert_eq!(
+            crash_until_parked(&client, order, (3, 6), 1).await,
+            [1, 2],
+            "{order}"
+        );
+        assert_eq!(position(&client, order).await.aside, 1, "{order}");
+    }
+}
+
+#[tokio::test]
+async fn crash_among_many_records_parks_only_its_cause() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 400).await;
+    for order in ORDERS {
+        let attempts = crash_until_parked(&client, order, (300, 400), 8).await;
+        assert!(attempts.ends_with(&[1, 2]), "{order}: {attempts:?}");
+        let parked = within(client.admin().list_aside(order, None))
+            .await
+            .unwrap();
+        assert_eq!(
+            (parked.total, parked.records[0].offset.get()),
+            (1, 300),
+            "{order}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn named_member_that_restarts_has_crashed() {
+    let site = Site::new();
+    let (broker, client) = start(&site, 1).await;
+    for order in ORDERS {
+        for attempt in 1..=3 {
+            let killed = connect(&site, broker.client_address()).await;
+            let mut group = within(member(&killed, order).member("one")).await.unwrap();
+            let job = next(&mut group).await;
+            assert_eq!(job.attempt(), attempt, "{order}");
+            std::mem::forget(job);
+            within(killed.close(Duration::ZERO)).await.unwrap();
+        }
+    }
+    drop(client);
+}
+
+#[tokio::test]
+async fn good_jobs_pass_many_bad_ones() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 305).await;
+    for order in ["none", "key"] {
+        let mut group = within(member(&client, order).set("group.retry_attempts_max", "0"))
+            .await
+            .unwrap();
+        let (mut good, mut failures) = (0, 0);
+        while good < 5 {
+            let job = next(&mut group).await;
+            match job.offset.get() {
+                300.. => (good += 1, job.ack()),
+                _ => (failures += 1, job.nack(None)),
+            };
+            assert!(failures < 600, "{order}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn commit_waits_for_every_rejection() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 5_000).await;
+    for order in ORDERS {
+        let mut group = within(member(&client, order)).await.unwrap();
+        for _ in 0..5_000 {
+            next(&mut group).await.reject("wrong format");
+        }
+        within(group.commit()).await.unwrap();
+        assert_eq!(position(&client, order).await.aside, 5_000, "{order}");
+    }
+}
+
+#[tokio::test]
+async fn manual_commit_stores_nothing_by_itself() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 4).await;
+    for commits in [false, true] {
+        let mut group = within(member(&client, "partition").commit(Commit::Manual))
+            .await
+            .unwrap();
+        for offset in 0..3 {
+            let job = next(&mut group).await;
+            assert_eq!(job.offset.get(), offset);
+            job.ack();
+        }
+        match commits {
+            true => within(group.commit()).await.unwrap(),
+            false => next(&mut group)
+                .await
+                .reject("its request carries no acknowledgement"),
+        }
+        within(group.close()).await;
+        let at = position(&client, "partition").await;
+        assert_eq!((at.lag, at.aside), (if commits { 0 } else { 3 }, 1));
+    }
+}
+
+#[tokio::test]
+async fn late_answer_does_not_count_for_the_next_attempt() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let joining = member(&client, "none").set("group.retry_attempts_max", "0");
+    let mut group = within(joining.handle_timeout(Duration::from_secs(1)))
+        .await
+        .unwrap();
+    let (first, second) = (next(&mut group).await, next(&mut group).await);
+    let third = next(&mut group).await;
+    assert!(!first.is_owned() && !first.extend());
+    first.reject("too late");
+    assert!(!second.try_ack());
+    within(third.ack_wait()).await.unwrap();
+    let at = position(&client, "none").await;
+    assert_eq!((at.lag, at.aside), (0, 0));
+}
+
+#[tokio::test]
+async fn wait_that_was_given_up_keeps_no_job() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let mut idle = within(member(&client, "none")).await.unwrap();
+    within(next(&mut idle).await.ack_wait()).await.unwrap();
+    assert!(futures_util::FutureExt::now_or_never(idle.next()).is_none());
+    publish(&client, [Message::new("x")].into_iter()).await;
+    within(async {
+        while idle.lag() == 0 {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    let mut other = within(member(&client, "none")).await.unwrap();
+    let job = next(&mut other).await;
+    assert_eq!((job.offset.get(), job.attempt()), (1, 1));
+}
+
+#[tokio::test]
+async fn delayed_jobs_do_not_travel_to_members() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 0).await;
+    let tomorrow = site.now() + Duration::from_secs(86_400);
+    let later = (0..20_000).map(|number| {
+        Message::new("later")
+            .key(format!("{number}"))
+            .deliver_at(tomorrow)
+    });
+    publish(&client, later.chain([Message::new("now")])).await;
+    for order in ["none", "key"] {
+        let mut group = within(member(&client, order).in_flight_max(1))
+            .await
+            .unwrap();
+        assert_eq!(next(&mut group).await.text(), Some("now"));
+    }
+    assert!(client.stats().records_received < 100);
+}
+
+#[tokio::test]
+async fn dead_letter_comes_from_any_thread_and_does_not_expire() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 0).await;
+    let job = Message::new("x").expires_at(site.now() + Duration::from_secs(3_600));
+    publish(
+        &client,
+        [job.header("quorate-why", "an earlier failure")].into_iter(),
+    )
+    .await;
+    for order in ORDERS {
+        let topic = format!("failed-{order}");
+        within(client.admin().create_topic(&topic)).await.unwrap();
+        let mut group = within(member(&client, order).set("group.dead_letter", &topic))
+            .await
+            .unwrap();
+        let job = next(&mut group).await;
+        std::thread::spawn(move || job.reject("no such image"))
+            .join()
+            .unwrap();
+        within(group.close()).await;
+        let letter = within(client.read(&topic)).await.unwrap().records.remove(0);
+        let names: Vec<&str> = letter.headers.iter().map(|(name, _)| name).collect();
+        assert_eq!(
+            names,
+            [
+                "quorate-from",
+                "quorate-group",
+                "quorate-attempts",
+                "quorate-why"
+            ]
+        );
+        assert_eq!(
+            &letter.headers.get("quorate-why").unwrap()[..],
+            b"no such image"
+        );
+        assert_eq!(position(&client, order).await.lag, 0);
+    }
+}

@@ -1,0 +1,126 @@
+//! Consumer groups just beyond their limits, and on partitions that change under them.
+
+use std::time::Duration;
+
+use quorate::ErrorCode;
+use quorate::Message;
+use quorate::Start;
+
+use crate::failing_jobs::member;
+use crate::failing_jobs::next;
+use crate::failing_jobs::position;
+use crate::failing_jobs::publish;
+use crate::failing_jobs::start;
+use crate::world::Site;
+use crate::world::within;
+
+#[tokio::test]
+async fn redrive_of_scattered_records_repeats_no_other() {
+    // More ranges than one Assign frame holds.
+    const PARKED: u64 = 16_500;
+    let site = Site::new();
+    let (_broker, client) = start(&site, 2 * PARKED).await;
+    let mut group = within(member(&client, "partition")).await.unwrap();
+    for _ in 0..PARKED {
+        next(&mut group).await.reject("no");
+        next(&mut group).await.ack();
+    }
+    within(group.commit()).await.unwrap();
+    within(group.close()).await;
+    assert_eq!(
+        within(client.admin().redrive_group("partition", None))
+            .await
+            .unwrap(),
+        PARKED
+    );
+    let mut group = within(member(&client, "partition")).await.unwrap();
+    for number in 0..PARKED {
+        let job = next(&mut group).await;
+        assert_eq!(job.offset.get(), number * 2);
+        job.ack();
+    }
+}
+
+#[tokio::test]
+async fn removed_records_of_a_new_partition_are_a_gap() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let (admin, orders) = (client.admin(), ["partition", "none"]);
+    for order in orders {
+        let mut group = within(member(&client, order)).await.unwrap();
+        within(next(&mut group).await.ack_wait()).await.unwrap();
+        within(group.close()).await;
+    }
+    within(admin.alter_topic("jobs").partitions(2))
+        .await
+        .unwrap();
+    publish(&client, (0..3).map(|_| Message::new("x").partition(1))).await;
+    within(admin.delete_records("jobs", Start::Latest))
+        .await
+        .unwrap();
+    for order in orders {
+        let mut group = within(member(&client, order)).await.unwrap();
+        let error = within(group.next()).await.unwrap().unwrap_err();
+        let gap = error.gap().unwrap();
+        assert_eq!(
+            (gap.partition.get(), gap.from.get(), gap.to.get()),
+            (1, 0, 3),
+            "{order}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn member_that_closes_at_once_does_not_stall_the_next() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 5).await;
+    let join = || member(&client, "partition").session_timeout(Duration::from_secs(3_600));
+    for _ in 0..5 {
+        within(within(join()).await.unwrap().close()).await;
+        let mut group = within(join()).await.unwrap();
+        next(&mut group).await.ack();
+        within(group.close()).await;
+    }
+}
+
+#[tokio::test]
+async fn lease_is_at_most_a_week_and_parks_at_its_end() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let mut group = within(member(&client, "none").set("group.retry_attempts_max", "1"))
+        .await
+        .unwrap();
+    let receipt = next(&mut group).await.into_receipt().unwrap();
+    let hold = |ms| {
+        client
+            .settle("none")
+            .hold(receipt, Duration::from_millis(ms))
+    };
+    let refused = within(hold(7 * 86_400_000 + 1)).await.unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::INVALID_ARGUMENT);
+    assert_eq!(within(hold(7 * 86_400_000)).await.unwrap().settled, 1);
+    within(group.close()).await;
+    assert_eq!(within(hold(1)).await.unwrap().settled, 1);
+    within(async { while position(&client, "none").await.aside == 0 {} }).await;
+    assert_eq!(
+        within(client.settle("none").ack(receipt))
+            .await
+            .unwrap()
+            .lost,
+        [receipt]
+    );
+}
+
+#[tokio::test]
+async fn member_knows_which_of_its_topics_are_missing() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 0).await;
+    let group = within(member(&client, "none").topics(["job", "later.*"]))
+        .await
+        .unwrap();
+    let missing = within(group.missing_topics()).await;
+    assert!(
+        matches!(&missing[..], [error] if error.to_string().contains("jobs")),
+        "{missing:?}"
+    );
+}

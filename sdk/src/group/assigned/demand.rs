@@ -1,0 +1,186 @@
+//! How many records of a work queue a member asks each broker for, and when it gives records back that its program does not take.
+
+use std::time::Duration;
+
+use quorate_protocol::BrokerId;
+use quorate_protocol::Demand;
+
+use crate::group::assigned::Assigned;
+use crate::group::assigned::state::AssignedState;
+use crate::group::assigned::state::Ending;
+use crate::group::owned::BrokerSession;
+
+/// A program that has more records than this probably collects them before it answers, as for one insert into a database. By its
+/// answers alone it would count as slow, and get one record per round trip.
+const COLLECTING_ABOVE: usize = 64;
+/// How long a record is kept for a program that waited for one and does not take it.
+const OFFER_TIME: Duration = Duration::from_millis(250);
+/// After so long, the only record of a program is announced.
+const LONG_RUNNING: Duration = Duration::from_secs(1);
+/// Speed is measured over this many round trips, so that records in advance last until their answers have made way for more.
+const ROUND_TRIPS: u32 = 3;
+
+/// A broker's part of the `ahead` records that a member wants. A quarter is divided among the `leaders` brokers with partitions, the
+/// rest by what each has sent lately: this one `sent`, all together `all`.
+fn share(ahead: usize, leaders: usize, (sent, all): (usize, usize)) -> usize {
+    let even = ahead.div_ceil(leaders.max(1));
+    match all {
+        0 => even,
+        _ => (even + 3 * (ahead * sent).div_ceil(all)).div_ceil(4),
+    }
+}
+
+impl AssignedState {
+    /// The program waits for a record. The brokers have to know that there is capacity for one.
+    pub(super) fn starve(&mut self, untried: bool) {
+        let now = (true, false, untried);
+        if self.is_work_queue() && (self.starving, self.is_standby, self.wants_untried) != now {
+            (self.starving, self.is_standby, self.wants_untried) = now;
+            self.brokers.values_mut().for_each(BrokerSession::hurry);
+        }
+    }
+
+    /// The program has begun a record. If it is slow, other members may get the next ones.
+    pub(super) fn begin_lent(&mut self, now: Duration) {
+        if self.is_work_queue() {
+            (self.starving, self.is_standby) = (false, false);
+            if self.in_flight > COLLECTING_ABOVE {
+                self.collecting.add(now);
+            }
+            if self.speed(now) == 0 || self.outage.is_open() {
+                self.brokers.values_mut().for_each(BrokerSession::add_work);
+            }
+        }
+    }
+
+    /// About how many records the program needs in a tenth of a second, or in a few round trips if that is longer.
+    pub(super) fn speed(&mut self, now: Duration) -> usize {
+        self.pace.recent(now).max(self.collecting.recent(now))
+    }
+
+    /// A broker's part of the records that the member wants in advance.
+    fn share_of(&mut self, broker: BrokerId, ahead: usize, now: Duration) -> usize {
+        let (mut leaders, mut sent, mut all, mut rtt) = (0, None, 0, Duration::ZERO);
+        for (id, session) in &mut self.brokers {
+            if self.partitions.values().any(|owned| owned.broker == *id) {
+                session.received.window = self.pace.window;
+                let recent = session.received.recent(now);
+                (leaders, all, rtt) = (leaders + 1, all + recent, rtt.max(session.rtt));
+                sent = sent.or_else(|| (*id == broker).then_some(recent));
+            }
+        }
+        (self.pace.window, self.collecting.window) = (rtt * ROUND_TRIPS, rtt * ROUND_TRIPS);
+        sent.map_or_else(|| ahead.min(1), |sent| share(ahead, leaders, (sent, all)))
+    }
+
+    /// Gives back the records that a program has waited for and does not take. Returns whether it has to be woken to find that out.
+    fn withdraw_offer(&mut self, now: Duration) -> bool {
+        let has_unbegun = || {
+            self.partitions
+                .values()
+                .any(|owned| owned.progress.unbegun() > 0)
+        };
+        if !self.starving || !has_unbegun() {
+            return false;
+        }
+        let Some(since) = self.offered else {
+            self.offered = Some(now);
+            return true;
+        };
+        if now >= since + OFFER_TIME {
+            (self.offered, self.is_standby) = (None, true);
+            self.partitions
+                .values_mut()
+                .for_each(|owned| owned.return_unbegun());
+            self.brokers.values_mut().for_each(BrokerSession::hurry);
+        }
+        false
+    }
+}
+
+impl Assigned {
+    /// How many records a broker may lend: those that the program has, and about as many as it handles in
+    /// the next tenths of a second. Gives back what a slow program has not begun.
+    pub(in crate::group) fn demand(&self, broker: BrokerId) -> Demand {
+        let now = self.core.clock.monotonic();
+        let mut state = self.state.lock();
+        let state = &mut *state;
+        // What happens from now on is a reason to send again.
+        if let Some(session) = state.brokers.get_mut(&broker) {
+            session.has_work = false;
+        }
+        if !matches!(state.ending, Ending::No) {
+            return Demand::default();
+        }
+        let is_out = state.outage.is_open();
+        let ahead = if is_out { 0 } else { state.speed(now) * 2 };
+        // A record that waits for its announcement is one that the program wants.
+        let ahead = ahead.max(usize::from(state.starving || state.guard.waiting.is_some()));
+        let free = self.options.lent_max().saturating_sub(state.in_flight);
+        let mut records = state.share_of(broker, ahead.min(free), now);
+        for owned in state
+            .partitions
+            .values_mut()
+            .filter(|owned| owned.broker == broker)
+        {
+            records += owned.progress.delivered();
+            if ahead == 0 && owned.progress.unbegun() > 0 {
+                owned.return_unbegun();
+            }
+        }
+        Demand {
+            records: u32::try_from(records).unwrap_or(u32::MAX),
+            untried: is_out && state.wants_untried,
+            standby: state.is_standby,
+        }
+    }
+
+    /// Looks at what the program does with its records. Returns when to look again, unless it has none from this broker.
+    pub(in crate::group) fn watch_program(&self, broker: BrokerId) -> Option<Duration> {
+        let now = self.core.clock.monotonic();
+        let mut state = self.state.lock();
+        state.guard.expire(now);
+        if state.in_flight == 1 {
+            let since = now.checked_sub(LONG_RUNNING);
+            let mut all = state.partitions.iter();
+            let only = all
+                .find_map(|(key, owned)| Some((*key, owned.progress.begun_before(since?).pop()?)));
+            if let Some(candidate) = only.and_then(|(key, record)| state.candidate(key, record)) {
+                state.guard.announce(now, candidate, true);
+            }
+        }
+        state.send_announcements();
+        let is_probed = state.withdraw_offer(now);
+        let mut owned = state
+            .partitions
+            .values()
+            .filter(|owned| owned.broker == broker);
+        let has_records =
+            owned.any(|owned| owned.progress.unbegun() > 0 || owned.progress.delivered() > 0);
+        let again = (has_records && state.is_work_queue()).then_some(now + OFFER_TIME);
+        drop(state);
+        if is_probed {
+            self.signals.wake();
+        }
+        again
+    }
+
+    /// When to call [`Self::watch_program`] after records have arrived.
+    pub(in crate::group) fn offer_end(&self) -> Duration {
+        self.core.clock.monotonic() + OFFER_TIME
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broker_with_the_backlog_gets_most_of_the_demand() {
+        assert_eq!(share(900, 9, (0, 0)), 100);
+        assert_eq!(share(900, 9, (500, 500)), 700);
+        assert_eq!(share(900, 9, (0, 500)), 25);
+        assert_eq!(share(900, 1, (500, 500)), 900);
+        assert_eq!([0, 1].map(|ahead| share(ahead, 9, (0, 500))), [0, 1]);
+    }
+}

@@ -1,0 +1,68 @@
+//! Starts and ends the notices of a member's partitions, and the waits for them.
+
+use std::task::Context;
+use std::task::Poll;
+
+use crate::group::assigned::Assigned;
+use crate::group::assigned::state::Ending;
+use crate::group::notice_queue::NoticeQueue;
+use crate::group::notice_queue::QueuedNotice;
+use crate::group::owned::BrokerSession;
+use crate::group::owned::PartitionKey;
+
+impl Assigned {
+    /// Begins with the partitions that the member owns. Returns false for a work queue, and if notices are read already.
+    pub(in crate::group) fn start_notices(&self) -> bool {
+        let now = self.core.clock.monotonic();
+        let mut state = self.state.lock();
+        if state.is_work_queue() || state.notices.is_some() {
+            return false;
+        }
+        let mut notices = NoticeQueue::new(self.options.session_timeout);
+        for (key, owned) in &mut state.partitions {
+            notices.update(*key, owned, now);
+        }
+        state.notices = Some(notices);
+        true
+    }
+
+    pub(in crate::group) fn stop_notices(&self) {
+        let mut state = self.state.lock();
+        state.notices = None;
+        for owned in state.partitions.values_mut() {
+            (owned.is_noticed, owned.notice) = (false, None);
+        }
+        state.brokers.values_mut().for_each(BrokerSession::hurry);
+        drop(state);
+        self.signals.wake();
+    }
+
+    pub(in crate::group) fn poll_notice(&self, cx: &Context<'_>) -> Poll<Option<QueuedNotice>> {
+        let mut state = self.state.lock();
+        let has_ended = !matches!(state.ending, Ending::No);
+        let Some(notices) = &mut state.notices else {
+            return Poll::Ready(None);
+        };
+        if notices.unread.is_empty() && !has_ended {
+            notices.waker = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(notices.unread.pop_front())
+    }
+
+    /// The program has dropped a notice.
+    pub(in crate::group) fn end_notice(&self, key: PartitionKey, number: u64) {
+        let mut state = self.state.lock();
+        if let Some(owned) = state.partitions.get_mut(&key)
+            && owned
+                .notice
+                .take_if(|(waited, _)| *waited == number)
+                .is_some()
+        {
+            let broker = owned.broker;
+            state.hurry(broker);
+        }
+        drop(state);
+        self.signals.wake();
+    }
+}

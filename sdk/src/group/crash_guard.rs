@@ -1,0 +1,338 @@
+//! Lets a crash of the program count for the record that caused it, and for no other. No I/O, no clock.
+//!
+//! A member can announce to a broker the only record that its program has. That takes a round trip before the record is delivered,
+//! and another before any other one is, so it does this only where a crash is likely or the cost is small: for its first records,
+//! for suspects of earlier crashes, and for a record that takes long.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_protocol::BrokerId;
+use quorate_protocol::LentRecord;
+use quorate_protocol::Offset;
+use quorate_protocol::Running;
+
+use crate::group::owned::PartitionKey;
+use crate::group::progress::Suspicion;
+
+/// The first records of a member, which are announced. A program that crashes again and again gets no further.
+const FIRST_RECORDS: u32 = 16;
+/// How long a delivery waits for a broker to confirm an announcement, and an announced record for the program.
+const CONFIRM_TIME_MAX: Duration = Duration::from_secs(1);
+/// After so long without waiting for suspects, the time spent on them is forgotten.
+const SPENT_MEMORY: Duration = Duration::from_secs(60);
+
+/// A record that the program has, or is to get next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Candidate {
+    pub(super) partition: PartitionKey,
+    pub(super) record: LentRecord,
+    /// The broker and its number of the assignment; `None` if it takes no announcement now.
+    pub(super) assignment: Option<(BrokerId, u32)>,
+    pub(super) suspicion: Suspicion,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Announced {
+    candidate: Candidate,
+    /// Whether the program has got the record.
+    is_begun: bool,
+}
+
+/// What a member announces, and which deliveries wait for that.
+#[derive(Debug)]
+pub(super) struct CrashGuard {
+    first_left: u32,
+    announced: Option<Announced>,
+    unsent: BTreeMap<BrokerId, Option<(u32, LentRecord)>>,
+    /// The brokers whose confirmation deliveries wait for, with the number of the request once it is sent.
+    awaited: BTreeMap<BrokerId, Option<u64>>,
+    confirm_by: Duration,
+    /// How long the program may wait because of suspects, and how long it has.
+    allowed: Duration,
+    spent: Duration,
+    /// When the program last had to wait, and whether it still does.
+    held: (Duration, bool),
+    /// The partition whose next record waits.
+    pub(super) waiting: Option<PartitionKey>,
+}
+
+impl Default for CrashGuard {
+    fn default() -> Self {
+        Self {
+            first_left: FIRST_RECORDS,
+            announced: None,
+            unsent: BTreeMap::new(),
+            awaited: BTreeMap::new(),
+            confirm_by: Duration::ZERO,
+            allowed: Duration::ZERO,
+            spent: Duration::ZERO,
+            held: (Duration::ZERO, false),
+            waiting: None,
+        }
+    }
+}
+
+impl CrashGuard {
+    /// A broker has named suspects, for which the program may wait this long.
+    pub(super) fn allow(&mut self, now: Duration, time: Duration) {
+        if now >= self.held.0 + SPENT_MEMORY {
+            (self.allowed, self.spent) = (Duration::ZERO, Duration::ZERO);
+        }
+        self.allowed = self.allowed.max(time);
+    }
+
+    /// Whether any record may be delivered at once.
+    pub(super) fn is_passive(&self) -> bool {
+        self.first_left == 0
+            && self.spent >= self.allowed
+            && self.announced.is_none()
+            && self.awaited.is_empty()
+    }
+
+    /// Whether the program may get a record now, while it has `others`. If not, returns when to ask again at the latest.
+    pub(super) fn admit(
+        &mut self,
+        now: Duration,
+        candidate: Candidate,
+        others: usize,
+    ) -> Result<(), Duration> {
+        if let (since, true) = self.held {
+            self.spent += now.saturating_sub(since);
+            self.held = (now, false);
+        }
+        let left = self.allowed.saturating_sub(self.spent);
+        let until = self.decide(now, candidate, others, left);
+        self.waiting = until.map(|_| candidate.partition);
+        if let Some(until) = until {
+            if !left.is_zero() {
+                self.held = (now, true);
+            }
+            return Err(until);
+        }
+        self.first_left = self.first_left.saturating_sub(1);
+        if let Some(announced) = &mut self.announced {
+            announced.is_begun = true;
+        }
+        Ok(())
+    }
+
+    /// Until when a record waits. `left`: how long it may wait because of suspects.
+    fn decide(
+        &mut self,
+        now: Duration,
+        candidate: Candidate,
+        others: usize,
+        left: Duration,
+    ) -> Option<Duration> {
+        let is_careful = !left.is_zero();
+        let running = self.announced.filter(|announced| announced.is_begun);
+        let is_alone = |candidate: Candidate| candidate.suspicion == Suspicion::Alone;
+        if is_careful
+            && others > 0
+            && (is_alone(candidate) || running.is_some_and(|one| is_alone(one.candidate)))
+        {
+            return Some(now + left);
+        }
+        if running.is_some()
+            || self
+                .announced
+                .is_some_and(|announced| announced.candidate != candidate)
+        {
+            self.withdraw(now);
+        }
+        let is_wanted =
+            self.first_left > 0 || (is_careful && candidate.suspicion != Suspicion::None);
+        if is_wanted && others == 0 && self.announced.is_none() {
+            self.announce(now, candidate, false);
+        }
+        if !self.awaited.is_empty() && now >= self.confirm_by {
+            // The broker is slow or gone, and the records of others must not wait for it again and again.
+            self.awaited.clear();
+            self.give_up();
+        }
+        (!self.awaited.is_empty()).then_some(self.confirm_by)
+    }
+
+    fn give_up(&mut self) {
+        (self.first_left, self.spent) = (0, self.spent.max(self.allowed));
+    }
+
+    /// Announces the only record that the program has, or is to get.
+    pub(super) fn announce(&mut self, now: Duration, candidate: Candidate, is_begun: bool) {
+        if let (None, Some((broker, number))) = (self.announced, candidate.assignment) {
+            self.announced = Some(Announced {
+                candidate,
+                is_begun,
+            });
+            self.tell(now, broker, Some((number, candidate.record)));
+        }
+    }
+
+    fn withdraw(&mut self, now: Duration) {
+        let announced = self.announced.take();
+        if let Some((broker, _)) = announced.and_then(|announced| announced.candidate.assignment) {
+            self.tell(now, broker, None);
+        }
+    }
+
+    fn tell(&mut self, now: Duration, broker: BrokerId, record: Option<(u32, LentRecord)>) {
+        self.unsent.insert(broker, record);
+        self.awaited.insert(broker, None);
+        self.confirm_by = now + CONFIRM_TIME_MAX;
+    }
+
+    /// The program has a record no longer; without an offset, none of the partition. After a failure the announcement stays until
+    /// the broker gets the failure, so that it counts also if the program exits before that.
+    pub(super) fn finished(
+        &mut self,
+        now: Duration,
+        partition: PartitionKey,
+        offset: Option<Offset>,
+        has_failed: bool,
+    ) {
+        let is_it = |Announced { candidate, .. }: Announced| {
+            candidate.partition == partition
+                && offset.is_none_or(|offset| offset == candidate.record.offset)
+        };
+        match self.announced.is_some_and(is_it) {
+            true if has_failed => self.announced = None,
+            true => self.withdraw(now),
+            false => {}
+        }
+    }
+
+    /// The member has lost a partition, whose announcement then counts for nothing.
+    pub(super) fn forget(&mut self, partition: PartitionKey) {
+        self.announced
+            .take_if(|one| one.candidate.partition == partition);
+    }
+
+    /// Withdraws the announcement of a record that the program has not come back for.
+    pub(super) fn expire(&mut self, now: Duration) {
+        if now >= self.confirm_by && self.announced.is_some_and(|announced| !announced.is_begun) {
+            self.withdraw(now);
+            self.give_up();
+        }
+        if self.announced.is_none() && now >= self.confirm_by {
+            self.waiting = None;
+        }
+    }
+
+    /// The brokers that have to be told something.
+    pub(super) fn unsent(&self) -> impl Iterator<Item = BrokerId> {
+        self.unsent.keys().copied()
+    }
+
+    /// What to send to a broker, as the request with this number.
+    pub(super) fn take_frame(&mut self, broker: BrokerId, request: u64) -> Option<Running> {
+        let record = self.unsent.remove(&broker)?;
+        self.awaited
+            .entry(broker)
+            .and_modify(|sent| *sent = Some(request));
+        Some(Running { request, record })
+    }
+
+    /// A broker has answered a request. Returns whether deliveries have waited for that.
+    pub(super) fn confirm(&mut self, broker: BrokerId, request: u64) -> bool {
+        self.awaited.get(&broker) == Some(&Some(request)) && self.awaited.remove(&broker).is_some()
+    }
+
+    /// The stream with a broker has ended.
+    pub(super) fn disconnect(&mut self, broker: BrokerId) {
+        self.unsent.remove(&broker);
+        self.awaited.remove(&broker);
+        self.announced
+            .take_if(|one| one.candidate.assignment.is_some_and(|(of, _)| of == broker));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BROKER: BrokerId = BrokerId::new(1);
+    const NOW: Duration = Duration::from_secs(100);
+
+    fn candidate(offset: u64, suspicion: Suspicion) -> Candidate {
+        Candidate {
+            partition: PartitionKey::default(),
+            record: LentRecord {
+                offset: Offset::new(offset),
+                attempt: 1,
+            },
+            assignment: Some((BROKER, 1)),
+            suspicion,
+        }
+    }
+
+    /// Delivers a record, with a broker that answers at once. Returns what it was told: `Some(None)` is a withdrawal.
+    fn deliver(guard: &mut CrashGuard, candidate: Candidate, others: usize) -> Option<Option<u64>> {
+        guard.admit(NOW, candidate, others).err()?;
+        let frame = guard.take_frame(BROKER, 7).unwrap();
+        assert!(!guard.confirm(BROKER, 6) && guard.admit(NOW, candidate, others).is_err());
+        assert!(guard.confirm(BROKER, 7) && guard.admit(NOW, candidate, others).is_ok());
+        Some(frame.record.map(|(_, record)| record.offset.get()))
+    }
+
+    #[test]
+    fn only_the_first_records_are_announced() {
+        let mut guard = CrashGuard::default();
+        for offset in 0..18 {
+            let expected = match offset {
+                0..16 => Some(Some(offset)),
+                16 => Some(None),
+                _ => None,
+            };
+            assert_eq!(
+                deliver(&mut guard, candidate(offset, Suspicion::None), 0),
+                expected
+            );
+            guard.finished(
+                NOW,
+                PartitionKey::default(),
+                Some(Offset::new(offset)),
+                false,
+            );
+        }
+        assert!(guard.is_passive());
+    }
+
+    #[test]
+    fn second_record_waits_until_the_first_is_withdrawn() {
+        let mut guard = CrashGuard::default();
+        let mut told = |at, others| deliver(&mut guard, candidate(at, Suspicion::None), others);
+        assert_eq!(
+            [told(0, 0), told(1, 1), told(2, 2)],
+            [Some(Some(0)), Some(None), None]
+        );
+    }
+
+    #[test]
+    fn suspect_is_alone_for_the_allowed_time() {
+        let (mut guard, allowed) = (CrashGuard::default(), Duration::from_secs(4));
+        guard.allow(NOW, allowed);
+        deliver(&mut guard, candidate(0, Suspicion::Alone), 0);
+        let next = candidate(1, Suspicion::None);
+        assert_eq!(guard.admit(NOW, next, 1), Err(NOW + allowed));
+        assert_eq!(
+            guard.admit(NOW + allowed, next, 1),
+            Err(NOW + allowed + CONFIRM_TIME_MAX)
+        );
+        assert_eq!(guard.take_frame(BROKER, 8).unwrap().record, None);
+        guard.allow(NOW + allowed, allowed);
+        assert_eq!(guard.spent, allowed);
+        guard.allow(NOW + allowed + SPENT_MEMORY, allowed);
+        assert_eq!(guard.spent, Duration::ZERO);
+    }
+
+    #[test]
+    fn silent_broker_holds_back_one_record_only() {
+        let mut guard = CrashGuard::default();
+        let until = guard
+            .admit(NOW, candidate(0, Suspicion::None), 0)
+            .unwrap_err();
+        assert_eq!(guard.admit(until, candidate(0, Suspicion::None), 0), Ok(()));
+        assert_eq!(guard.first_left, 0);
+    }
+}

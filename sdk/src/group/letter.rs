@@ -1,0 +1,89 @@
+//! The dead letter of a record: its copy, with headers that say where it comes from and why it has failed.
+
+use std::sync::Arc;
+
+use quorate_protocol::DELIVER_AT_HEADER;
+use quorate_protocol::EXPIRES_HEADER;
+use quorate_protocol::MessageId;
+use quorate_protocol::TopicId;
+
+use crate::client_handle::ClientHandle;
+use crate::error::Result;
+use crate::level::AckLevel;
+use crate::message::Message;
+use crate::producer::Publish;
+use crate::record::Record;
+
+/// The headers that a dead letter gets: its place, the group, the number of attempts and the reason.
+const HEADERS: [&str; 4] = [
+    "quorate-from",
+    "quorate-group",
+    "quorate-attempts",
+    "quorate-why",
+];
+
+/// A record that a group gives up.
+pub(super) struct FailedDelivery<'a> {
+    pub(super) group: &'a str,
+    pub(super) record: &'a Record,
+    pub(super) topic_id: TopicId,
+    pub(super) attempts: u32,
+    pub(super) reason: &'a str,
+}
+
+impl FailedDelivery<'_> {
+    /// The copy, without the times of the record. Its id is made from the record's place, so that a repeated copy is a duplicate.
+    fn letter(&self) -> Message {
+        let Record {
+            topic,
+            partition,
+            offset,
+            ..
+        } = self.record;
+        let place = format!("{}\n{}\n{partition}\n{offset}", self.group, self.topic_id);
+        let mut message = Message {
+            value: self.record.value.clone(),
+            key: self.record.key.clone(),
+            ..Message::default()
+        };
+        let is_kept = |name: &str| {
+            !HEADERS.contains(&name) && name != EXPIRES_HEADER && name != DELIVER_AT_HEADER
+        };
+        for (name, value) in self.record.headers.iter().filter(|(name, _)| is_kept(name)) {
+            message = match value {
+                Some(value) => message.header(name, value.clone()),
+                None => message.header_without_value(name),
+            };
+        }
+        let values = [
+            format!("{topic}/{partition}@{offset}"),
+            self.group.to_owned(),
+            self.attempts.to_string(),
+            self.reason.to_owned(),
+        ];
+        let headers = HEADERS.into_iter().zip(values);
+        headers.fold(
+            message.id(MessageId::hash(place)),
+            |message, (name, value)| message.header(name, value),
+        )
+    }
+
+    /// Publishes the dead letter, and waits until a majority has stored it.
+    pub(super) async fn publish(&self, handle: &Arc<ClientHandle>, topic: &str) -> Result<()> {
+        Publish::new(handle, topic, self.letter())
+            .ack(AckLevel::Quorum)
+            .await?;
+        Ok(())
+    }
+}
+
+/// The reason with which a record is parked whose dead letter has failed, which is also logged.
+pub(super) fn without_letter(
+    group: &str,
+    topic: &str,
+    reason: &str,
+    error: &crate::error::Error,
+) -> String {
+    tracing::warn!(group, topic, %error, "record set aside without a copy in the dead-letter topic");
+    format!("{reason}; no copy in {topic}: {error}")
+}

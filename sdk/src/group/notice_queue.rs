@@ -1,0 +1,98 @@
+//! The notices of assigned and revoked partitions that the program has not read yet.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use crate::group::owned::OwnedPartition;
+use crate::group::owned::PartitionKey;
+
+/// What has happened to a partition of a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PartitionChange {
+    /// The member owns the partition. Its records are delivered once the notice is dropped.
+    Assigned,
+    /// The program has answered all its records of the partition. Another member gets it once the notice is dropped; until then
+    /// a commit still counts.
+    Revoked,
+    /// Another member may have the partition already: the session has ended, the group was reset, or the topic was deleted.
+    Lost,
+}
+
+/// A notice before the program has read it.
+#[derive(Debug)]
+pub(super) struct QueuedNotice {
+    pub(super) number: u64,
+    pub(super) change: PartitionChange,
+    pub(super) topic: Arc<str>,
+    pub(super) partition: PartitionKey,
+}
+
+/// Holds at most two notices of each partition: the end of an assignment cancels its unread beginning.
+#[derive(Debug)]
+pub(super) struct NoticeQueue {
+    pub(super) unread: VecDeque<QueuedNotice>,
+    pub(super) waker: Option<Waker>,
+    last_number: u64,
+    /// How long a partition waits for its notice to be dropped.
+    wait: Duration,
+}
+
+impl NoticeQueue {
+    pub(super) const fn new(wait: Duration) -> Self {
+        Self {
+            unread: VecDeque::new(),
+            waker: None,
+            last_number: 0,
+            wait,
+        }
+    }
+
+    /// Adds a notice if a partition was assigned, or can be given back.
+    pub(super) fn update(&mut self, key: PartitionKey, owned: &mut OwnedPartition, now: Duration) {
+        let change = match (owned.is_noticed, owned.progress.recalled) {
+            (false, false) => PartitionChange::Assigned,
+            (true, true) if owned.progress.delivered() == 0 => PartitionChange::Revoked,
+            _ => return,
+        };
+        owned.is_noticed = !owned.is_noticed;
+        owned.notice = self
+            .push(key, &owned.topic, change)
+            .map(|number| (number, now + self.wait));
+    }
+
+    /// Returns the number of the notice, unless it cancels an unread one.
+    pub(super) fn push(
+        &mut self,
+        partition: PartitionKey,
+        topic: &Arc<str>,
+        change: PartitionChange,
+    ) -> Option<u64> {
+        let is_start = |notice: &QueuedNotice| {
+            notice.partition == partition && notice.change == PartitionChange::Assigned
+        };
+        if change != PartitionChange::Assigned
+            && let Some(at) = self.unread.iter().position(is_start)
+        {
+            self.unread.remove(at);
+            return None;
+        }
+        self.last_number += 1;
+        self.unread.push_back(QueuedNotice {
+            number: self.last_number,
+            change,
+            topic: Arc::clone(topic),
+            partition,
+        });
+        self.wake();
+        Some(self.last_number)
+    }
+
+    pub(super) fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The requests that store what the program has done with the records of one partition, and the callers that wait for them.
+
+use quorate_protocol::Bounded;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::Offset;
+use quorate_protocol::RangeSet;
+use quorate_protocol::Settle;
+use quorate_protocol::offset_ranges;
+use quorate_protocol::offset_runs;
+use tokio::sync::oneshot;
+
+use crate::error::Result;
+use crate::group::progress::PartitionProgress;
+use crate::group::progress::Unconfirmed;
+
+/// Failed records in one request.
+const FAILED_MAX: usize = 128;
+/// Pairs of numbers in one request. With the failures, the longest ones fit a frame.
+const RUNS_MAX: usize = 2_048;
+/// Pairs of numbers in one request for records that are given back.
+const RETURNED_MAX: usize = 1_024;
+
+impl PartitionProgress {
+    /// Counts what was sent and not confirmed as not sent.
+    pub(super) fn take_back(&mut self) {
+        if let Some(Unconfirmed {
+            settled, failed, ..
+        }) = self.sent.take()
+        {
+            self.settled.extend(settled);
+            let later = std::mem::replace(&mut self.failed, failed);
+            self.failed.extend(later);
+        }
+    }
+
+    /// Resolves the returned channel once a broker has confirmed the answer for a record. That is sent also without a commit.
+    pub(in crate::group) fn wait_for(&mut self, offset: Offset) -> oneshot::Receiver<Result<()>> {
+        let staged = self
+            .staged
+            .iter_mut()
+            .flat_map(|set| set.remove(offset, offset.next()));
+        self.settled.extend(staged.collect());
+        let (confirmed, waiting) = oneshot::channel();
+        self.waiting.push((offset, confirmed));
+        waiting
+    }
+
+    pub(in crate::group) fn is_waited_for(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub(in crate::group) fn has_unsent_failures(&self) -> bool {
+        !self.failed.is_empty()
+    }
+
+    /// Whether records wait to be given back.
+    pub(in crate::group) fn has_returned(&self) -> bool {
+        self.lent
+            .as_ref()
+            .is_some_and(|lent| !lent.returned.is_empty())
+    }
+
+    /// Whether everything that is to be sent is confirmed.
+    pub(in crate::group) fn is_confirmed(&self) -> bool {
+        self.settled.is_empty() && self.failed.is_empty() && self.sent.is_none()
+    }
+
+    /// The next request to the broker, if there is something to say and no other one is unanswered.
+    /// `release`: the member gives the partition back as soon as the program has no record of it.
+    pub(in crate::group) fn next_request(&mut self, request: u64, release: bool) -> Option<Settle> {
+        let number = self.number?;
+        let release = release && self.delivered.is_empty();
+        if self.failed.is_empty() && self.lent.as_ref().is_some_and(|lent| lent.claim_due) {
+            return None;
+        }
+        let returned = self.lent.as_ref().map(|lent| &lent.returned);
+        let first = returned.and_then(RangeSet::first);
+        let idle = self.settled.is_empty() && self.failed.is_empty() && first.is_none();
+        if self.sent.is_some() || (idle && !release) {
+            return None;
+        }
+        let from = [self.settled.first(), first].into_iter().flatten().min();
+        let from = from.unwrap_or(Offset::ZERO);
+        let returned = self
+            .lent
+            .as_mut()
+            .map(|lent| take_runs(&mut lent.returned, from, RETURNED_MAX));
+        let runs = take_runs(&mut self.settled, from, RUNS_MAX);
+        let rest = self.failed.split_off(self.failed.len().min(FAILED_MAX));
+        let failed = std::mem::replace(&mut self.failed, rest);
+        let release = release && self.settled.is_empty() && self.failed.is_empty();
+        self.sent = Some(Unconfirmed {
+            request,
+            settled: offset_ranges(from, &runs).collect(),
+            failed: failed.clone(),
+            release,
+        });
+        Some(Settle {
+            request,
+            assignment: number,
+            from,
+            settled: Bounded::clipped(runs),
+            failed: Bounded::clipped(failed),
+            returned: Bounded::clipped(returned.unwrap_or_default()),
+            release,
+        })
+    }
+
+    /// Whether a request is this partition's, and has no answer yet.
+    pub(in crate::group) fn has_sent(&self, request: u64) -> bool {
+        self.sent
+            .as_ref()
+            .is_some_and(|sent| sent.request == request)
+    }
+
+    /// Takes the broker's answer to a request. Returns whether the partition is given back.
+    pub(in crate::group) fn answered(&mut self, request: u64, code: ErrorCode) -> bool {
+        if self.has_sent(request) && !code.is_ok() {
+            self.take_back();
+        }
+        let Some(sent) = self.sent.take_if(|sent| sent.request == request) else {
+            return false;
+        };
+        if self.lent.is_none() {
+            self.confirmed.extend(sent.settled);
+            for parked in sent.failed.iter().filter(|failed| failed.aside) {
+                self.parked.remove(parked.offset, parked.offset.next());
+                self.confirmed.insert(parked.offset, parked.offset.next());
+            }
+        }
+        let waiting = std::mem::take(&mut self.waiting);
+        let (waiting, done) = waiting
+            .into_iter()
+            .partition(|(offset, _)| self.is_unsent(*offset));
+        self.waiting = waiting;
+        for (_, confirmed) in done {
+            // The caller may have stopped waiting.
+            let _left = confirmed.send(Ok(())).is_err();
+        }
+        sent.release
+    }
+
+    /// Whether the answer for a record is still to be sent.
+    fn is_unsent(&self, offset: Offset) -> bool {
+        self.settled.contains(offset)
+            || self
+                .delivered
+                .get(&offset)
+                .is_some_and(|begun| begun.is_copied)
+            || self.failed.iter().any(|failed| failed.offset == offset)
+    }
+
+    /// The program commits. Returns some records: once their answers are confirmed, all that were given until now are.
+    pub(in crate::group) fn commit(&mut self) -> Vec<Offset> {
+        if let Some(staged) = &mut self.staged {
+            self.settled.extend(std::mem::take(staged));
+        }
+        let sent = self.sent.as_ref();
+        let sets = [Some(&self.settled), sent.map(|sent| &sent.settled)];
+        let ranges = sets
+            .into_iter()
+            .flatten()
+            .filter_map(|set| set.iter().last());
+        let done = ranges.map(|(_, end)| Offset::new(end.get().saturating_sub(1)));
+        let failed = [self.failed.last(), sent.and_then(|sent| sent.failed.last())];
+        let failed = failed.into_iter().flatten().map(|failed| failed.offset);
+        let copied = self.delivered.iter().filter(|(_, begun)| begun.is_copied);
+        done.chain(failed)
+            .chain(copied.map(|(offset, _)| *offset))
+            .collect()
+    }
+}
+
+/// Takes the first ranges of a set, as pairs counted from `from`.
+fn take_runs(set: &mut RangeSet, from: Offset, max: usize) -> Vec<(u32, u32)> {
+    let runs = offset_runs(from, set.iter(), max);
+    if let Some((_, end)) = offset_ranges(from, &runs).last() {
+        set.remove(from, end);
+    }
+    runs
+}

@@ -1,0 +1,372 @@
+//! The answers of programs that have receipts of a work queue.
+
+use std::collections::BTreeMap;
+use std::future::IntoFuture;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_protocol::AnswerLeases;
+use quorate_protocol::Bounded;
+use quorate_protocol::BrokerId;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::FailedLoan;
+use quorate_protocol::LeasesAnswered;
+use quorate_protocol::LoansSettled;
+use quorate_protocol::Offset;
+use quorate_protocol::Op;
+use quorate_protocol::SettleLoans;
+use quorate_protocol::Text;
+use tokio::task::JoinSet;
+
+use crate::admin::group_name;
+use crate::client_handle::ClientHandle;
+use crate::connection::Link;
+use crate::error::Error;
+use crate::error::Result;
+use crate::group::letter::FailedDelivery;
+use crate::group::letter::without_letter;
+use crate::group::receipt::LoanReceipt;
+use crate::reader::Read;
+
+/// Records in one request to a broker.
+const RECORDS_MAX: usize = 128;
+/// Requests, or dead letters of one request, that are on their way at a time.
+const PARALLEL_MAX: usize = 8;
+/// The wait before the brokers are asked again, while none of them knows what the member has.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+type Answers = Vec<(LoanReceipt, LoanAnswer)>;
+
+/// An answer for a record.
+#[derive(Debug, Clone)]
+enum LoanAnswer {
+    Done,
+    Failed {
+        reject: bool,
+        delay: Option<Duration>,
+        reason: String,
+    },
+    Extend,
+    Hold(Duration),
+}
+
+/// Answers for records by their receipts when awaited. Created by [`Client::settle`](crate::Client::settle).
+///
+/// Waits until a majority of brokers has stored the answers, at most `client.request_timeout_ms` for each request. If the group has a
+/// dead-letter topic, this client reads the records that are given up and publishes their copies. If the future is dropped, or after
+/// an error, the answers may be stored or not.
+#[derive(Debug, Clone)]
+#[must_use = "a builder does nothing until it is awaited"]
+pub struct SettleRecords {
+    handle: Arc<ClientHandle>,
+    group: String,
+    answers: Answers,
+}
+
+/// What became of the answers for records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SettledRecords {
+    /// How many answers were stored.
+    pub settled: u64,
+    /// The receipts of records that are answered already, or that another member has: nothing was changed for them.
+    pub lost: Vec<LoanReceipt>,
+}
+
+impl SettleRecords {
+    pub(crate) fn new(handle: &Arc<ClientHandle>, group: &str) -> Self {
+        Self {
+            handle: Arc::clone(handle),
+            group: group.to_owned(),
+            answers: Vec::new(),
+        }
+    }
+
+    fn add(mut self, receipt: LoanReceipt, answer: LoanAnswer) -> Self {
+        self.answers.push((receipt, answer));
+        self
+    }
+
+    /// The record is done.
+    pub fn ack(self, receipt: LoanReceipt) -> Self {
+        self.add(receipt, LoanAnswer::Done)
+    }
+
+    /// The record could not be handled: it is delivered again after `delay`, or after the group's back-off.
+    pub fn nack(self, receipt: LoanReceipt, reason: &str, delay: Option<Duration>) -> Self {
+        let (reject, reason) = (false, reason.to_owned());
+        self.add(
+            receipt,
+            LoanAnswer::Failed {
+                reject,
+                delay,
+                reason,
+            },
+        )
+    }
+
+    /// The record can never be handled: it is set aside and not delivered again.
+    pub fn reject(self, receipt: LoanReceipt, reason: &str) -> Self {
+        let (reject, delay, reason) = (true, None, reason.to_owned());
+        self.add(
+            receipt,
+            LoanAnswer::Failed {
+                reject,
+                delay,
+                reason,
+            },
+        )
+    }
+
+    /// The program still works on the record: `group.handle_timeout_ms`, or the time of [`Self::hold`], begins anew.
+    pub fn extend(self, receipt: LoanReceipt) -> Self {
+        self.add(receipt, LoanAnswer::Extend)
+    }
+
+    /// The brokers keep the record for this receipt for `time`, at most 7 days, whatever becomes of the member. Without an answer by
+    /// then the attempt has failed. Below feature level 3 the record stays with its member.
+    pub fn hold(self, receipt: LoanReceipt, time: Duration) -> Self {
+        self.add(receipt, LoanAnswer::Hold(time))
+    }
+
+    async fn settle(self) -> Result<SettledRecords> {
+        let group = group_name(&self.group)?;
+        let total = self.answers.len();
+        let mut parts: BTreeMap<_, Answers> = BTreeMap::new();
+        for (receipt, answer) in self.answers {
+            let time = match answer {
+                LoanAnswer::Hold(time) => Some(time),
+                _ => None,
+            };
+            let part = (receipt.member, receipt.topic, receipt.partition, time);
+            parts.entry(part).or_default().push((receipt, answer));
+        }
+        let parts = parts.values().flat_map(|part| part.chunks(RECORDS_MAX));
+        let requests =
+            parts.map(|part| store(Arc::clone(&self.handle), group.clone(), part.to_vec()));
+        let requests: Vec<_> = requests.collect();
+        let mut lost = Vec::new();
+        for result in side_by_side(&self.handle, requests).await? {
+            lost.extend(result?);
+        }
+        let settled = u64::try_from(total.saturating_sub(lost.len())).unwrap_or(u64::MAX);
+        Ok(SettledRecords { settled, lost })
+    }
+}
+
+/// Runs futures on the client's runtime, a few at a time, and returns their results in order.
+async fn side_by_side<T: Send + 'static>(
+    handle: &ClientHandle,
+    futures: Vec<impl Future<Output = T> + Send + 'static>,
+) -> Result<Vec<T>> {
+    let (mut running, mut results) = (JoinSet::new(), BTreeMap::new());
+    let mut futures = futures.into_iter().enumerate();
+    loop {
+        for (number, future) in futures.by_ref().take(PARALLEL_MAX - running.len()) {
+            running.spawn_on(async move { (number, future.await) }, &handle.core.executor);
+        }
+        let Some(ended) = running.join_next().await else {
+            return Ok(results.into_values().collect());
+        };
+        results.extend([ended.map_err(|_| Error::closed("client"))?]);
+    }
+}
+
+/// Stores the answers for records of one partition that one member got. Returns the receipts that do not hold any more.
+async fn store(
+    handle: Arc<ClientHandle>,
+    group: Text<128>,
+    answers: Answers,
+) -> Result<Vec<LoanReceipt>> {
+    let likely = answers
+        .first()
+        .map(|(receipt, _)| receipt.broker)
+        .unwrap_or_default();
+    let reply = Arc::new(ask(&handle, likely, &request(&group, &answers, false)).await?);
+    let mut lost: Vec<Offset> = reply.settled.lost.to_vec();
+    let dead = answers.iter().filter_map(|(receipt, answer)| match answer {
+        LoanAnswer::Failed { reason, .. } if reply.to_copy.contains(&receipt.record.offset) => {
+            Some(copy(
+                Arc::clone(&handle),
+                group.clone(),
+                Arc::clone(&reply),
+                *receipt,
+                reason.clone(),
+            ))
+        }
+        _ => None,
+    });
+    let dead: Vec<_> = dead.collect();
+    if !dead.is_empty() {
+        let copied = side_by_side(&handle, dead).await?;
+        let reply = ask(&handle, likely, &request(&group, &copied, true)).await?;
+        lost.extend(&reply.settled.lost);
+    }
+    let receipts = answers.iter().map(|(receipt, _)| *receipt);
+    Ok(receipts
+        .filter(|receipt| lost.contains(&receipt.record.offset))
+        .collect())
+}
+
+/// Publishes the dead letter of a record. Returns the answer that follows: the record is done, or without a copy it is parked.
+async fn copy(
+    handle: Arc<ClientHandle>,
+    group: Text<128>,
+    reply: Arc<LeasesAnswered>,
+    receipt: LoanReceipt,
+    reason: String,
+) -> (LoanReceipt, LoanAnswer) {
+    let (group, offset, dead_letter) = (
+        group.as_str(),
+        receipt.record.offset.get(),
+        reply.dead_letter.as_str(),
+    );
+    let copying = async {
+        let reading = Read::new(&handle, reply.topic.as_str()).partition(receipt.partition.get());
+        let record = reading.offsets(offset..=offset).stream().next().await;
+        let record = record.ok_or_else(|| {
+            Error::new(
+                ErrorCode::DATA_UNAVAILABLE,
+                "the record was removed from its topic",
+            )
+        })??;
+        let failed = FailedDelivery {
+            group,
+            record: &record,
+            topic_id: receipt.topic,
+            attempts: receipt.record.attempt,
+            reason: &reason,
+        };
+        failed.publish(&handle, dead_letter).await
+    };
+    let answer = match copying.await {
+        Ok(()) => LoanAnswer::Done,
+        Err(error) => LoanAnswer::Failed {
+            reject: true,
+            delay: None,
+            reason: without_letter(group, dead_letter, &reason, &error),
+        },
+    };
+    (receipt, answer)
+}
+
+impl IntoFuture for SettleRecords {
+    type Output = Result<SettledRecords>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.settle())
+    }
+}
+
+/// The request for records of one partition that one member has. `park`: their dead letters were tried.
+fn request(group: &Text<128>, answers: &[(LoanReceipt, LoanAnswer)], park: bool) -> AnswerLeases {
+    let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let (mut held, mut hold_ms) = (Vec::new(), 0);
+    let (mut done, mut failed, mut extended) = (Vec::new(), Vec::new(), Vec::new());
+    let mut first = None;
+    for (receipt, answer) in answers {
+        first.get_or_insert(*receipt);
+        let record = receipt.record;
+        match answer {
+            LoanAnswer::Done => done.push(record),
+            LoanAnswer::Extend => extended.push(record),
+            LoanAnswer::Hold(time) => {
+                held.push(record);
+                hold_ms = milliseconds(*time);
+            }
+            LoanAnswer::Failed {
+                reject,
+                delay,
+                reason,
+            } => failed.push(FailedLoan {
+                record,
+                reject: *reject,
+                delay_ms: delay.map(milliseconds),
+                reason: Text::clipped(reason),
+            }),
+        }
+    }
+    let place = first.map(|first| (first.member, first.topic, first.partition));
+    let (member, topic, partition) = place.unwrap_or_default();
+    let answers = SettleLoans {
+        group: group.clone(),
+        member,
+        topic,
+        partition,
+        done: Bounded::clipped(done),
+        failed: Bounded::clipped(failed),
+        extended: Bounded::clipped(extended),
+    };
+    AnswerLeases {
+        answers,
+        held: Bounded::clipped(held),
+        hold_ms,
+        park,
+    }
+}
+
+/// Asks the leader of the partition, which is `likely` this broker.
+async fn ask(
+    handle: &ClientHandle,
+    likely: BrokerId,
+    question: &AnswerLeases,
+) -> Result<LeasesAnswered> {
+    let core = &handle.core;
+    let limit = core.options.client.request_timeout;
+    let asking = async {
+        loop {
+            let mut brokers = core.pool.brokers();
+            brokers.sort_by_key(|broker| broker.id != likely);
+            for broker in brokers {
+                // A broker that is down leads no partition.
+                let Ok(link) = core.pool.connection_to(broker.id).await else {
+                    continue;
+                };
+                if let Some(reply) = ask_broker(&link, question, limit).await? {
+                    return Ok(reply);
+                }
+            }
+            // The leader has just been elected, and waits for the member to say what it has.
+            tokio::time::sleep(ASK_AGAIN_AFTER).await;
+            core.refresh_brokers().await?;
+        }
+    };
+    let answered = tokio::time::timeout(limit, asking).await;
+    answered.unwrap_or_else(|_| {
+        let message = format!("no broker has stored the answers within {limit:?}");
+        let error = Error::new(ErrorCode::TIMEOUT, message);
+        let check = "send them again: records that are answered already come back as lost";
+        Err(error.with_unknown_outcome("they may be stored", check))
+    })
+}
+
+/// `None` if this broker does not lead the partition.
+async fn ask_broker(
+    link: &Link,
+    question: &AnswerLeases,
+    limit: Duration,
+) -> Result<Option<LeasesAnswered>> {
+    let answer = match link.knows_failing_jobs {
+        true => link.request(Op::ANSWER_LEASES, question, limit).await,
+        // Such a broker has no leases, and leaves dead letters to the next member.
+        false => {
+            let answer = link
+                .request(Op::SETTLE_LOANS, &question.answers, limit)
+                .await;
+            answer.map(|settled: LoansSettled| LeasesAnswered {
+                settled,
+                topic: Text::default(),
+                dead_letter: Text::default(),
+                to_copy: Bounded::empty(),
+            })
+        }
+    };
+    match answer {
+        Ok(reply) => Ok(reply.settled.decided.then_some(reply)),
+        // The leadership has ended meanwhile, or the connection.
+        Err(error) if error.is_retryable() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
