@@ -1,7 +1,7 @@
 //! Takes records of work queues for callers that keep no connection.
 //!
-//! The gateway is the member. It gives the records out with receipts, with which any gateway takes the answers. A record without an
-//! answer within the time that the caller has asked for is delivered again.
+//! The gateway is the member. It gives the records out with receipts, with which any gateway takes the answers. The brokers keep
+//! each record for its receipt, so the gateway may end meanwhile. Without an answer in time, the record is delivered again.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_core::Stream;
 use parking_lot::Mutex;
 use quorate::Client;
+use quorate::ErrorCode;
 use quorate::Group;
 use quorate::GroupRecord;
 use quorate::LoanReceipt;
@@ -31,8 +32,10 @@ const MEMBERS_MAX: usize = 1_000;
 const STREAMS_MAX: usize = 1_000;
 /// A response ends with the record that reaches this size.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
-/// How long a member stays after its last use and the time for its last answer.
+/// How long a member without records stays after its last use.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// How long an empty answer waits to learn whether its topics exist.
+const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often members without a use are looked for.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -42,8 +45,8 @@ pub(crate) struct MemberKey {
     pub(crate) group: String,
     /// Names and patterns, sorted.
     pub(crate) topics: Vec<String>,
-    /// `none` or `key`.
-    pub(crate) order: &'static str,
+    /// `none` or `key`. Without one, that of the group; a new group gets `none`.
+    pub(crate) order: Option<&'static str>,
     /// How long a record may be without an answer.
     pub(crate) hold: Duration,
 }
@@ -96,8 +99,44 @@ impl QueueMembers {
 
     /// Waits at most `wait` for a record, and returns up to `max` of those that are there then.
     ///
-    /// If this future is dropped, no record is taken.
+    /// If this future is dropped while it waits, no record is taken.
     pub(crate) async fn take(
+        &self,
+        key: &MemberKey,
+        max: usize,
+        wait: Duration,
+    ) -> Result<Vec<TakenRecord>, Problem> {
+        let mut taken = self.receive(key, max, wait).await?;
+        let receipts = taken.iter().map(|taken| taken.receipt);
+        let holding = receipts.fold(self.client.settle(&key.group), |all, receipt| {
+            all.hold(receipt, key.hold)
+        });
+        match holding.await {
+            Ok(held) => taken.retain(|taken| !held.lost.contains(&taken.receipt)),
+            // The member still has what the brokers have not taken over, so the receipts hold as long as it lives.
+            Err(error) => {
+                tracing::warn!(group = key.group, %error, "could not store the leases of taken records")
+            }
+        }
+        Ok(taken)
+    }
+
+    /// Why a member gets no records of some of its topics.
+    pub(crate) async fn warnings(&self, key: &MemberKey) -> Vec<String> {
+        let member = self.all.lock().get(key).cloned();
+        let Some(missing) = member
+            .and_then(|member| Some(member.group.try_lock().ok()?.as_ref()?.missing_topics()))
+        else {
+            return Vec::new();
+        };
+        // An empty answer is not held up by a broker that is slow.
+        let missing = tokio::time::timeout(LOOK_UP_TIME_MAX, missing)
+            .await
+            .unwrap_or_default();
+        missing.iter().map(ToString::to_string).collect()
+    }
+
+    async fn receive(
         &self,
         key: &MemberKey,
         max: usize,
@@ -149,15 +188,27 @@ impl QueueMembers {
     pub(crate) async fn join(&self, key: &MemberKey, max: Option<usize>) -> Result<Group, Problem> {
         let hold = key.hold.as_millis().to_string();
         let joining = self.client.group(&key.group).topics(&key.topics);
-        let joining = joining.set("group.order", key.order);
-        let joining = joining.set("group.handle_timeout_ms", &hold);
-        Ok(match max {
-            Some(max) => {
-                let max = max.to_string();
-                joining.set("group.in_flight_max", &max).await?
+        let mut joining = joining.set("group.handle_timeout_ms", &hold);
+        if let Some(max) = max {
+            joining = joining.in_flight_max(max);
+        }
+        match joining
+            .clone()
+            .set("group.order", key.order.unwrap_or("none"))
+            .await
+        {
+            Err(error) if key.order.is_none() && error.code() == ErrorCode::ALREADY_EXISTS => {
+                let by_key = joining.set("group.order", "key").await;
+                by_key.map_err(|other| match other.code() {
+                    ErrorCode::ALREADY_EXISTS => Problem::of(
+                        error.code(),
+                        format!("group {} is no work queue: join it over a WebSocket, or name another group", key.group),
+                    ),
+                    _ => other.into(),
+                })
             }
-            None => joining.await?,
-        })
+            joined => Ok(joined?),
+        }
     }
 
     /// Leaves groups that no caller has used for a while, until `stop` is cancelled.
@@ -168,7 +219,17 @@ impl QueueMembers {
                 let now = self.clock.monotonic();
                 let mut all = self.all.lock();
                 all.retain(|key, member| {
-                    let end = *member.used.lock() + key.hold + IDLE_MAX;
+                    // Below feature level 3 the member keeps the records that it has given out.
+                    let group = member.group.try_lock();
+                    let has_records = group.is_ok_and(|group| {
+                        group.as_ref().is_some_and(|group| group.in_flight() > 0)
+                    });
+                    let hold = if has_records {
+                        key.hold
+                    } else {
+                        Duration::ZERO
+                    };
+                    let end = *member.used.lock() + hold + IDLE_MAX;
                     now < end || Arc::strong_count(member) > 1
                 });
             }

@@ -108,6 +108,13 @@ impl JoinedGroups {
         self.all = Vec::new();
     }
 
+    /// Leaves all groups as a member whose program has crashed.
+    pub(super) fn abort(&mut self) {
+        for joined in std::mem::take(&mut self.all) {
+            joined.group.abort();
+        }
+    }
+
     /// Sends available records of all groups in turn, until `out` has `bytes_max` bytes.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>, bytes_max: usize) {
         for joined in &mut self.all {

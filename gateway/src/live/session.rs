@@ -78,6 +78,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// Serves the client until one side closes the connection.
     pub(super) async fn run(mut self) {
         let ended = std::future::poll_fn(|cx| self.poll(cx)).await;
+        if matches!(ended, SessionEnd::Disconnected) {
+            self.subscribers.groups.abort();
+        }
         self.subscribers.clear();
         let (CloseReason { code, text }, wait) = match ended {
             SessionEnd::Disconnected => return,

@@ -33,6 +33,8 @@ use crate::settlement::Settle;
 
 /// Records in one response.
 const RECORDS_MAX: usize = 1_000;
+/// The body of `settle`: enough for the records of one response, each with a reason.
+const ANSWERS_BYTES_MAX: usize = 2 << 20;
 const WAIT_MAX_MS: u64 = 60_000;
 const HOLD_MIN_MS: u64 = 1_000;
 const HOLD_MAX_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
@@ -71,8 +73,9 @@ impl Take {
             app.authorize_topic(caller, Operation::Subscribe, topic)?;
         }
         let order = match self.order.as_deref() {
-            None | Some("none") => "none",
-            Some("key") => "key",
+            None => None,
+            Some("none") => Some("none"),
+            Some("key") => Some("key"),
             Some(other) => {
                 let detail = format!(
                     "`order` must be `none` or `key`, not `{other:.32}`: records of a group that keeps the order of partitions \
@@ -124,6 +127,8 @@ impl<'a> From<&'a TakenRecord> for TakenView<'a> {
 #[derive(Serialize)]
 struct TakenRecords<'a> {
     records: Vec<TakenView<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// A number from a request, or its default.
@@ -156,7 +161,11 @@ async fn take(
     let wait = Duration::from_millis(wait);
     let taken = app.queue_members().take(&member, max, wait).await?;
     let records = taken.iter().map(TakenView::from).collect();
-    Ok(Json(TakenRecords { records }).into_response())
+    let warnings = match taken.is_empty() {
+        true => app.queue_members().warnings(&member).await,
+        false => Vec::new(),
+    };
+    Ok(Json(TakenRecords { records, warnings }).into_response())
 }
 
 #[derive(Serialize)]
@@ -193,7 +202,7 @@ async fn settle(
     request: Request,
 ) -> Result<Json<SettledView>, Problem> {
     app.authorize(&caller, Operation::Subscribe)?;
-    let answers: Settle = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let answers: Settle = body::json(request, app.body_budget(), ANSWERS_BYTES_MAX).await?;
     authorize_answers(&app, &caller, &answers).await?;
     let mut settling = app.client().settle(&group);
     for text in &answers.ack {

@@ -68,13 +68,14 @@ pub(super) async fn stream(
     }
     let (member, max) = Take::from(wanted).check(&app, &caller, group)?;
     let counted = app.queue_members().count_stream()?;
-    let joined = app.queue_members().join(&member, Some(max)).await?;
+    let mut joined = app.queue_members().join(&member, Some(max)).await?;
     let (sender, receiver) = mpsc::channel(1);
     let (watching, stop) = (app.clone(), app.stop().clone());
     app.tracker().spawn(async move {
         let _counted = counted;
         tokio::select! {
-            () = send_all(joined, max, sender) => {}
+            // A caller that has crashed looks like one that has left.
+            () = send_all(&mut joined, max, sender) => joined.abort(),
             () = stop.cancelled() => {}
             // The caller connects again and is refused.
             () = watching.access_withdrawn(&caller, &member.topics) => {}
@@ -83,7 +84,7 @@ pub(super) async fn stream(
     Ok(live::event_stream(SseChunks(receiver)))
 }
 
-async fn send_all(mut group: Group, max: usize, sender: mpsc::Sender<Bytes>) {
+async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
     // Takes nothing before the caller has received the previous chunk.
     while let Ok(slot) = sender.reserve().await {
         let next = tokio::select! {
@@ -97,7 +98,7 @@ async fn send_all(mut group: Group, max: usize, sender: mpsc::Sender<Bytes>) {
         let mut out = Vec::new();
         let ended = match next {
             Some(Ok(first)) => {
-                for taken in with_ready(&mut group, first, max).await {
+                for taken in with_ready(group, first, max).await {
                     live::write_sse_event(&mut out, None, &TakenView::from(&taken));
                 }
                 false

@@ -117,3 +117,102 @@ async fn receipt_gives_no_right_to_a_topic() {
     assert_eq!(stranger.post(SETTLE, done.to_string()).await.status, 403);
     assert_eq!(settle(&mut admin, done).await["settled"], 1);
 }
+
+#[tokio::test]
+async fn receipt_holds_after_its_gateway_has_ended() {
+    let server = TestServer::start().await;
+    let giver = TestServer::in_front_of(Limits::default(), Some(client(&server).await)).await;
+    let (mut here, mut there) = (
+        HttpClient::admin(&server).await,
+        HttpClient::admin(&giver).await,
+    );
+    publish(&mut here, &["one", "two"]).await;
+    let first = take(&mut there, 1).await.remove(0);
+    drop(there);
+    giver.stop().await;
+    let second = take(&mut here, 9).await;
+    assert_eq!((second.len(), &second[0]["value"]), (1, &json!("two")));
+    for answer in ["extend", "ack"] {
+        let settled = settle(&mut here, json!({ answer: [first["receipt"]] })).await;
+        assert_eq!(settled, json!({"settled":1,"lost":[]}));
+    }
+}
+
+#[tokio::test]
+async fn settle_publishes_the_dead_letter_with_its_reason() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    publish(&mut admin, &["one"]).await;
+    admin.put("/v1/topics/failed", "{}").await;
+    let cluster = client(&server).await;
+    let creating = cluster
+        .admin()
+        .create_group("resize")
+        .set("group.order", "key");
+    creating.set("group.dead_letter", "failed").await.unwrap();
+    let job = take(&mut admin, 1).await.remove(0);
+    let reject = json!({"reject":[{"receipt":job["receipt"],"why":"no such image"}]});
+    assert_eq!(settle(&mut admin, reject).await["settled"], 1);
+    let letters = admin.get("/v1/topics/failed/records").await.json();
+    let headers = &letters["records"][0]["headers"];
+    assert_eq!(
+        (&headers["quorate-attempts"], &headers["quorate-why"]),
+        (&json!("1"), &json!("no such image"))
+    );
+    let described = admin.get("/v1/groups/resize").await.json();
+    assert_eq!(
+        (
+            &described["partitions"][0]["lag"],
+            &described["partitions"][0]["aside"]
+        ),
+        (&json!(0), &json!(0))
+    );
+}
+
+#[tokio::test]
+async fn one_settle_answers_a_thousand_records() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    publish(&mut admin, &["job"; 1_000]).await;
+    let mut answers = Vec::new();
+    while answers.len() < 1_000 {
+        let taken = take(&mut admin, 1_000).await.into_iter();
+        answers.extend(taken.map(|job| json!({"receipt":job["receipt"],"why":"x".repeat(1_000)})));
+    }
+    let too_long = json!({"ack":["x".repeat(2 << 20)]}).to_string();
+    assert_eq!(
+        HttpClient::admin(&server)
+            .await
+            .post(SETTLE, too_long)
+            .await
+            .status,
+        413
+    );
+    assert_eq!(
+        settle(&mut admin, json!({ "reject": answers })).await["settled"],
+        1_000
+    );
+}
+
+#[tokio::test]
+async fn mistaken_names_are_reported() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    publish(&mut admin, &["one"]).await;
+    let empty = admin
+        .post(
+            "/v1/groups/other/take",
+            r#"{"topics":["jbos"],"wait_ms":0}"#,
+        )
+        .await
+        .json();
+    assert!(
+        empty["warnings"][0].as_str().unwrap().contains("jbos"),
+        "{empty}"
+    );
+    let done = json!({"ack":[take(&mut admin, 1).await[0]["receipt"]]});
+    let refused = admin
+        .post("/v1/groups/other/settle", done.to_string())
+        .await;
+    assert_eq!(refused.status, 400, "{refused:?}");
+}
