@@ -9,10 +9,14 @@ use bytes::Bytes;
 use quorate::GroupRecord;
 
 use crate::clock;
+use crate::members::always_fails;
 use crate::workload::Plan;
 
 /// `group.retry_attempts_max` of the seeds that have a limit.
 const ATTEMPTS_MAX: u32 = 3;
+/// How many attempts of a record may have failed although no program got it: a member can end between announcing a record and
+/// delivering it.
+const UNSEEN_ATTEMPTS: u32 = 1;
 
 /// The partition and the offset of a record.
 pub(crate) type RecordId = (u32, u64);
@@ -95,22 +99,12 @@ impl Handled {
         }
     }
 
-    /// How many attempts of a record may have failed although no program got it. A work queue counts one for the records that it
-    /// had sent to a member that died. Without faults only the member of the producing process ends that way, once.
-    fn unseen_attempts(&self) -> u32 {
-        match (self.order, self.faultless) {
-            ("partition", _) => 0,
-            (_, true) => 1,
-            (_, false) => u32::MAX,
-        }
-    }
-
     /// A member gets a record, and has it as long as the `Arc` exists. Returns the promise that this breaks.
     pub(crate) fn deliver(&mut self, member: &str, record: &Arc<GroupRecord>) -> Option<String> {
         let (id, attempt) = (id_of(record), record.attempt());
         self.delivered_at.insert(id.0, clock::now());
         let shared = self.hold(member, record);
-        let (unit, unseen) = (self.unit(record), self.unseen_attempts());
+        let unit = self.unit(record);
         let later = self.highest.get(&unit).filter(|later| **later > id.1);
         let history = self.records.entry(id).or_default();
         let is_open = history.acked_by.is_none() && !history.rejected && !history.had_last_attempt;
@@ -131,7 +125,7 @@ impl Handled {
         } else if attempt <= history.attempts_stored {
             let stored = history.attempts_stored;
             ("G6", format!("after {stored} failed attempts were stored"))
-        } else if attempt > history.deliveries.saturating_add(unseen) {
+        } else if attempt > history.deliveries.saturating_add(UNSEEN_ATTEMPTS) {
             ("G6", format!("in delivery {}", history.deliveries))
         } else if self.attempts_max > 0 && attempt > self.attempts_max {
             ("G6", "instead of being set aside".to_owned())
@@ -218,8 +212,14 @@ impl Handled {
     fn may_be_aside(&self, id: RecordId) -> bool {
         let never_delivered = RecordHistory::default();
         let history = self.records.get(&id).unwrap_or(&never_delivered);
-        let attempts = history.deliveries.saturating_add(self.unseen_attempts());
-        let failed = self.attempts_max > 0 && attempts >= self.attempts_max;
+        // Records that always fail are held to the exact number, so that one attempt too few is noticed.
+        let unseen = if always_fails(id.1) {
+            0
+        } else {
+            UNSEEN_ATTEMPTS
+        };
+        let failed = history.had_last_attempt
+            || (self.attempts_max > 0 && history.deliveries + unseen >= self.attempts_max);
         !history.confirmed && (history.rejected || failed)
     }
 

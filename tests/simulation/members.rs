@@ -21,6 +21,7 @@ use crate::trace;
 use crate::workload::PAUSE;
 use crate::workload::Shared;
 use crate::workload::TOPIC;
+use crate::world::Connecting;
 
 pub(crate) const GROUP: &str = "workers";
 /// The time limit for the group to handle half of what is left, once nothing is published any more.
@@ -42,6 +43,13 @@ const COLLECTING: Duration = Duration::from_millis(30);
 const REJECTED: u64 = 199;
 /// One record in this many always fails, if the group limits the attempts.
 const FAILING: u64 = 701;
+/// One record in this many crashes its member, if the group limits the attempts.
+const DEADLY: u64 = 1_013;
+/// Of each `BURST_EVERY` records, these are rejected one after the other: more than one request holds.
+const BURST: std::ops::Range<u64> = 300..600;
+const BURST_EVERY: u64 = 2_000;
+/// With every fourth seed no member runs during this part of the history, so that the group falls behind, and behind retention.
+const ABSENT: std::ops::Range<Duration> = Duration::from_secs(15)..Duration::from_secs(45);
 
 /// A member from when it joins until it leaves.
 struct Member<'a> {
@@ -53,6 +61,28 @@ struct Member<'a> {
     /// Whether it asks when its plain acknowledgements are stored. That makes it send them at once.
     watches: bool,
     watching: JoinSet<()>,
+    /// How its program has crashed, if it has.
+    crash: Option<Crash>,
+    /// The records that the program had then.
+    unanswered: Vec<Arc<GroupRecord>>,
+}
+
+/// How a member ends without closing its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Crash {
+    /// It tells the brokers, as a gateway does whose caller has gone.
+    Reported,
+    /// Its connections end, and what it has not sent is lost.
+    Killed,
+}
+
+/// Whether the member that handles a record fails with it every time.
+pub(crate) const fn always_fails(offset: u64) -> bool {
+    offset % FAILING == FAILING - 1
+}
+
+fn is_absent(shared: &Shared) -> bool {
+    shared.plan.seed % 4 == 1 && ABSENT.contains(&clock::now()) && !shared.stopped()
 }
 
 /// How the handling of a record has ended.
@@ -67,13 +97,17 @@ enum Handling {
 }
 
 /// Handles records until the process ends.
-pub(crate) async fn work(client: Client, name: String, shared: Shared) {
+pub(crate) async fn work(connecting: Connecting, name: String, shared: Shared) {
+    let mut client = connecting.clone().connect().await;
     let mut random = Random::new(shared.plan.seed, &name);
     let order = shared.handled.lock().order;
     let attempts_max = shared.handled.lock().attempts_max.to_string();
     // What these members have acknowledged must stay so, as if they still lived.
     let mut closed = Vec::new();
     for number in 0_u32.. {
+        while is_absent(&shared) {
+            tokio::time::sleep(PAUSE).await;
+        }
         let joining = client.group(GROUP).topics([TOPIC]).session_timeout(SESSION);
         let joining = joining.set("group.retry_attempts_max", &attempts_max);
         let joining = joining.set("group.order", order);
@@ -92,11 +126,23 @@ pub(crate) async fn work(client: Client, name: String, shared: Shared) {
                     watches: random.chance(5_000),
                     random: &mut random,
                     watching: JoinSet::new(),
+                    crash: None,
+                    unanswered: Vec::new(),
                 };
                 member.handle_some(collects).await;
-                if member.random.chance(5_000) {
-                    member.group.close().await;
-                    closed.push(member.name);
+                match member.crash {
+                    Some(Crash::Reported) => member.group.abort(),
+                    Some(Crash::Killed) => {
+                        trace::log("member", &format!("{} is killed", member.name));
+                        drop(client.clone().close(Duration::ZERO).await);
+                        drop(member);
+                        client = connecting.clone().connect().await;
+                    }
+                    None if member.random.chance(5_000) => {
+                        member.group.close().await;
+                        closed.push(member.name);
+                    }
+                    None => {}
                 }
             }
             Err(error) => trace::log("member", &format!("{name} does not join: {error}")),
@@ -118,6 +164,9 @@ impl Member<'_> {
                 self.handle(record, waits).await;
             }
             while self.watching.try_join_next().is_some() {}
+            if self.crash.is_some() || is_absent(self.shared) {
+                break;
+            }
         }
         Some(())
     }
@@ -174,6 +223,7 @@ impl Member<'_> {
         }
         for record in others {
             match handling {
+                _ if self.crash.is_some() => self.unanswered.push(record),
                 // Handling it would break the order of its partition.
                 Handling::Failed => take(record).nack(Some(PAUSE)),
                 _ => handling = self.handle(record, false).await,
@@ -189,12 +239,27 @@ impl Member<'_> {
             let time = self.random.within(0..WORK_MAX.as_millis() as u64);
             tokio::time::sleep(Duration::from_millis(time)).await;
         }
-        if id.1 % REJECTED == REJECTED - 1 {
+        let (has_limit, is_burst) = (
+            shared.handled.lock().attempts_max > 0,
+            BURST.contains(&(id.1 % BURST_EVERY)),
+        );
+        let is_deadly = has_limit && id.1 % DEADLY == DEADLY - 1;
+        if is_deadly || (is_burst && !is_calm && self.random.chance(10)) {
+            let is_killed = !is_deadly || (!is_calm && self.random.chance(2_500));
+            self.crash = Some(if is_killed {
+                Crash::Killed
+            } else {
+                Crash::Reported
+            });
+            self.unanswered.push(record);
+            return Handling::Failed;
+        }
+        if is_burst || id.1 % REJECTED == REJECTED - 1 {
             shared.handled.lock().reject(id);
             take(record).reject("it is invalid");
             return Handling::Passed;
         }
-        let always_fails = id.1 % FAILING == FAILING - 1 && shared.handled.lock().attempts_max > 0;
+        let always_fails = has_limit && always_fails(id.1);
         if always_fails || (self.random.chance(100) && !is_calm) {
             let delay = (record.attempt() > BACKOFF_ATTEMPTS).then_some(PAUSE);
             take(record).nack(delay);

@@ -316,9 +316,9 @@ impl Run {
         let life = self.next_start(PRODUCING);
         let connecting = self.world.clients[PRODUCING].start(&self.world.network);
         let producing = self.world.clients[PRODUCING].host.spawn(async move {
-            let client = connecting.connect().await;
+            let client = connecting.clone().connect().await;
             // This process also has a member of the consumer group, as long as it publishes.
-            let member = members::work(client.clone(), format!("member p{life}"), shared.clone());
+            let member = members::work(connecting, format!("member p{life}"), shared.clone());
             let counting =
                 counters::raise(client.clone(), format!("counter p{life}"), shared.clone());
             let deleting =
@@ -340,11 +340,11 @@ impl Run {
         let life = self.next_start(CONSUMING);
         let connecting = self.world.clients[CONSUMING].start(&self.world.network);
         let consuming = self.world.clients[CONSUMING].host.spawn(async move {
-            let client = connecting.connect().await;
+            let client = connecting.clone().connect().await;
             let following = workload::subscribe(client.clone(), life, shared.clone());
             let work = |number| {
                 let name = format!("member c{life}-{number}");
-                members::work(client.clone(), name, shared.clone())
+                members::work(connecting.clone(), name, shared.clone())
             };
             let members = async { tokio::join!(work(1), work(2)) };
             let reading = workload::read_back(client.clone(), life, shared.clone());

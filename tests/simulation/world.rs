@@ -85,6 +85,7 @@ impl ClientHost {
 }
 
 /// The parameters of a client's connection.
+#[derive(Clone)]
 pub(crate) struct Connecting {
     environment: quorate::Environment,
     identity: Identity,
