@@ -99,13 +99,13 @@ async fn crash_until_parked(
 }
 
 #[tokio::test]
-async fn crash_counts_an_attempt_in_every_order() {
+async fn repeated_abort_counts_an_attempt_in_every_order() {
     let site = Site::new();
     let (_broker, client) = start(&site, 6).await;
     for order in ORDERS {
         assert_eq!(
             crash_until_parked(&client, order, (3, 6), 1).await,
-            [1, 2],
+            [1, 1, 2],
             "{order}"
         );
         assert_eq!(position(&client, order).await.aside, 1, "{order}");

@@ -417,7 +417,9 @@ impl Assigned {
 
     /// The program has crashed: the brokers are to count that.
     pub(super) fn abort(&self) {
-        self.state.lock().is_aborted = true;
+        let mut state = self.state.lock();
+        state.is_aborted = true;
+        state.guard.abort(self.core.clock.monotonic());
     }
 
     pub(super) fn is_aborted(&self) -> bool {

@@ -55,6 +55,7 @@ pub(super) struct CrashGuard {
     held: (Duration, bool),
     /// The partition whose next record waits.
     pub(super) waiting: Option<PartitionKey>,
+    waiting_until: Duration,
 }
 
 impl Default for CrashGuard {
@@ -69,6 +70,7 @@ impl Default for CrashGuard {
             spent: Duration::ZERO,
             held: (Duration::ZERO, false),
             waiting: None,
+            waiting_until: Duration::ZERO,
         }
     }
 }
@@ -108,6 +110,7 @@ impl CrashGuard {
             if !left.is_zero() {
                 self.held = (now, true);
             }
+            self.waiting_until = until;
             return Err(until);
         }
         self.first_left = self.first_left.saturating_sub(1);
@@ -202,6 +205,16 @@ impl CrashGuard {
         }
     }
 
+    /// The member is aborted, perhaps only because a connection broke. That counts for a record only if it is a suspect already.
+    pub(super) fn abort(&mut self, now: Duration) {
+        if self
+            .announced
+            .is_some_and(|one| !one.is_begun || one.candidate.suspicion == Suspicion::None)
+        {
+            self.withdraw(now);
+        }
+    }
+
     /// The member has lost a partition, whose announcement then counts for nothing.
     pub(super) fn forget(&mut self, partition: PartitionKey) {
         self.announced
@@ -214,7 +227,7 @@ impl CrashGuard {
             self.withdraw(now);
             self.give_up();
         }
-        if self.announced.is_none() && now >= self.confirm_by {
+        if now >= self.waiting_until {
             self.waiting = None;
         }
     }

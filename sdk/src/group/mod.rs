@@ -259,8 +259,8 @@ impl Group {
         self.close().await;
     }
 
-    /// Leaves the group as a member whose program has crashed, without the wait for its session time: a record without an answer
-    /// may count a failed attempt. For a member that passes its records to another process, when that has gone.
+    /// Leaves the group at once, for a member that passes its records to another process and has lost the connection with it. That
+    /// process may have crashed: if this happens twice with the same record, and with no other, it counts as a failed attempt.
     pub fn abort(self) {
         self.assigned.abort();
     }

@@ -198,7 +198,7 @@ fn next_leader_takes_a_failure_that_the_last_did_not_store() {
 }
 
 #[test]
-fn next_leader_reads_a_block_of_delayed_records_when_it_is_due() {
+fn next_leader_reads_a_block_of_delayed_records_when_due() {
     let (mut log, due, end) = (log(), Duration::from_secs(60), 2 * BLOCK + 1);
     let delayed = |from: u64, to: u64| TimesRead::Times {
         to: Offset::new(to),

@@ -97,14 +97,14 @@ async fn record_is_delivered_again_after_the_connection_ended() {
     let (offset, attempt, _) = event(&mut second).await;
     assert_eq!(
         (offset, attempt),
-        (0, 2),
-        "a connection that breaks is a crash"
+        (0, 1),
+        "an ended connection is no failed attempt"
     );
-    let left = second.answer(json!({"type":"leave","group":"billing"}));
-    assert_eq!(left.await["status"], "ok");
-    join(&mut second, 1).await;
-    let (offset, attempt, _) = event(&mut second).await;
-    assert_eq!((offset, attempt), (0, 2), "leaving is no failed attempt");
+    drop(second);
+    let mut third = Socket::admin(&server).await;
+    join(&mut third, 1).await;
+    let (offset, attempt, _) = event(&mut third).await;
+    assert_eq!((offset, attempt), (0, 2), "it has ended two connections");
 }
 
 #[tokio::test]
