@@ -13,8 +13,6 @@ use rcgen::Issuer;
 use rcgen::KeyPair;
 use rcgen::PublicKeyData;
 use rcgen::SubjectPublicKeyInfo;
-use rustls_pki_types::CertificateSigningRequestDer;
-use rustls_pki_types::pem::PemObject;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 
@@ -478,8 +476,8 @@ fn random_serial() -> Result<[u8; 16], IssueError> {
 /// The public key of a signing request. Its signature proves that the sender has the private key.
 pub(crate) fn csr_public_key(pem: &str) -> Result<SubjectPublicKeyInfo, IssueError> {
     let refuse = |why: &str| IssueError::Csr(why.to_owned());
-    let der = CertificateSigningRequestDer::from_pem_slice(pem.as_bytes())
-        .map_err(|_| refuse("it has no PEM block `CERTIFICATE REQUEST`"))?;
+    let der =
+        quorate_pem::signing_request(pem.as_bytes()).map_err(|error| refuse(&error.to_string()))?;
     let (rest, csr) =
         X509CertificationRequest::from_der(&der).map_err(|_| refuse("it is not valid PKCS#10"))?;
     if !rest.is_empty() {

@@ -15,6 +15,8 @@ use crate::inspect;
 
 /// How every token begins. The digit is the version of the format.
 const START: &str = "QRT1.";
+/// Marks around a copied token and its lines, and invisible characters. None is part of a token.
+const ADDED: &str = "\"'`<>\u{2018}\u{2019}\u{201c}\u{201d}\u{feff}\u{200b}\u{ad}";
 /// Characters in a line of PEM.
 const LINE: usize = 64;
 
@@ -26,7 +28,7 @@ pub enum TokenError {
     #[error("this is no join token: it must begin with QRT1.")]
     Start,
     /// Characters are missing or were changed.
-    #[error("the join token is incomplete or damaged: copy all of it, without spaces")]
+    #[error("the join token is incomplete or damaged: copy all of it, and no other text")]
     Damaged,
     /// A certificate or the key is no PEM text.
     #[error("the certificate, its key or the authority cannot be read")]
@@ -109,12 +111,14 @@ impl JoinToken {
         valid.then(|| cluster.to_owned())
     }
 
-    /// Reads the text of a token. Spaces and line breaks around it are ignored.
+    /// Reads the text of a token. Ignores what mail, chats and editors add: line breaks, spaces, quotes and a byte-order mark.
     ///
     /// # Errors
     /// It is no token, or not the whole one.
     pub fn parse(text: &str) -> Result<Self, TokenError> {
-        let coded = text.trim().strip_prefix(START).ok_or(TokenError::Start)?;
+        let is_added = |c: &char| c.is_whitespace() || ADDED.contains(*c);
+        let text: String = text.chars().filter(|c| !is_added(c)).collect();
+        let coded = text.strip_prefix(START).ok_or(TokenError::Start)?;
         let bytes = URL_SAFE_NO_PAD.decode(coded);
         let bytes = bytes.map_err(|_| TokenError::Damaged)?;
         let mut rest = bytes.as_slice();
@@ -219,5 +223,21 @@ mod tests {
         );
         let shown = format!("{:?}", JoinToken::parse(&text).unwrap());
         assert!(!shown.contains("PRIVATE"), "{shown}");
+    }
+
+    #[test]
+    fn token_is_read_after_mail_has_wrapped_and_quoted_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let text = token(folder.path()).to_text().unwrap();
+        let (first, rest) = text.split_at(76);
+        for copied in [
+            format!("{first}\r\n{rest}\r\n"),
+            format!("> {first}\n> {rest}"),
+            format!("\u{feff}{text}"),
+            format!("\"{text}\""),
+            format!("```\n{text}\n```"),
+        ] {
+            assert_eq!(JoinToken::parse(&copied).unwrap().to_text().unwrap(), text);
+        }
     }
 }

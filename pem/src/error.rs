@@ -66,6 +66,10 @@ impl PemError {
         problem: "it holds no certificate: there is no line BEGIN CERTIFICATE",
         remedy: "name a certificate in PEM: cert.pem, or ca.pem for an authority",
     };
+    pub(crate) const NO_REQUEST: Self = Self {
+        problem: "it has no PEM block `CERTIFICATE REQUEST`",
+        remedy: "name a certificate signing request in PEM, as `openssl req -new` writes it",
+    };
 
     pub(crate) const SHARED_KEY: Self = Self {
         problem: "other users have access to this private key",

@@ -13,6 +13,7 @@ mod section;
 use std::path::Path;
 
 use rustls_pki_types::CertificateDer;
+use rustls_pki_types::CertificateSigningRequestDer;
 use rustls_pki_types::PrivateKeyDer;
 
 use crate::section::BYTE_ORDER_MARK;
@@ -51,6 +52,21 @@ pub fn certificate(text: &[u8]) -> Result<CertificateDer<'static>, PemError> {
     let sections = section::all(text);
     let first = sections.iter().find(|section| section.is_certificate());
     first.map_or_else(|| Err(no_certificate(text, &sections)), Section::read)
+}
+
+/// The first certificate signing request in the text of a file.
+///
+/// # Errors
+/// The file has no request, or it cannot be read.
+pub fn signing_request(text: &[u8]) -> Result<CertificateSigningRequestDer<'static>, PemError> {
+    let sections = section::all(text);
+    if let Some(request) = sections.iter().find(|section| section.is_request()) {
+        return request.read();
+    }
+    Err(match format_problem(text, sections.is_empty()) {
+        Some(FormatProblem::Text(error)) => error,
+        _ => PemError::NO_REQUEST,
+    })
 }
 
 /// The first private key in the text of a file.
@@ -224,5 +240,16 @@ mod tests {
         for path in ["key.pem", "MIIkeys/key.pem", "MII", &long] {
             assert!(!is_content(Path::new(path)), "{path}");
         }
+    }
+
+    #[test]
+    fn signing_request_is_read_with_both_labels() {
+        for label in ["CERTIFICATE REQUEST", "NEW CERTIFICATE REQUEST"] {
+            let text = format!("\u{feff}{}", CERTIFICATE.replace("CERTIFICATE", label));
+            let request = signing_request(text.as_bytes()).unwrap();
+            assert_eq!(*request, [0x30, 3, 2, 1, 8]);
+        }
+        let other = signing_request(CERTIFICATE.as_bytes());
+        assert_eq!(other.unwrap_err(), PemError::NO_REQUEST);
     }
 }

@@ -13,6 +13,10 @@ const DASHES: &[u8] = b"-----";
 /// The labels of private keys that TLS supports.
 const PRIVATE_KEYS: [&[u8]; 3] = [b"PRIVATE KEY", b"RSA PRIVATE KEY", b"EC PRIVATE KEY"];
 
+const REQUEST: &[u8] = b"CERTIFICATE REQUEST";
+/// The label that keytool and certreq write instead (RFC 7468 §7).
+const NEW_REQUEST: &[u8] = b"NEW CERTIFICATE REQUEST";
+
 /// One section of the text.
 pub(crate) struct Section<'a> {
     label: &'a [u8],
@@ -39,6 +43,7 @@ pub(crate) fn all(text: &[u8]) -> Vec<Section<'_>> {
             rest = after;
             body
         });
+        let label = if label == NEW_REQUEST { REQUEST } else { label };
         found.push(Section { label, body });
     }
     found
@@ -63,6 +68,10 @@ fn is_blank(byte: &u8) -> bool {
 impl Section<'_> {
     pub(crate) fn is_certificate(&self) -> bool {
         self.label == b"CERTIFICATE"
+    }
+
+    pub(crate) fn is_request(&self) -> bool {
+        self.label == REQUEST
     }
 
     /// Whether it is a private key that TLS supports.
