@@ -29,13 +29,17 @@ const ALIASES: [(&str, &[(&str, &str)]); 5] = [
     ),
 ];
 
-/// The settings in these variables. An empty variable is an error.
+/// The settings in these variables that `stronger` does not have. An empty variable is an error if it would be used.
 pub(crate) fn settings(
     variables: &[(String, String)],
+    stronger: &[RawSetting],
     errors: &mut Vec<ConfigError>,
 ) -> Vec<RawSetting> {
     let from_alias = |(name, keys): &(&str, &'static [(&'static str, &'static str)])| {
         let (name, value) = variables.iter().find(|(known, _)| known == name)?;
+        let is_unset = |(key, _): &&(&str, &str)| stronger.iter().all(|set| set.key != *key);
+        let mut keys = keys.iter().filter(is_unset).peekable();
+        keys.peek()?;
         if value.trim().is_empty() {
             errors.push(ConfigError::EmptyVariable { name: name.clone() });
             return None;
@@ -45,7 +49,7 @@ pub(crate) fn settings(
             value: RawValue::Text(form.replace("{}", value.trim())),
             source: SettingSource::Env { name: name.clone() },
         };
-        Some(keys.iter().map(setting).collect::<Vec<_>>())
+        Some(keys.map(setting).collect::<Vec<_>>())
     };
     ALIASES.iter().filter_map(from_alias).flatten().collect()
 }

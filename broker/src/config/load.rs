@@ -77,7 +77,7 @@ impl Config {
     ) -> Result<Self, Vec<ConfigError>> {
         let mut errors = Vec::new();
         let variables: Vec<_> = variables.into_iter().collect();
-        let (mut raw, mut peers) = (env_aliases::settings(&variables, &mut errors), Vec::new());
+        let (mut raw, mut peers) = (Vec::new(), Vec::new());
         if let Some(path) = file {
             let shown = path.display().to_string();
             match read_text(path) {
@@ -92,8 +92,9 @@ impl Config {
                 }),
             }
         }
-        raw.extend(env_settings(variables));
+        raw.extend(env_settings(variables.iter().cloned()));
         raw.extend(flag_settings(flags));
+        raw.extend(env_aliases::settings(&variables, &raw, &mut errors));
         let settings = Settings::merge(raw, &mut errors);
         let peers = PeerList::check(peers, &mut errors);
         if !errors.is_empty() {

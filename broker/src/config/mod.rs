@@ -284,6 +284,14 @@ mod tests {
     }
 
     #[test]
+    fn overridden_alias_variable_is_not_checked() {
+        let flags = [&REQUIRED[..], &[("gateway.listen", "127.0.0.1:0")]].concat();
+        for port in ["", "3000/tcp"] {
+            Config::load(None, pairs(&[("PORT", port)]), &pairs(&flags)).unwrap();
+        }
+    }
+
+    #[test]
     fn empty_alias_variable_is_named_in_the_error() {
         let variables = pairs(&[("PORT", " "), ("MAX_TOPICS", "")]);
         let errors = Config::load(None, variables, &pairs(&REQUIRED)).unwrap_err();
