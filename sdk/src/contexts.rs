@@ -52,7 +52,13 @@ impl Contexts {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => {
                 let message = format!("cannot read the contexts in {}: {error}", file.display());
-                return Err(Error::invalid(message).with_help("check the path and its permissions"));
+                let help = match error.kind() {
+                    io::ErrorKind::InvalidData => {
+                        "save the file as UTF-8; `>` in PowerShell writes UTF-16"
+                    }
+                    _ => "check the path and its permissions",
+                };
+                return Err(Error::invalid(message).with_help(help));
             }
         };
         Self::parse(file, &text)

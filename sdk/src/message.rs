@@ -9,6 +9,8 @@ use quorate_protocol::MessageId;
 use quorate_protocol::Offset;
 use quorate_protocol::PublishHeader;
 
+use crate::error::Error;
+use crate::error::Result;
 use crate::record::Record;
 
 /// A message to publish: a value, and optionally a key, headers, an id, a partition and a time.
@@ -103,6 +105,8 @@ impl Message {
     }
 
     /// Adds a header. Several headers may have the same name.
+    ///
+    /// Producers refuse `quorate-expires` and `quorate-deliver-at` unless they are Unix times in whole microseconds.
     #[must_use]
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.headers.push((name.into(), Some(value.into())));
@@ -271,7 +275,36 @@ pub struct MessageRef<'a> {
     pub timestamp_us: Option<u64>,
 }
 
+/// What is wrong with the value of a header that must be a Unix time in microseconds.
+fn time_problem(value: &[u8]) -> Option<&'static str> {
+    // As microseconds, the first two ranges are before 1974, and the last one is after the year 30,000.
+    match std::str::from_utf8(value).map(str::parse::<u64>) {
+        Ok(Ok(1_000_000_000..100_000_000_000)) => Some("seems to be in seconds"),
+        Ok(Ok(100_000_000_000..100_000_000_000_000)) => Some("seems to be in milliseconds"),
+        Ok(Ok(1_000_000_000_000_000_000..5_000_000_000_000_000_000)) => {
+            Some("seems to be in nanoseconds")
+        }
+        Ok(Ok(_)) => None,
+        _ => Some("is not a whole number"),
+    }
+}
+
 impl MessageRef<'_> {
+    /// Refuses a time of expiry or delivery that readers would ignore or misread.
+    #[inline]
+    pub(crate) fn check_times(&self) -> Result<()> {
+        for (name, value) in self.headers {
+            if matches!(*name, EXPIRES_HEADER | DELIVER_AT_HEADER)
+                && let Some(problem) = value.and_then(time_problem)
+            {
+                return Err(Error::invalid(format!(
+                    "the header {name} {problem}: write the Unix time in microseconds, such as 1800000000000000"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// An upper limit for the bytes that this message takes in a batch.
     #[inline]
     pub(crate) fn cost(&self) -> usize {
@@ -308,3 +341,31 @@ macro_rules! from_borrowed {
 }
 
 from_borrowed!(&str, &String, &[u8], &Vec<u8>);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_header_in_another_unit_is_refused() {
+        for name in [EXPIRES_HEADER, DELIVER_AT_HEADER] {
+            let check = |value| {
+                let message = Message::empty().header(name, value);
+                message.lend(|message| message.check_times())
+            };
+            for (value, problem) in [
+                ("1800000000", "in seconds"),
+                ("1800000000000", "in milliseconds"),
+                ("1800000000000000000", "in nanoseconds"),
+                ("1800000000000000.0", "whole number"),
+                ("2027-01-15T08:00:00Z", "whole number"),
+            ] {
+                let refused = check(value).unwrap_err().to_string();
+                assert!(refused.contains(name) && refused.contains(problem));
+            }
+            for value in ["0", "1800000000000000", "9223372036854775807"] {
+                assert!(check(value).is_ok(), "{value}");
+            }
+        }
+    }
+}

@@ -1,7 +1,8 @@
 //! Where reading starts and ends. As text: `earliest|latest|offset:N|time:T|last:N` and
-//! `tail|offset:N|time:T`.
+//! `tail|offset:N|time:T`. A time ago with its unit, such as `-30d`, needs no `time:`.
 
 use std::str::FromStr;
+use std::sync::Once;
 use std::time::Duration;
 use std::time::SystemTime;
 
@@ -91,9 +92,11 @@ impl FromStr for Start {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || {
-            format!("`{text}` is no start position; write earliest|latest|offset:N|time:T|last:N")
+            format!(
+                "`{text}` is no start position; write earliest|latest|offset:N|time:T|last:N, or a time ago such as -1h"
+            )
         };
-        match text.split_once(':') {
+        match kind_and_value(text) {
             None if text == "earliest" => Ok(Self::Earliest),
             None if text == "latest" => Ok(Self::Latest),
             Some(("offset", offset)) => offset.parse().map(Self::Offset).map_err(|_| wrong()),
@@ -111,8 +114,12 @@ impl FromStr for End {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is no end position; write tail|offset:N|time:T");
-        match text.split_once(':') {
+        let wrong = || {
+            format!(
+                "`{text}` is no end position; write tail|offset:N|time:T, or a time ago such as -1h"
+            )
+        };
+        match kind_and_value(text) {
             None if text == "tail" => Ok(Self::Tail),
             None if text == "never" => Ok(Self::Never),
             Some(("offset", offset)) => offset.parse().map(Self::Offset).map_err(|_| wrong()),
@@ -125,6 +132,18 @@ impl FromStr for End {
     }
 }
 
+/// The parts of `kind:value`. A time ago is of the kind `time`, unless it lacks a unit: `-5` could also mean records.
+fn kind_and_value(text: &str) -> Option<(&str, &str)> {
+    match text.starts_with('-') && has_unit(text) {
+        true => Some(("time", text)),
+        false => text.split_once(':'),
+    }
+}
+
+fn has_unit(duration: &str) -> bool {
+    duration.ends_with(|last: char| last.is_ascii_alphabetic())
+}
+
 enum Moment {
     At(SystemTime),
     Ago(Duration),
@@ -132,16 +151,20 @@ enum Moment {
 
 fn moment(text: &str) -> Result<Moment, String> {
     match text.strip_prefix('-') {
-        Some(ago) => value::duration(ago, MILLISECOND).map(Moment::Ago),
-        None => match rfc3339::parse(text) {
-            Some(time) if micros_of(time) > HybridTime::MICROS_MAX => Err(format!(
-                "`{text}` is later than 2112-09-17T23:53:47Z, the last time that a record can have"
-            )),
-            Some(time) => Ok(Moment::At(time)),
-            None => Err(format!(
-                "`{text}` is no time; write for example 2026-11-20T08:00:00Z or -1h"
-            )),
-        },
+        Some(number) => {
+            let ago = value::duration(number, MILLISECOND)?;
+            if !has_unit(number) && !ago.is_zero() {
+                // Once, because the gateway reads the positions of all its callers.
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| {
+                    tracing::warn!(?ago, "a time ago without a unit is in milliseconds");
+                });
+            }
+            Ok(Moment::Ago(ago))
+        }
+        None => rfc3339::parse(text).map(Moment::At).ok_or_else(|| {
+            format!("`{text}` is no time; write for example 2026-11-20T08:00:00Z or -1h")
+        }),
     }
 }
 
@@ -170,14 +193,13 @@ mod tests {
     }
 
     #[test]
-    fn text_with_a_time_after_2112_is_refused() {
-        let last = "time:2112-09-17T23:53:47Z";
-        assert!(last.parse::<Start>().is_ok() && last.parse::<End>().is_ok());
-        for text in ["time:2112-09-17T23:53:48Z", "time:9999-12-31T00:00:00Z"] {
-            let refused = text.parse::<Start>().unwrap_err();
-            assert!(refused.contains("2112-09-17T23:53:47Z"), "{refused}");
-            assert_eq!(text.parse::<End>(), Err(refused));
-        }
+    fn text_may_have_a_time_after_2112() {
+        let never = "time:9999-12-31T23:59:59Z";
+        let last = HybridTime::MICROS_MAX;
+        let start = never.parse::<Start>().unwrap().to_wire(0);
+        assert_eq!(start, StartPosition::from(WireStart::Time(last)));
+        let end = never.parse::<End>().unwrap().to_wire(0);
+        assert_eq!(end, EndPosition::from(Until::Time(last)));
     }
 
     #[test]
@@ -195,5 +217,18 @@ mod tests {
         assert_eq!("tail".parse(), Ok(End::Tail));
         assert_eq!("offset:42".parse(), Ok(End::Offset(42)));
         assert!("latest".parse::<End>().is_err());
+    }
+
+    #[test]
+    fn time_ago_needs_a_unit_or_its_kind() {
+        let month = Duration::from_secs(30 * 86_400);
+        assert_eq!("-30d".parse(), Ok(Start::Ago(month)));
+        assert_eq!("-30d".parse(), Ok(End::Ago(month)));
+        let short = Duration::from_millis(60);
+        assert_eq!("time:-60".parse(), Ok(Start::Ago(short)));
+        for text in ["-60", "-", "-d", "30d"] {
+            assert!(text.parse::<Start>().is_err(), "{text}");
+            assert!(text.parse::<End>().is_err(), "{text}");
+        }
     }
 }

@@ -66,6 +66,7 @@ impl Shared {
     pub(super) fn check(&self, message: &MessageRef<'_>) -> Result<(u32, usize)> {
         let cost = message.cost();
         self.check_cost(cost)?;
+        message.check_times()?;
         Ok((self.chooser.choose(message)?, cost))
     }
 
