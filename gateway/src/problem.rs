@@ -27,6 +27,9 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TYPE_PREFIX: &str = "urn:quorate:error:";
 const BEARER: HeaderValue = HeaderValue::from_static("Bearer realm=\"quorate\"");
 
+/// The longest detail, apart from the mark of what was left out.
+const DETAIL_BYTES_MAX: usize = 1024;
+
 /// A refused or failed request.
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
@@ -68,7 +71,7 @@ impl Problem {
             status,
             name,
             code,
-            detail,
+            detail: shortened(detail),
             outcome: Outcome::NotApplied,
             retry_after: None,
         }
@@ -205,7 +208,7 @@ impl Problem {
 
     /// Whether the same request may succeed later.
     pub(crate) fn is_retryable(&self) -> bool {
-        self.code.is_retryable()
+        self.code.is_retryable() || self.retry_after.is_some()
     }
 
     /// How long to wait before the same request; `None`: unknown.
@@ -267,6 +270,17 @@ impl Problem {
     }
 }
 
+/// Leaves out the middle of a long detail, which repeats the caller's input. Its end says what is expected.
+fn shortened(mut detail: String) -> String {
+    if detail.len() > DETAIL_BYTES_MAX {
+        let from = detail.floor_char_boundary(DETAIL_BYTES_MAX / 2);
+        let to = detail.ceil_char_boundary(detail.len() - DETAIL_BYTES_MAX / 2);
+        detail.replace_range(from..to, "[..]");
+        detail.shrink_to_fit();
+    }
+    detail
+}
+
 /// The HTTP status and short name of an error code. Unassigned codes, which a newer broker may send, are
 /// treated like the other codes of their class.
 fn status_and_name(code: ErrorCode) -> (StatusCode, &'static str) {
@@ -325,7 +339,7 @@ impl From<Error> for Problem {
             status,
             name,
             code: error.code(),
-            detail,
+            detail: shortened(detail),
             outcome: error.outcome(),
             retry_after: error.retry_after(),
         }

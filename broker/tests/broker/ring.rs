@@ -65,6 +65,7 @@ async fn topic_limit_refuses_one_topic_more() {
     let refused = within(client.admin().create_topic("three")).await;
     let error = refused.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::QuotaExceeded, "{error}");
+    assert!(!error.is_retryable());
     within(client.admin().delete_topic("one")).await.unwrap();
     within(client.admin().create_topic("three")).await.unwrap();
 }

@@ -27,7 +27,7 @@ pub enum ErrorClass {
     Transient,
     /// 02: retry on another broker with the same sequence.
     Reroute,
-    /// 03: retry after the time in the answer.
+    /// 03: retry after the time in the answer, except after `QUOTA_EXCEEDED`.
     Throttled,
     /// 04 and unassigned classes: do not retry; report the error to the application.
     Fault,
@@ -101,7 +101,7 @@ codes! {
     DRAINING = 0x0204 "Draining",
     /// The metadata of the client is out of date.
     STALE_TOPOLOGY = 0x0205 "StaleTopology",
-    /// A quota of the principal is used up.
+    /// A limit on the number of topics, consumer groups or other objects is reached, or on the rate of a caller.
     QUOTA_EXCEEDED = 0x0301 "QuotaExceeded",
     /// The broker or the principal has its maximum number of connections.
     TOO_MANY_CONNECTIONS = 0x0302 "TooManyConnections",
@@ -242,10 +242,9 @@ impl ErrorCode {
     /// A publish must be retried with its original sequence.
     pub const fn is_retryable(self) -> bool {
         match self.class() {
-            ErrorClass::Transient
-            | ErrorClass::Reroute
-            | ErrorClass::Throttled
-            | ErrorClass::Internal => true,
+            ErrorClass::Transient | ErrorClass::Reroute | ErrorClass::Internal => true,
+            // A limit on the number of topics, groups or rules does not pass with time.
+            ErrorClass::Throttled => !matches!(self, Self::QUOTA_EXCEEDED),
             ErrorClass::Data => matches!(self, Self::CORRUPT_BATCH | Self::DATA_UNAVAILABLE),
             ErrorClass::Local => {
                 matches!(self, Self::CONNECT | Self::WOULD_BLOCK | Self::WAIT_TIMEOUT)

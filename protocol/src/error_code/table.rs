@@ -72,9 +72,9 @@ const TABLE: &[ErrorInfo] = table! {
     STALE_TOPOLOGY: "the metadata of the client is out of date",
         cause "Topics or replicas changed after the client had fetched its metadata.",
         fix "Fetch the metadata again and retry. Clients do this automatically.";
-    QUOTA_EXCEEDED: "the quota of this principal is used up",
-        cause "The principal sent or requested more than its quota allows.",
-        fix "Wait for the time in the answer, lower the rate, or ask an administrator to raise the quota.";
+    QUOTA_EXCEEDED: "a limit is reached",
+        cause "There are as many topics, partitions, consumer groups or other objects as allowed, or a caller of the gateway exceeds its rate.",
+        fix "The message names the limit: delete what is not needed, or raise the limit. Waiting helps only if the answer names a time.";
     TOO_MANY_CONNECTIONS: "the maximum number of connections is reached",
         cause "The broker or this principal has as many connections as `limits.connections_max` or `limits.connections_per_principal_max` allows.",
         fix "Use one client per process, close unused clients, or raise the limit on the broker.";

@@ -287,10 +287,7 @@ impl Admin {
                 Ok(Err(error)) => error,
                 Err(_) => Error::new(ErrorCode::TIMEOUT, "no broker answered in time"),
             };
-            // The quota is free again only after a topic was deleted, so retrying is pointless.
-            let full = error.code() == ErrorCode::QUOTA_EXCEEDED;
-            if full || !error.is_retryable() || (sent.maybe_applied && repeat == Repeat::Forbidden)
-            {
+            if !error.is_retryable() || (sent.maybe_applied && repeat == Repeat::Forbidden) {
                 return Err(error);
             }
             let wait = backoff.next(random());
@@ -341,7 +338,12 @@ impl Admin {
             correlation: 0,
             deadline_ms: milliseconds(limit),
             op,
-            body: Blob::new(question).map_err(|error| Error::invalid(error.to_string()))?,
+            body: Blob::new(question).map_err(|error| {
+                Error::invalid(format!("the request is too large: {error}")).with_help(
+                    "make the change in several steps; for access rules, apply a file with a part of the new rules first, \
+                     then the whole file",
+                )
+            })?,
         };
         let (mut sender, mut receiver) = link.open_raw(&open, PRIORITY_ADMIN).await?;
         // The timeout drops this future at any await, so the state is noted before.
