@@ -81,6 +81,16 @@ impl Broker {
         self.monitor.clone()
     }
 
+    /// A function that raises or clears the alarm about the gateway's file of tokens.
+    pub fn token_file_alarm(&self) -> impl Fn(bool) + Send + Sync + use<> {
+        let local_status = Arc::clone(&self.local_status);
+        move |refused| {
+            local_status.send_if_modified(|status| {
+                std::mem::replace(&mut status.token_file_refused, refused) != refused
+            });
+        }
+    }
+
     /// Reads the certificate files now, not only every ten seconds. The log and the cluster's status say what came
     /// of it.
     pub fn reload_certificates(&self) {

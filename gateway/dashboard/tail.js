@@ -77,6 +77,11 @@ export class Tail {
   async #fail(problem) {
     // A broken stream reports only "network error"; the next attempt has the details.
     this.problem = problem.status === undefined ? null : problem;
+    if (problem.status === 409) {
+      // The topic was deleted and created again, so its offsets begin anew.
+      this.#position = null;
+      this.#expected.clear();
+    }
     this.state = "lost";
     this.#show();
     await sleep(WAITS_MS[Math.min(this.#failures, WAITS_MS.length - 1)]);

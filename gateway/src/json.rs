@@ -2,6 +2,8 @@
 
 use serde::Deserialize;
 use serde::Deserializer;
+use serde::de::Error;
+use serde_json::Number;
 
 /// The record header that names the type of the value, and its value for JSON.
 pub(crate) const CONTENT_TYPE: &str = "content-type";
@@ -18,6 +20,30 @@ pub(crate) fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserializ
     value: D,
 ) -> Result<T, D::Error> {
     Option::deserialize(value).map(Option::unwrap_or_default)
+}
+
+/// Deserializes a member that may be missing, and keeps `null` apart from that. Needs `#[serde(default)]`.
+pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    value: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(value).map(Some)
+}
+
+/// The value of a number that is whole and not negative, also if it is written as `1000.0` or `1e3`.
+pub(crate) fn whole(number: &Number) -> Option<u64> {
+    number.as_u64().or_else(|| {
+        let float = number.as_f64().filter(|float| float.fract() == 0.0)?;
+        format!("{float:.0}").parse().ok()
+    })
+}
+
+/// Deserializes `ttl_ms`, which programs often compute in floating point. Needs `#[serde(default)]`.
+pub(crate) fn time_to_live<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Error> {
+    let wrong = || D::Error::custom("`ttl_ms` must be a whole number of milliseconds");
+    let number = Option::<Number>::deserialize(value).map_err(|_| wrong())?;
+    number
+        .map(|number| whole(&number).ok_or_else(wrong))
+        .transpose()
 }
 
 /// Tracks whether a scan of JSON text is inside a string.

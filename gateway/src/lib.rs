@@ -24,6 +24,7 @@ mod router;
 mod settlement;
 mod totals_cache;
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ use std::time::Duration;
 use quorate::Client;
 use thiserror::Error;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -98,6 +100,7 @@ pub struct Gateway {
     tls: GatewayTls,
     tracker: TaskTracker,
     stop: CancellationToken,
+    token_file_refused: watch::Receiver<bool>,
 }
 
 impl Gateway {
@@ -146,6 +149,12 @@ impl Gateway {
         });
         let (sweeping, swept) = (app.clone(), stop.clone());
         tracker.spawn(async move { sweeping.queue_members().sweep(swept).await });
+        let (report, token_file_refused) = watch::channel(false);
+        let (watching, watched) = (app.clone(), stop.clone());
+        tracker.spawn(async move {
+            let reloading = watching.tokens().keep_loaded(watching.host(), report);
+            watched.run_until_cancelled(reloading).await;
+        });
         let handler = ConnectionHandler {
             router: router::router(app, AllowedOrigins::new(config.cors_origins, tls.clone())),
             tls: tls.clone(),
@@ -159,6 +168,7 @@ impl Gateway {
             tls,
             tracker,
             stop,
+            token_file_refused,
         })
     }
 
@@ -174,6 +184,17 @@ impl Gateway {
     /// They cannot be used. The present ones stay in use.
     pub fn replace_certificate(&self, pem: GatewayCertificate<'_>) -> Result<(), TlsConfigError> {
         self.tls.replace(pem)
+    }
+
+    /// Calls `report` with `true` when the changed file of tokens cannot be used, and with `false` when it can. Cancel-safe.
+    pub async fn report_token_file(&self, report: impl Fn(bool)) -> Infallible {
+        let mut refused = self.token_file_refused.clone();
+        loop {
+            report(*refused.borrow_and_update());
+            if refused.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
     }
 
     /// Accepts no more connections and requests, and waits for those in progress, at most

@@ -16,6 +16,7 @@ use crate::metadata::state::consumer_groups::ConsumerGroup;
 use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::consumer_groups::unknown_group;
 use crate::metadata::state::effect::Effect;
+use crate::metadata::state::validate;
 
 impl Metadata {
     /// The consumer group of this name; creates it with these settings if there is none.
@@ -38,6 +39,7 @@ impl Metadata {
         let group = match known {
             Some(group) => group,
             None => {
+                validate::new_name(name)?;
                 let command = Command::Group(GroupCommand::Create {
                     name: name.to_owned(),
                     created_us: self.shared.clock.now_micros(),

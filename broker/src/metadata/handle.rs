@@ -264,6 +264,7 @@ impl Metadata {
         {
             return Ok(created(found, false));
         }
+        validate::new_name(name.as_str())?;
         self.check_limits(&name, request)?;
         if request.dry_run {
             let replicas = self.shared.applied.state.read().check_create(

@@ -80,6 +80,8 @@ pub struct LocalStatus {
     pub certificate: CertificateState,
     /// Whether the certificate files have changed and cannot be used.
     pub certificate_files_refused: bool,
+    /// The gateway's file of tokens has changed and cannot be used.
+    pub token_file_refused: bool,
     /// The audit log cannot be written.
     pub audit_log_failed: bool,
     /// Free space is below `storage.disk_warn_percent`.

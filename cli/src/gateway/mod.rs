@@ -65,6 +65,7 @@ impl BrokerGateway {
         let process = BrokerHost::new(cluster, broker.monitor());
         let client = client(config, broker.client_address());
         let host = process.clone();
+        let token_file_alarm = broker.token_file_alarm();
         let (stop, stopped) = oneshot::channel();
         let (ends, ended) = oneshot::channel();
         let (started, starting) = oneshot::channel();
@@ -83,6 +84,7 @@ impl BrokerGateway {
                 // The sender is dropped without a time if the broker has failed.
                 within = stopped => within.unwrap_or_default() / 2,
                 never = files.watch(&gateway) => match never {},
+                never = gateway.report_token_file(token_file_alarm) => match never {},
             };
             gateway.close(within).await;
             if let Err(error) = client.close(within).await {

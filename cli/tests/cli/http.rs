@@ -195,7 +195,10 @@ fn compatibility_variables_configure_the_gateway() {
     let mut line = String::new();
     let mut lines = BufReader::new(first.stdout.take().unwrap());
     lines.read_line(&mut line).unwrap();
-    assert_eq!(line, "id: 0:7\n");
+    assert!(
+        line.starts_with("id: ") && line.ends_with(",0:7\n"),
+        "{line}"
+    );
     let (second, status) = call(path, &follow);
     assert_eq!(status, "429", "{second}");
     first.kill().unwrap();

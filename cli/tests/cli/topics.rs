@@ -271,3 +271,15 @@ fn oldest_records_are_deleted() {
     let left = home.run(&["read", "orders", "--json"]).stdout;
     assert_eq!(left.matches("\"apples\"").count(), 2, "{left}");
 }
+
+#[test]
+fn dots_name_no_new_topic_or_group() {
+    let home = Home::new();
+    let _dev = crate::messages::cluster(&home);
+    for kind in ["topic", "group"] {
+        for name in [".", ".."] {
+            let refused = home.run(&[kind, "create", name]);
+            assert!(refused.stderr.contains("cannot be a name"), "{refused:?}");
+        }
+    }
+}

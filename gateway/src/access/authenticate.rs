@@ -82,8 +82,7 @@ pub(crate) fn list_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator
 }
 
 fn by_token(token: &str, app: &App) -> Result<Caller, Problem> {
-    let now = app.clock().monotonic();
-    let known = app.tokens().caller(token, now, app.host());
+    let known = app.tokens().caller(token);
     known.ok_or_else(|| Problem::unauthorized("this token is unknown"))
 }
 

@@ -81,6 +81,17 @@ pub(crate) fn read_secret(path: &Path) -> io::Result<(String, FileVersion)> {
     // Metadata of the open file, because the path could name another file by now.
     let metadata = file.metadata()?;
     refuse_shared(&metadata)?;
+    Ok((read_small(file)?, FileVersion::of(&metadata)))
+}
+
+/// The text of a file that [`read_secret`] refuses only because other users can access it.
+pub(crate) fn read_shared(path: &Path) -> Option<String> {
+    let file = File::open(path).ok()?;
+    refuse_shared(&file.metadata().ok()?).err()?;
+    read_small(file).ok()
+}
+
+fn read_small(file: File) -> io::Result<String> {
     let mut text = String::new();
     let mut limited = file.take(FILE_BYTES_MAX + 1);
     limited.read_to_string(&mut text)?;
@@ -88,5 +99,5 @@ pub(crate) fn read_secret(path: &Path) -> io::Result<(String, FileVersion)> {
         let error = io::Error::new(io::ErrorKind::InvalidData, "it is larger than 1 MiB");
         return Err(error);
     }
-    Ok((text, FileVersion::of(&metadata)))
+    Ok(text)
 }

@@ -4,6 +4,7 @@
 //! The file is read again when it changes, so tokens can be added and removed without a restart.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
@@ -12,9 +13,11 @@ use std::time::Duration;
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
 use thiserror::Error;
+use tokio::sync::watch;
 
 use crate::access::files::FileVersion;
 use crate::access::files::read_secret;
+use crate::access::files::read_shared;
 use crate::host::Caller;
 use crate::host::Host;
 
@@ -59,7 +62,8 @@ pub(crate) struct Tokens {
 struct LoadedTokens {
     callers: Callers,
     version: Option<FileVersion>,
-    checked_at: Duration,
+    /// Why the changed file cannot be used.
+    refusal: Option<String>,
 }
 
 impl Tokens {
@@ -75,17 +79,21 @@ impl Tokens {
         })
     }
 
-    /// The caller that a token belongs to. `now` is monotonic.
-    pub(crate) fn caller(&self, token: &str, now: Duration, host: &dyn Host) -> Option<Caller> {
-        let mut loaded = self.loaded.lock();
-        if let Some(path) = &self.path
-            && now.saturating_sub(loaded.checked_at) >= CHECK_INTERVAL
-        {
-            loaded.checked_at = now;
-            loaded.refresh(path, host);
-        }
-        let caller = loaded.callers.get(&hash(token)).cloned();
+    /// The caller that a token belongs to.
+    pub(crate) fn caller(&self, token: &str) -> Option<Caller> {
+        let caller = self.loaded.lock().callers.get(&hash(token)).cloned();
         caller.map(|caller| caller.issued_at(issue_time(token)))
+    }
+
+    /// Reads the file whenever it has changed, and reports whether it was refused. Ends only if there is no file.
+    pub(crate) async fn keep_loaded(&self, host: &dyn Host, refused: watch::Sender<bool>) {
+        let Some(path) = &self.path else { return };
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let mut loaded = self.loaded.lock();
+            loaded.refresh(path, host);
+            refused.send_replace(loaded.refusal.is_some());
+        }
     }
 }
 
@@ -93,19 +101,32 @@ impl LoadedTokens {
     /// Reads the file if it has changed. If it is unusable, perhaps because it is being written,
     /// the loaded tokens stay valid.
     fn refresh(&mut self, path: &Path, host: &dyn Host) {
-        if FileVersion::at(path).ok() == self.version {
+        if self.refusal.is_none() && FileVersion::at(path).ok() == self.version {
             return;
         }
         match load(path, &|name| host.named(name)) {
             Ok((callers, version)) => {
                 tracing::info!(tokens = callers.len(), "reloaded the token file");
-                (self.callers, self.version) = (callers, version);
+                (self.callers, self.version, self.refusal) = (callers, version, None);
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot reload the token file; keeping the loaded tokens");
+                // A file that other users can access grants nothing, but a token that it lacks is withdrawn.
+                if let Some(text) = read_shared(path) {
+                    let listed: BTreeSet<_> = text.lines().filter_map(hash_in_line).collect();
+                    self.callers.retain(|hash, _| listed.contains(hash));
+                }
+                let refusal = Some(error.to_string());
+                if self.refusal != refusal {
+                    tracing::warn!(%error, "cannot reload the token file; added tokens are not accepted");
+                }
+                self.refusal = refusal;
             }
         }
     }
+}
+
+fn hash_in_line(line: &str) -> Option<Hash> {
+    unhex(line.split_whitespace().next()?)
 }
 
 /// Checks a file of tokens. `named` returns the caller with a name such as `client/alice`.

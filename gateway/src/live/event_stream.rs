@@ -32,6 +32,7 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::host::Operation;
 use crate::live::event_format::EventFormat;
+use crate::live::event_id::EventId;
 use crate::live::feed::FeedEnd;
 use crate::live::follower::EventWriter;
 use crate::live::follower::FollowStart;
@@ -122,15 +123,19 @@ pub(crate) async fn events(
     let follower = tokio::time::timeout(START_TIMEOUT, starting)
         .await
         .map_err(|_| Problem::of(ErrorCode::TIMEOUT, "the stream did not start within 20 s"))??;
+    let writer = SseWriter {
+        topic: Arc::from(topic),
+        topic_hash: follower.topic_id().hash32(),
+    };
     let (sender, receiver) = mpsc::channel(1);
     if from_end {
         // Without data this is no event, but a reader that loses the connection before the first
         // event resumes here. The channel is empty, so sending cannot fail.
-        let first = format!("id: {}\n\n", follower.next());
+        let first = format!("id: {}\n\n", writer.id(follower.next()));
         let _sent = sender.try_send(Bytes::from(first)).is_ok();
     }
     let task = EventStreamTask {
-        writer: SseWriter(Arc::from(topic)),
+        writer,
         follower,
         notifier,
         sender,
@@ -236,7 +241,17 @@ fn poll_chunk(
 }
 
 /// Writes a topic's events in the format of `text/event-stream`.
-struct SseWriter(Arc<str>);
+struct SseWriter {
+    topic: Arc<str>,
+    topic_hash: u32,
+}
+
+impl SseWriter {
+    const fn id<'a>(&self, next: &'a Positions) -> EventId<'a> {
+        let topic_hash = self.topic_hash;
+        EventId { topic_hash, next }
+    }
+}
 
 #[derive(Serialize)]
 struct GapEvent<'a> {
@@ -252,21 +267,26 @@ struct CaughtUpEvent<'a> {
 
 impl EventWriter for SseWriter {
     fn write_event(&self, out: &mut Vec<u8>, event: &[u8], next: &Positions) {
-        out.extend_from_slice(format!("id: {next}\ndata: ").as_bytes());
+        out.extend_from_slice(format!("id: {}\ndata: ", self.id(next)).as_bytes());
         out.extend_from_slice(event);
         out.extend_from_slice(b"\n\n");
     }
 
     fn write_gap(&self, out: &mut Vec<u8>, missing: MissingRange, next: &Positions) {
         let gap = GapEvent {
-            topic: &self.0,
+            topic: &self.topic,
             gap: GapContent::from(missing),
         };
-        write_event_at(out, "gap", next, &gap);
+        write_event_at(out, "gap", &self.id(next), &gap);
     }
 
     fn write_caught_up(&self, out: &mut Vec<u8>, next: &Positions) {
-        write_event_at(out, "caught_up", next, &CaughtUpEvent { topic: &self.0 });
+        write_event_at(
+            out,
+            "caught_up",
+            &self.id(next),
+            &CaughtUpEvent { topic: &self.topic },
+        );
     }
 }
 
@@ -282,9 +302,9 @@ pub(crate) fn write_failure(out: &mut Vec<u8>, problem: &Problem) {
     write_sse_event(out, Some("error"), &problem.details());
 }
 
-/// Writes an event after which a reader can resume at `next`.
-fn write_event_at(out: &mut Vec<u8>, event: &str, next: &Positions, data: &impl Serialize) {
-    out.extend_from_slice(format!("event: {event}\nid: {next}\n").as_bytes());
+/// Writes an event after which a reader can resume.
+fn write_event_at(out: &mut Vec<u8>, event: &str, id: &EventId<'_>, data: &impl Serialize) {
+    out.extend_from_slice(format!("event: {event}\nid: {id}\n").as_bytes());
     write_sse_event(out, None, data);
 }
 

@@ -10,12 +10,15 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate::Error;
+use quorate::ErrorCode;
 use quorate::Gap;
 use quorate::GapReason;
 use quorate::Record;
 use quorate::Start;
+use quorate::TopicId;
 
 use crate::live::event_format::EventFormat;
+use crate::live::event_id::LastEventId;
 use crate::live::feed::FeedEnd;
 use crate::live::feed::FeedListener;
 use crate::live::feeds::TopicFeeds;
@@ -38,7 +41,7 @@ pub(super) enum FollowStart {
     /// At this start in the given partitions, or in all partitions if none is given.
     At(Start, Vec<u32>),
     /// At the positions that an earlier stream had reached.
-    Resume(Positions),
+    Resume(LastEventId),
 }
 
 /// A range of offsets whose records are missing; `to` is exclusive.
@@ -111,6 +114,13 @@ impl Follower {
     ) -> Result<Self, Problem> {
         // Joins the feed first, so that the ring holds all records behind the end of the log.
         let listener = feeds.listen(topic, format, notifier).await?;
+        if matches!(&start, FollowStart::Resume(last) if last.is_foreign_to(listener.feed.id)) {
+            let detail = format!(
+                "the id of the last event belongs to another topic, or `{topic}` was deleted and created again: open the stream \
+                 without it"
+            );
+            return Err(Problem::of(ErrorCode::TOPIC_MISMATCH, detail));
+        }
         if let Some(wait) = ordered_within {
             return Self::start_ordered(feeds, (listener, format), start, wait).await;
         }
@@ -122,10 +132,10 @@ impl Follower {
                 let reader = HistorySubscription::open(feeds, topic, start, &partitions).await?;
                 (reader.position(), Some(reader))
             }
-            // If records were removed since, the reader reports them as missing. If the log ends
-            // before these positions, they belong to an earlier topic of this name.
-            FollowStart::Resume(next) => {
-                let reader = HistorySubscription::resume(feeds, topic, &next).await?;
+            // If records were removed since, the reader reports them as missing. The log of a
+            // topic in memory may end before these positions.
+            FollowStart::Resume(LastEventId { next, .. }) => {
+                let reader = HistorySubscription::resume(feeds, &listener.feed, &next).await?;
                 (next.min(&reader.position()), Some(reader))
             }
         };
@@ -158,7 +168,9 @@ impl Follower {
                 let subscribe = feeds.client.subscribe(topic).from(start);
                 (subscribe.partitions(partitions), None)
             }
-            FollowStart::Resume(next) => (resuming(feeds, topic, &next), Some(next)),
+            FollowStart::Resume(last) => {
+                (resuming(feeds, &listener.feed, &last.next), Some(last.next))
+            }
         };
         let reader = OrderedReader::open(feeds, subscribe, wait).await?;
         let first = reader.position();
@@ -174,6 +186,10 @@ impl Follower {
             catching_up,
             was_at_end: false,
         })
+    }
+
+    pub(super) fn topic_id(&self) -> TopicId {
+        self.listener.feed.id
     }
 
     /// The offsets of the next records.

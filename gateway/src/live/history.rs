@@ -52,9 +52,10 @@ impl fmt::Debug for HistoryReader {
 }
 
 /// Builds a subscription that continues at these positions, and reports records that are no longer in the log as missing.
-pub(super) fn resuming(feeds: &TopicFeeds, topic: &str, next: &Positions) -> Subscribe {
-    let subscribe = feeds.client.subscribe(topic).resume(next.to_map());
-    let subscribe = subscribe.partitions(next.iter().map(|(partition, _)| partition));
+/// It fails if another topic has the name of the feed's topic now.
+pub(super) fn resuming(feeds: &TopicFeeds, feed: &TopicFeed, next: &Positions) -> Subscribe {
+    let position = Position::new(feed.id, next.to_map());
+    let subscribe = feeds.client.subscribe(&feed.topic).resume_at(position);
     subscribe.on_truncated(OnTruncated::Earliest)
 }
 
@@ -70,26 +71,13 @@ impl HistorySubscription {
         Self::start(feeds, subscribe.partitions(partitions.iter().copied())).await
     }
 
-    /// Continues at these positions. Records that are no longer in the log are reported as missing.
-    /// The positions do not name the topic's id, so they may refer to an earlier topic of the same
-    /// name.
+    /// Continues at these positions of the feed's topic.
     pub(super) async fn resume(
-        feeds: &TopicFeeds,
-        topic: &str,
-        next: &Positions,
-    ) -> Result<Self, Error> {
-        Self::start(feeds, resuming(feeds, topic, next)).await
-    }
-
-    /// Continues at these positions of the feed's topic. Fails if another topic has the name now.
-    async fn resume_feed(
         feeds: &TopicFeeds,
         feed: &TopicFeed,
         next: &Positions,
     ) -> Result<Self, Error> {
-        let position = Position::new(feed.id, next.to_map());
-        let subscribe = feeds.client.subscribe(&feed.topic).resume_at(position);
-        Self::start(feeds, subscribe.on_truncated(OnTruncated::Earliest)).await
+        Self::start(feeds, resuming(feeds, feed, next)).await
     }
 
     async fn start(feeds: &TopicFeeds, subscribe: Subscribe) -> Result<Self, Error> {
@@ -117,7 +105,7 @@ impl HistoryReader {
     pub(super) fn resume(feeds: &Arc<TopicFeeds>, feed: &Arc<TopicFeed>, next: &Positions) -> Self {
         let (feeds, feed, next) = (Arc::clone(feeds), Arc::clone(feed), next.clone());
         Self::Opening(Box::pin(async move {
-            HistorySubscription::resume_feed(&feeds, &feed, &next).await
+            HistorySubscription::resume(&feeds, &feed, &next).await
         }))
     }
 

@@ -4,6 +4,7 @@
 
 mod close_reason;
 mod event_format;
+mod event_id;
 mod event_stream;
 mod feed;
 mod feeds;

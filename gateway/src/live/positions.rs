@@ -100,7 +100,7 @@ fn index(partition: u32) -> usize {
     usize::try_from(partition).unwrap_or(usize::MAX)
 }
 
-/// `0:42,1:17`: the id of a server-sent event, which the client sends back to resume.
+/// `0:42,1:17`. When such a text is read, the last entry of a partition counts.
 impl fmt::Display for Positions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "";

@@ -7,7 +7,6 @@ use quorate::Message;
 use quorate::MessageId;
 use quorate::Start;
 use serde::Deserialize;
-use serde::Deserializer;
 use serde_json::value::RawValue;
 
 use crate::json::BYTE_ORDER_MARK;
@@ -16,6 +15,8 @@ use crate::json::JSON;
 use crate::json::compact;
 use crate::json::is_shallow;
 use crate::json::null_as_default;
+use crate::json::present;
+use crate::json::time_to_live;
 use crate::live::ordered_reader::order_wait;
 use crate::live::pattern_subscribers::is_pattern;
 use crate::rest::RecordHeaders;
@@ -143,14 +144,10 @@ struct MessageFields {
     #[serde(default, deserialize_with = "present")]
     payload: Option<Box<RawValue>>,
     key: Option<String>,
+    #[serde(default, deserialize_with = "time_to_live")]
     ttl_ms: Option<u64>,
     #[serde(default, deserialize_with = "null_as_default")]
     headers: RecordHeaders,
-}
-
-/// Keeps a payload of `null` apart from a missing payload.
-fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Box::<RawValue>::deserialize(value).map(Some)
 }
 
 /// Parses a request and its id. The id is returned even if the rest is invalid.

@@ -83,6 +83,12 @@ pub(crate) async fn json<T: DeserializeOwned>(
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     let mark = BYTE_ORDER_MARK.as_bytes();
     let bytes = bytes.strip_prefix(mark).unwrap_or(bytes);
+    if matches!(
+        bytes,
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..]
+    ) {
+        return Err(Problem::invalid("the body is UTF-16: send it as UTF-8"));
+    }
     if !is_shallow(bytes) {
         return Err(Problem::invalid("the body is nested too deeply"));
     }

@@ -21,7 +21,6 @@ use crate::problem::Problem;
 use crate::rest::body;
 use crate::rest::body::DOCUMENT_BYTES_MAX;
 use crate::rest::parameters::TopicPath;
-use crate::rest::parameters::check_reachable;
 
 /// The most bytes that a topic in memory keeps, in addition to its limit on records.
 const MEMORY_BYTES: u64 = 64 << 20;
@@ -83,7 +82,6 @@ async fn create(
     app.authorize(&caller, Operation::Create)?;
     let NewTopic { name } = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     app.authorize_topic(&caller, Operation::Create, &name)?;
-    check_reachable(&name)?;
     let mut wanted = app.admin_for(&caller).create_topic(&name);
     if app.topics_in_memory() {
         wanted = wanted

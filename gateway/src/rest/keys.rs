@@ -7,7 +7,6 @@ use axum::extract::Request;
 use axum::extract::State;
 use axum::extract::rejection::PathRejection;
 use axum::http::HeaderMap;
-use axum::http::HeaderName;
 use axum::http::StatusCode;
 use axum::http::header;
 use axum::response::IntoResponse;
@@ -15,6 +14,8 @@ use axum::response::Response;
 use axum::routing::get;
 use quorate::ErrorCode;
 use quorate::Message;
+use quorate::Receipt;
+use quorate::Record;
 use quorate_json::ReceiptView;
 use quorate_json::RecordView;
 
@@ -23,7 +24,14 @@ use crate::host::Caller;
 use crate::host::Operation;
 use crate::problem::Problem;
 use crate::rest::body;
+use crate::rest::etag::ETag;
+use crate::rest::etag::ETagList;
 use crate::rest::message::RecordFields;
+
+/// An offset that no message has.
+const UNREACHED: u64 = u64::MAX / 2;
+/// How often a change is tried while other writers replace the message that has met its condition.
+const ATTEMPTS_MAX: u32 = 32;
 
 pub(super) fn routes() -> Router<App> {
     Router::new().route(
@@ -53,8 +61,11 @@ async fn newest(
             "{topic} has no message with this key"
         )));
     };
-    let tag = tag(record.offset.get());
-    if text(&headers, &header::IF_NONE_MATCH) == Some(&tag) {
+    let tag = ETag::new(record.offset, record.timestamp);
+    let known = ETagList::of(&headers, &header::IF_NONE_MATCH);
+    let is_known = known.is_some_and(|known| known.matches_weakly(tag));
+    let tag = tag.to_string();
+    if is_known {
         return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
     }
     let json = serde_json::to_vec(&RecordView(&record))
@@ -75,7 +86,9 @@ async fn change(
     let bytes_max = app.limits().body_bytes_max;
     let fields: RecordFields = body::json(request, app.body_budget(), bytes_max).await?;
     let message = fields.value_of_key().map_err(Problem::invalid)?;
-    publish(&app, &topic, message.key(key), expected).await
+    publish(&app, &topic, &key, message, &expected)
+        .await
+        .map(with_etag)
 }
 
 async fn remove(
@@ -87,63 +100,87 @@ async fn remove(
     let (topic, key) = topic_and_key(path)?;
     app.authorize_topic(&caller, Operation::Publish, &topic)?;
     let expected = expected(&headers)?;
-    publish(&app, &topic, Message::empty().key(key), expected).await
+    publish(&app, &topic, &key, Message::empty(), &expected)
+        .await
+        .map(with_etag)
 }
 
 /// Publishes the message if its key has the expected newest message.
 async fn publish(
     app: &App,
     topic: &str,
+    key: &str,
     message: Message,
-    expected: Option<Option<u64>>,
-) -> Result<Response, Problem> {
-    let message = match expected {
-        Some(newest) => message.expect_newest(newest),
-        None => message,
-    };
-    let results = app.producers().publish(topic, None, &[message]).await?;
-    let result = results.into_iter().next();
-    let result = result.ok_or_else(|| Problem::internal("the message has no result"))?;
-    let receipt = result.map_err(|error| match error.code() {
-        ErrorCode::PRECONDITION_FAILED => {
-            Problem::from(error).with_status(StatusCode::PRECONDITION_FAILED)
-        }
-        _ => Problem::from(error),
-    })?;
-    let json = Json(ReceiptView::from(&receipt));
-    let tag = receipt.offset.map(|offset| tag(offset.get()));
-    Ok(match tag {
-        Some(tag) => ([(header::ETAG, tag)], json).into_response(),
-        None => json.into_response(),
-    })
+    expected: &Expected,
+) -> Result<Receipt, Problem> {
+    for _ in 0..ATTEMPTS_MAX {
+        let met_at = {
+            let _slot = app.page_slots().acquire().await?;
+            // This also refuses a topic that is not compacted.
+            let newest = app.client().get(topic, key.to_owned()).await?;
+            newest.and_then(|newest| expected.offset_if_met(&newest))
+        };
+        let message = message.clone().key_from(key);
+        let message = match expected {
+            Expected::Anything => message,
+            Expected::NoMessage => message.expect_newest(None),
+            // Sent also if the condition is not met, so that a retry with the id of a stored message gets its receipt.
+            Expected::OneOf(_) => message.expect_newest(Some(met_at.unwrap_or(UNREACHED))),
+        };
+        let mut results = app.producers().publish(topic, None, &[message]).await?;
+        let result = results.pop();
+        let error = match result.ok_or_else(|| Problem::internal("the message has no result"))? {
+            Err(error) if error.code() == ErrorCode::PRECONDITION_FAILED => error,
+            result => return Ok(result?),
+        };
+        let unmet = match expected {
+            // The message of another writer may meet the condition too.
+            Expected::OneOf(_) if met_at.is_some() => continue,
+            Expected::OneOf(_) => Problem::of(
+                error.code(),
+                "the key has no message with this ETag: read it again, and send its ETag without W/",
+            ),
+            Expected::Anything | Expected::NoMessage => Problem::from(error),
+        };
+        return Err(unmet.with_status(StatusCode::PRECONDITION_FAILED));
+    }
+    Err(Problem::overloaded("other writers keep changing this key"))
 }
 
-fn tag(offset: u64) -> String {
-    format!("\"{offset}\"")
+fn with_etag(receipt: Receipt) -> Response {
+    let stored = receipt.offset.zip(receipt.timestamp);
+    let tag = stored.map(|(offset, time)| [(header::ETAG, ETag::new(offset, time).to_string())]);
+    (tag, Json(ReceiptView::from(&receipt))).into_response()
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
-    headers.get(name)?.to_str().ok()
+/// What a change expects as the newest message of its key.
+enum Expected {
+    Anything,
+    NoMessage,
+    OneOf(ETagList),
 }
 
-/// The offset that the newest message of the key must have; `Some(None)`: the key must have none.
-fn expected(headers: &HeaderMap) -> Result<Option<Option<u64>>, Problem> {
-    let has = |name| headers.contains_key(name);
-    match (has(header::IF_MATCH), has(header::IF_NONE_MATCH)) {
-        (false, false) => Ok(None),
-        (true, false) => {
-            let tag = text(headers, &header::IF_MATCH).unwrap_or_default();
-            let quoted = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"'));
-            let offset = quoted.and_then(|offset| offset.parse().ok());
-            let offset = offset.ok_or_else(|| {
-                Problem::invalid("If-Match must be one ETag of this key, such as \"41\"")
-            })?;
-            Ok(Some(Some(offset)))
-        }
-        (false, true) if text(headers, &header::IF_NONE_MATCH) == Some("*") => Ok(Some(None)),
-        (false, true) => Err(Problem::invalid(
+impl Expected {
+    /// The offset of the newest message, if `If-Match` names it.
+    fn offset_if_met(&self, newest: &Record) -> Option<u64> {
+        let tag = ETag::new(newest.offset, newest.timestamp);
+        let is_met = matches!(self, Self::OneOf(tags) if tags.matches(tag));
+        is_met.then_some(newest.offset.get())
+    }
+}
+
+fn expected(headers: &HeaderMap) -> Result<Expected, Problem> {
+    let list = |name| ETagList::of(headers, &name);
+    match (list(header::IF_MATCH), list(header::IF_NONE_MATCH)) {
+        (None, None) => Ok(Expected::Anything),
+        (Some(tags), None) if tags.is_well_formed() => Ok(Expected::OneOf(tags)),
+        (Some(_), None) => Err(Problem::invalid(
+            "If-Match must be *, ETags of this key with their quotes, or an offset such as \"41\"",
+        )),
+        (None, Some(tags)) if tags.is_any() => Ok(Expected::NoMessage),
+        (None, Some(_)) => Err(Problem::invalid(
             "If-None-Match must be *: the key must have no message",
         )),
-        (true, true) => Err(Problem::invalid("give If-Match or If-None-Match, not both")),
+        (Some(_), Some(_)) => Err(Problem::invalid("give If-Match or If-None-Match, not both")),
     }
 }

@@ -25,6 +25,8 @@ use crate::json::CONTENT_TYPE;
 use crate::json::JSON;
 use crate::json::compact;
 use crate::json::null_as_default;
+use crate::json::present;
+use crate::json::time_to_live;
 use crate::problem::Problem;
 
 /// The most messages of one request.
@@ -67,9 +69,13 @@ pub(super) struct RecordFields {
     id: Option<String>,
     partition: Option<u32>,
     expect_end: Option<u64>,
+    #[serde(default, deserialize_with = "time_to_live")]
     ttl_ms: Option<u64>,
-    value: Option<Box<RawValue>>,
-    value_base64: Option<String>,
+    /// `Some(None)`: the member is `null`, which asks for a message without a value.
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<Box<RawValue>>>,
+    #[serde(default, deserialize_with = "present")]
+    value_base64: Option<Option<String>>,
 }
 
 /// Headers in the order of the text.
@@ -119,15 +125,23 @@ impl RecordFields {
         if self.expect_end.is_some() {
             return Err("use the header If-Match instead of `expect_end`".to_owned());
         }
-        if self.value.is_none() && self.value_base64.is_none() {
+        if !matches!(self.value, Some(Some(_))) && !matches!(self.value_base64, Some(Some(_))) {
             return Err("`value` is missing: use DELETE to delete the key".to_owned());
         }
         self.message(0, &RequestDefaults::default())
     }
 
     fn message(self, at: usize, defaults: &RequestDefaults) -> Result<Message, String> {
-        let is_json = self.value.as_ref().is_some_and(|value| !is_text(value));
-        let value = match (self.value, self.value_base64) {
+        // JavaScript leaves out a member that is `undefined`, which must not delete a key.
+        if self.value.is_none() && self.value_base64.is_none() {
+            return Err(
+                "`value` is missing; `\"value\":null` publishes a tombstone, which deletes the key"
+                    .to_owned(),
+            );
+        }
+        let value = self.value.flatten();
+        let is_json = value.as_ref().is_some_and(|value| !is_text(value));
+        let value = match (value, self.value_base64.flatten()) {
             (Some(_), Some(_)) => return Err("give `value` or `value_base64`, not both".to_owned()),
             (Some(value), None) => Some(text_or_json(&value)?),
             (None, encoded) => encoded.map(|encoded| decode(&encoded)).transpose()?,
@@ -335,13 +349,15 @@ mod tests {
             (r#"{"records":[]}"#, "nothing to publish"),
             (r#"{"records":[{"vale":1}]}"#, "unknown field `vale`"),
             (
-                r#"{"records":[{},{"id":"7"}]}"#,
+                r#"{"records":[{"value":1},{"value":1,"id":"7"}]}"#,
                 "records[1]: `id` must be a UUID",
             ),
             (r#"{"records":[{"value_base64":"?"}]}"#, "invalid base64"),
-            (r#"{"records":[{"ttl_ms":0}]}"#, "`ttl_ms` is 0"),
+            (r#"{"records":[{"key":"ann"}]}"#, "`value` is missing"),
+            (r#"{"records":[{"value":1,"ttl_ms":0}]}"#, "`ttl_ms` is 0"),
+            (r#"{"records":[{"value":1,"ttl_ms":1.5}]}"#, "`ttl_ms` must"),
             (
-                r#"{"records":[{"ttl_ms":18446744073709551615}]}"#,
+                r#"{"records":[{"value":1,"ttl_ms":18446744073709551615}]}"#,
                 "must be from 1",
             ),
             (r#"{"records":[{"partition":-1}]}"#, "invalid value"),
@@ -358,7 +374,12 @@ mod tests {
 
     #[test]
     fn parser_refuses_too_many_messages_or_headers() {
-        let many = |count: usize| format!("{{\"records\":[{}]}}", vec!["{}"; count].join(","));
+        let many = |count: usize| {
+            format!(
+                "{{\"records\":[{}]}}",
+                vec![r#"{"value":1}"#; count].join(",")
+            )
+        };
         assert_eq!(messages(&many(MESSAGES_MAX)).unwrap().len(), MESSAGES_MAX);
         let problem = messages(&many(MESSAGES_MAX + 1)).unwrap_err();
         assert!(problem.contains("at most 10000 messages"), "{problem}");

@@ -3,6 +3,7 @@
 mod body;
 mod cluster;
 mod compatibility;
+mod etag;
 mod groups;
 mod health;
 mod keys;

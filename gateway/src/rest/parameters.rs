@@ -46,15 +46,6 @@ impl FromRequestParts<App> for GroupPath {
     }
 }
 
-/// Refuses `.` and `..`: HTTP clients remove them from paths, so such a topic could not be
-/// addressed.
-pub(crate) fn check_reachable(topic: &str) -> Result<(), Problem> {
-    match topic {
-        "." | ".." => Err(Problem::invalid(format!("`{topic}` cannot name a topic"))),
-        _ => Ok(()),
-    }
-}
-
 /// The query string; `T` refuses unknown names.
 #[derive(Debug)]
 pub(crate) struct QueryParameters<T>(pub(crate) T);

@@ -3,25 +3,58 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde_json::Value;
+
+use crate::json::whole;
 
 /// Settings by name.
-pub(super) type Settings = BTreeMap<String, Setting>;
+#[derive(Deserialize)]
+#[serde(try_from = "BTreeMap<String, Value>")]
+pub(super) struct Settings(Vec<(String, Setting)>);
 
 /// A number in the unit of its key, `true` or `false`, or text, which may have a unit.
-#[derive(Deserialize)]
-#[serde(untagged)]
-pub(super) enum Setting {
-    Number(u64),
-    Flag(bool),
-    Text(String),
-}
+pub(super) struct Setting(String);
 
 impl Setting {
     pub(super) fn into_text(self) -> String {
-        match self {
-            Self::Number(number) => number.to_string(),
-            Self::Flag(flag) => flag.to_string(),
-            Self::Text(text) => text,
-        }
+        self.0
+    }
+}
+
+impl Settings {
+    pub(super) fn contains_key(&self, name: &str) -> bool {
+        self.0.iter().any(|(given, _)| given == name)
+    }
+}
+
+impl TryFrom<BTreeMap<String, Value>> for Settings {
+    type Error = String;
+
+    fn try_from(members: BTreeMap<String, Value>) -> Result<Self, String> {
+        let settings = members.into_iter().map(|(name, value)| {
+            let text = match &value {
+                Value::String(text) => Some(text.clone()),
+                Value::Bool(flag) => Some(flag.to_string()),
+                Value::Number(number) => whole(number).map(|number| number.to_string()),
+                // `null` could mean "unchanged" as well as "the default".
+                Value::Null | Value::Array(_) | Value::Object(_) => None,
+            };
+            match text {
+                Some(text) => Ok((name, Setting(text))),
+                None => Err(format!(
+                    "`{name}` is {value}: give a whole number from 0, true, false or a string, or leave the setting out"
+                )),
+            }
+        });
+        settings.collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl IntoIterator for Settings {
+    type Item = (String, Setting);
+    type IntoIter = std::vec::IntoIter<Self::Item>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
     }
 }

@@ -24,7 +24,6 @@ use crate::problem::Problem;
 use crate::rest::body;
 use crate::rest::body::DOCUMENT_BYTES_MAX;
 use crate::rest::parameters::TopicPath;
-use crate::rest::parameters::check_reachable;
 use crate::rest::settings::Settings;
 
 pub(super) fn routes() -> Router<App> {
@@ -76,7 +75,6 @@ async fn create(
     request: Request,
 ) -> Result<Response, Problem> {
     app.authorize_topic(&caller, Operation::Create, &topic)?;
-    check_reachable(&topic)?;
     let settings: Settings = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let has_replicas = settings.contains_key("replicas");
     let mut wanted = app.admin_for(&caller).create_topic(&topic);

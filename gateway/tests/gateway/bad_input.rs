@@ -56,6 +56,45 @@ async fn invalid_bodies_are_refused() {
 }
 
 #[tokio::test]
+async fn refusal_names_the_cause_in_a_short_text() {
+    let server = TestServer::start().await;
+    let mut admin = topic(&server).await;
+    let long = "\u{20ac}".repeat(1 << 19);
+    let id = format!(r#"{{"records":[{{"value":1,"id":"{long}"}}]}}"#);
+    let field = format!(r#"{{"{long}":1}}"#);
+    for (body, cause) in [
+        (id.into_bytes(), "must be a UUID"),
+        (field.into_bytes(), "expected `records`"),
+        (b"\xff\xfe{\0}\0".to_vec(), "UTF-16"),
+        (b"{\0}\0".to_vec(), "UTF-16"),
+    ] {
+        let answer = admin.post(RECORDS, body).await;
+        assert!(answer.body.len() < 1_500);
+        assert!(
+            answer.json()["detail"].as_str().unwrap().contains(cause),
+            "{answer:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn too_many_or_too_long_headers_get_431() {
+    let server = TestServer::start().await;
+    let (fitting, long) = ("c".repeat(15 << 10), "c".repeat(32 << 10));
+    // The test's client adds `Host`.
+    for (headers, status) in [
+        (vec![("x-a", "1"); 99], 404),
+        (vec![("x-a", "1"); 100], 431),
+        (vec![("x-a", fitting.as_str())], 404),
+        (vec![("x-a", long.as_str())], 431),
+    ] {
+        let mut admin = HttpClient::admin(&server).await;
+        let answer = admin.with_headers("GET", "/no/path", &headers, "").await;
+        assert_eq!(answer.status, status);
+    }
+}
+
+#[tokio::test]
 async fn body_of_wrong_media_type_is_refused() {
     let server = TestServer::start().await;
     let mut admin = topic(&server).await;

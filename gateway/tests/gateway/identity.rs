@@ -1,5 +1,6 @@
 //! Authentication by certificate, token and login link, and the permissions of each role.
 
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use quorate_certs::Authority;
@@ -14,6 +15,7 @@ use crate::http_client::dial;
 use crate::server::TOKEN;
 use crate::server::TestServer;
 use crate::server::now;
+use crate::server::within;
 
 const TOPICS: &str = "/v1/topics";
 
@@ -260,4 +262,32 @@ async fn principal_above_rate_limit_gets_429_with_retry_after() {
     let refused = refused.unwrap();
     assert_eq!(refused.status, 429);
     assert_eq!(refused.headers["retry-after"], "1");
+}
+
+#[tokio::test]
+async fn file_with_a_wrong_mode_only_withdraws_tokens() {
+    let server = TestServer::start().await;
+    let (file, new) = (
+        server.dir.path().join("tokens"),
+        server.dir.path().join("new"),
+    );
+    let mut anonymous = HttpClient::connect(&server, None).await;
+    let mut accepts = async |token: &str| {
+        let shown = format!("Bearer {token}");
+        let headers = [("authorization", shown.as_str())];
+        anonymous
+            .with_headers("GET", TOPICS, &headers, "")
+            .await
+            .status
+            == 200
+    };
+    let kept = quorate_gateway::add_token(&file, "client/kept", None).unwrap();
+    std::fs::copy(&file, &new).unwrap();
+    let removed = quorate_gateway::add_token(&file, "client/removed", None).unwrap();
+    within(async { while !accepts(&removed).await {} }).await;
+    let added = quorate_gateway::add_token(&new, "client/added", None).unwrap();
+    std::fs::set_permissions(&new, PermissionsExt::from_mode(0o644)).unwrap();
+    std::fs::rename(&new, &file).unwrap();
+    within(async { while accepts(&removed).await {} }).await;
+    assert!(accepts(&kept).await && !accepts(&added).await);
 }

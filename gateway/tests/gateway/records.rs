@@ -24,7 +24,7 @@ async fn records_are_read_back_as_published() {
         {"value":"3 apples","key":"customer-1","partition":0,"headers":{"origin":"till-7","n":["1","2"]}},
         {"value":{"apples": 3, "notes": [null, "ripe "]},"partition":0},
         {"value_base64":"//79","key_base64":"AP8=","partition":0,"headers":{"raw":{"base64":"/w=="}}},
-        {"partition":0,"key":"gone","id":"886313e1-3b8a-5372-9b90-0c9aee199e5d"},
+        {"partition":0,"key":"gone","value":null,"id":"886313e1-3b8a-5372-9b90-0c9aee199e5d"},
     ]});
     let published = admin.post(RECORDS, body.to_string()).await;
     assert_eq!(published.status, 200);

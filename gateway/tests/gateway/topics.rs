@@ -103,3 +103,26 @@ async fn patch_changes_only_the_named_settings() {
     let refused = admin.with_headers("PATCH", path, &json, r#"{"storage":"memory"}"#);
     assert_eq!(refused.await.status, 400);
 }
+
+#[tokio::test]
+async fn setting_may_be_a_whole_float_and_is_named_if_refused() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let body = |value| format!("{{\"retention_time_ms\":{value}}}");
+    for value in ["null", "1.5", "-1", "[]"] {
+        let refused = admin.put("/v1/topics/audit", body(value)).await.json();
+        let detail = refused["detail"].as_str().unwrap();
+        assert!(detail.contains("`retention_time_ms`"), "{detail}");
+    }
+    assert_eq!(
+        admin
+            .put("/v1/topics/audit", body("3600000.0"))
+            .await
+            .status,
+        201
+    );
+    assert_eq!(
+        admin.put("/v1/topics/audit", body("3600000")).await.status,
+        200
+    );
+}

@@ -32,6 +32,10 @@ pub(crate) fn own_alarms(
         let text = "the changed certificate files cannot be used: see the log of this broker";
         alarms.push(alarm("tls_reload", own_id, text));
     }
+    if local_status.token_file_refused {
+        let text = "the changed gateway.tokens_file cannot be used: see the log of this broker";
+        alarms.push(alarm("tokens_reload", own_id, text));
+    }
     if local_status.audit_log_failed {
         let text = "the audit log cannot be written: see the log of this broker";
         alarms.push(alarm("audit_log", own_id, text));

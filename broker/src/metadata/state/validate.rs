@@ -53,6 +53,16 @@ pub(crate) fn topic_name(name: &str) -> Result<TopicName, MetadataError> {
         .map_err(|error| MetadataError::invalid(format!("topic name {name:?}: {error}")))
 }
 
+/// Refuses `.` and `..` for a new topic or consumer group. Those that exist stay usable.
+pub(crate) fn new_name(name: &str) -> Result<(), MetadataError> {
+    match name {
+        "." | ".." => Err(MetadataError::invalid(format!(
+            "`{name}` cannot be a name, because HTTP clients remove it from paths: choose another"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 pub(crate) fn counts(partitions: u32, replicas: u32, limits: &Limits) -> Result<(), MetadataError> {
     let most = limits.partitions_per_topic_max.min(PARTITIONS_MAX);
     if partitions == 0 || partitions > most {

@@ -203,7 +203,7 @@ async fn reconnecting_reader_gets_each_record_once() {
             last = Some(event.id);
         }
     }
-    assert_eq!(last.as_deref(), Some("0:20,1:20"));
+    assert!(last.unwrap().ends_with(",0:20,1:20"));
     for partition in [0, 1] {
         let of_partition = seen.iter().filter(|n| **n % 2 == partition);
         assert!(of_partition.copied().eq((0..20).map(|n| 2 * n + partition)));
@@ -246,7 +246,7 @@ async fn reader_resumes_without_event_and_from_address() {
     publish(&mut admin, 0..4).await;
     let mut quiet = Reader::open(&server, "", None).await.unwrap();
     quiet.receive().await;
-    assert_eq!(quiet.last, "0:2,1:2");
+    assert!(quiet.last.ends_with(",0:2,1:2"), "{}", quiet.last);
     publish(&mut admin, 4..5).await;
     let newer = Some("0:3,1:1");
     for (query, last, value) in [
@@ -322,4 +322,22 @@ async fn ordered_stream_merges_partitions_and_resumes() {
     }
     let page = admin.get(&format!("{RECORDS}{query}")).await;
     assert_eq!(page.status, 400, "a page has one partition");
+}
+
+#[tokio::test]
+async fn event_id_of_a_deleted_topic_is_refused() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/orders", r#"{"partitions":2}"#).await;
+    publish(&mut admin, 0..2).await;
+    let mut reader = Reader::open(&server, "?from=earliest", None).await.unwrap();
+    let old = reader.next().await.unwrap().id;
+    admin.delete("/v1/topics/orders").await;
+    while reader.next().await.is_some() {}
+    admin.put("/v1/topics/orders", r#"{"partitions":2}"#).await;
+    publish(&mut admin, 0..6).await;
+    for query in ["", "?ordered_within_ms=50"] {
+        let resumed = Reader::open(&server, query, Some(&old)).await;
+        assert_eq!(resumed.err(), Some(409));
+    }
 }

@@ -207,7 +207,7 @@ async fn records_of_other_publishers_arrive_with_their_type() {
     let mut socket = Socket::admin(&server).await;
     socket.subscribe("orders", "s1", json!({})).await;
     let geo = json!({"value":[1],"headers":{"Content-Type":"application/geo+json"}});
-    let body = json!({"records":[{"value":"3 apples"},{"value":{"pears":2}},geo,{}]});
+    let body = json!({"records":[{"value":"3 apples"},{"value":{"pears":2}},geo,{"value":null}]});
     let published = admin
         .post("/v1/topics/orders/records", body.to_string())
         .await;

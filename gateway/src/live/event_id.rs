@@ -1,0 +1,54 @@
+//! The `id` of a server-sent event, which a reader sends back to resume.
+//!
+//! `0:3735928559,0:42,1:17` has the hash of the topic's id, then the next offset of each partition. The hash has the form of a
+//! position that the next one replaces, so that a gateway of version 0.2 accepts the id too. Its own ids have no hash.
+
+use std::fmt;
+use std::str::FromStr;
+
+use quorate::TopicId;
+
+use crate::live::positions::Positions;
+
+/// The id of an event, for writing.
+pub(super) struct EventId<'a> {
+    pub(super) topic_hash: u32,
+    pub(super) next: &'a Positions,
+}
+
+impl fmt::Display for EventId<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some((partition, _)) = self.next.iter().next() {
+            write!(f, "{partition}:{},", self.topic_hash)?;
+        }
+        self.next.fmt(f)
+    }
+}
+
+/// The id that a reader has sent back.
+#[derive(Debug, Clone)]
+pub(super) struct LastEventId {
+    topic_hash: Option<u32>,
+    pub(super) next: Positions,
+}
+
+impl LastEventId {
+    /// Whether the id is known to come from another topic than this one.
+    pub(super) fn is_foreign_to(&self, topic: TopicId) -> bool {
+        self.topic_hash.is_some_and(|hash| hash != topic.hash32())
+    }
+}
+
+impl FromStr for LastEventId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut entries = text.split(',').filter_map(|entry| entry.split_once(':'));
+        let topic_hash = match (entries.next(), entries.next()) {
+            (Some((first, hash)), Some((second, _))) if first == second => hash.parse().ok(),
+            _ => None,
+        };
+        let next = text.parse()?;
+        Ok(Self { topic_hash, next })
+    }
+}
