@@ -1,6 +1,10 @@
 //! Text as Windows programs write it: with a byte-order mark, in UTF-16, or with a carriage return before each newline.
 
 use std::fmt;
+use std::fs;
+use std::path::Path;
+
+use crate::failure::Failure;
 
 /// The byte-order mark in each encoding.
 const UTF_8: &[u8] = b"\xef\xbb\xbf";
@@ -76,6 +80,21 @@ impl Encoding {
         let text: Result<String, _> = char::decode_utf16(units).collect();
         Some(without_end(text.ok()?.into_bytes()))
     }
+}
+
+/// A text in UTF-8 or, after a byte-order mark, in UTF-16, without the mark and the last newline. None for other bytes.
+pub(crate) fn decode_text(bytes: &[u8]) -> Option<String> {
+    let (encoding, mark) = Encoding::of(bytes);
+    String::from_utf8(encoding.decode(bytes.get(mark..)?.to_vec())?).ok()
+}
+
+/// Reads a file as [`decode_text`] does.
+pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
+    let bytes = fs::read(path).map_err(|error| Failure::file("read", path, &error))?;
+    decode_text(&bytes).ok_or_else(|| {
+        let message = format!("{} is no text in UTF-8 or UTF-16", path.display());
+        Failure::usage(message).with_help("save it as UTF-8 text")
+    })
 }
 
 fn without_end(mut line: Vec<u8>) -> Vec<u8> {

@@ -29,6 +29,7 @@ use crate::new_broker::NewBroker;
 use crate::runtime;
 use crate::settings;
 use crate::settings::Settings;
+use crate::windows_text;
 
 /// The longest text that is read from standard input.
 const TOKEN_BYTES_MAX: u64 = 64 * 1024;
@@ -164,10 +165,13 @@ fn join_as_program(
 }
 
 fn read_input() -> Result<String, Failure> {
-    let mut text = String::new();
-    let read = io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut text);
-    read.map_err(|error| Failure::system("read standard input", &error))?;
-    Ok(text)
+    let mut bytes = Vec::new();
+    let read = io::stdin().take(TOKEN_BYTES_MAX).read_to_end(&mut bytes);
+    read.map_err(|error| Failure::system("cannot read standard input", &error))?;
+    let text = windows_text::decode_text(&bytes);
+    text.ok_or_else(|| {
+        Failure::usage("standard input is no text in UTF-8 or UTF-16: give the join token")
+    })
 }
 
 /// A broker that is part of the cluster, and can be started or was started.

@@ -1,5 +1,7 @@
 //! `acl allow|deny|remove|list|test|apply`, over QUIC and HTTP.
 
+use std::os::unix::fs::PermissionsExt;
+
 use crate::process::Home;
 use crate::process::JsonProcess;
 
@@ -163,4 +165,56 @@ fn stolen_laptop_is_locked_out_and_everything_is_in_the_logs() {
         text.contains("\"do\":\"certificate.revoke\",\"on\":\"client/laptop\""),
         "{text}"
     );
+}
+
+#[test]
+fn apply_names_removed_rules_and_refuses_an_empty_file() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let apply = |text: &[u8], options: &[&str]| {
+        std::fs::write(home.path("rules.toml"), text).unwrap();
+        home.run(&[&["acl", "apply", "rules.toml"], options].concat())
+    };
+    assert_eq!(apply(b"", &[]).code, 2);
+    let tried = apply(b"rule = []", &["--dry-run"]);
+    assert!(
+        tried.stdout.starts_with("would remove rule 1: allow *"),
+        "{tried:?}"
+    );
+    let rule = "[[rule]]\r\nallow = 'client/a'\r\nto = ['consume', 'publish']\r\non = ['a']\r\n";
+    let units = std::iter::once(0xfeff).chain(rule.encode_utf16());
+    let utf_16: Vec<u8> = units.flat_map(u16::to_le_bytes).collect();
+    assert_eq!(
+        apply(&utf_16, &["--json"]).objects()[0]["removed"][0]["id"],
+        1
+    );
+    let again = apply(rule.as_bytes(), &["--json"]).objects();
+    assert_eq!(
+        again,
+        [serde_json::json!({"rules": [], "removed": [], "unchanged": 1})]
+    );
+    let many = format!("{rule}note = '{}'\n", "n".repeat(100)).repeat(900);
+    let refused = apply(many.as_bytes(), &["--json"]).error();
+    assert!(
+        refused["help"].as_str().unwrap().contains("several steps"),
+        "{refused}"
+    );
+}
+
+#[test]
+fn token_file_with_a_wrong_mode_raises_an_alarm() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let context = home.run(&["ctx", "show"]).stdout;
+    let mut lines = context.lines();
+    let file = lines.find_map(|line| line.strip_prefix("gateway.tokens_file = "));
+    let has_alarm = || {
+        home.run(&["cluster", "status"])
+            .stdout
+            .contains("tokens_reload")
+    };
+    for (mode, alarm) in [(0o644, true), (0o600, false)] {
+        std::fs::set_permissions(file.unwrap(), PermissionsExt::from_mode(mode)).unwrap();
+        assert!((0..2_000).any(|_| has_alarm() == alarm));
+    }
 }

@@ -65,3 +65,25 @@ fn messages_are_stored_only_at_the_expected_end() {
     home.json(&["pub", "seats", "b", "--expect-end", "2"]);
     assert_eq!(home.run(&["read", "seats"]).stdout, "a\na\nb\n");
 }
+
+#[test]
+fn no_line_is_stored_after_an_unmet_expected_end() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    home.json(&["pub", "seats", "other"]);
+    for ack in ["quorum", "none"] {
+        let lines = [
+            "pub",
+            "seats",
+            "--stdin-lines",
+            "--expect-end",
+            "0",
+            "--ack",
+            ack,
+        ];
+        let refused = home.run_with_input(&lines, "a\nb\nc\n");
+        assert_eq!(refused.code, 1, "{refused:?}");
+        assert!(refused.stderr.contains("no later message"), "{refused:?}");
+    }
+    assert_eq!(home.run(&["read", "seats"]).stdout, "other\n");
+}

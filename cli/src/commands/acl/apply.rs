@@ -1,20 +1,25 @@
 //! `quorate acl apply FILE`: replaces all access rules by those of a file, in one step.
 
-use std::fs;
 use std::path::PathBuf;
 
 use quorate::AccessRule;
+use quorate_broker::auth::Actions;
+use serde::Serialize;
 
 use crate::commands::acl::change;
 use crate::commands::acl::change::ChangeMode;
 use crate::commands::acl::rule::FileRule;
+use crate::commands::acl::rule::RuleLine;
+use crate::commands::acl::rule::RuleOutput;
 use crate::commands::acl::rule::RulesFile;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::output::Output;
 use crate::runtime;
 use crate::settings::PrivateKey;
 use crate::settings::Target;
+use crate::windows_text;
 
 /// Arguments of `acl apply`.
 #[derive(Debug, clap::Args)]
@@ -35,6 +40,7 @@ pub(crate) struct Arguments {
 struct WantedRule {
     denies: bool,
     principals: String,
+    /// As the broker writes them.
     actions: String,
     on: String,
     note: String,
@@ -49,7 +55,7 @@ impl WantedRule {
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let path = &arguments.file;
-    let text = fs::read_to_string(path).map_err(|error| Failure::file("read", path, &error))?;
+    let text = windows_text::read_text(path)?;
     let wanted = read(&text).map_err(|problem| {
         let message = format!("{} is no file of access rules: {problem}", path.display());
         Failure::usage(message).with_help("`quorate acl list --toml` prints an example")
@@ -62,13 +68,13 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
             let mut change = client.admin().change_access().if_version(present.version);
             // Rules that stay the same keep their numbers.
             let mut missing = wanted.clone();
-            let mut removed = 0;
+            let mut removed = Vec::new();
             for rule in &present.rules {
                 match missing.iter().position(|wanted| wanted.is(rule)) {
                     Some(at) => drop(missing.remove(at)),
                     None => {
                         change = change.remove(rule.id);
-                        removed += 1;
+                        removed.push(rule.clone());
                     }
                 }
             }
@@ -82,19 +88,58 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
             Ok((mode.apply_to(change).await?, removed))
         });
         let (added, removed) = changed.await?;
-        if !output.is_json() {
-            let (kept, new) = (wanted.len() - added.len(), added.len());
-            output.note(format_args!(
-                "{new} new rules, {removed} removed, {kept} unchanged"
-            ));
-        }
-        change::print(&added, output)?;
+        print(&added, &removed, wanted.len() - added.len(), mode, output)?;
         mode.note_to(output);
         Ok(Exit::Done)
     })
 }
 
+/// The JSON form of the change.
+#[derive(Serialize)]
+struct AppliedOutput<'a> {
+    /// The new rules.
+    rules: Vec<RuleOutput<'a>>,
+    removed: Vec<RuleOutput<'a>>,
+    unchanged: usize,
+}
+
+fn print(
+    added: &[AccessRule],
+    removed: &[AccessRule],
+    unchanged: usize,
+    mode: ChangeMode,
+    output: &Output,
+) -> Result<(), Failure> {
+    if output.is_json() {
+        return output.object(&AppliedOutput {
+            rules: added.iter().map(RuleOutput::from).collect(),
+            removed: removed.iter().map(RuleOutput::from).collect(),
+            unchanged,
+        });
+    }
+    let (new, gone) = (added.len(), removed.len());
+    output.note(format_args!(
+        "{new} new rules, {gone} removed, {unchanged} unchanged"
+    ));
+    let verb = if mode.dry_run {
+        "would remove"
+    } else {
+        "removed"
+    };
+    for rule in removed {
+        output.line(format_args!("{verb} {}", RuleLine(rule)))?;
+    }
+    change::print(added, output)
+}
+
 fn read(text: &str) -> Result<Vec<WantedRule>, String> {
+    // A failed `acl suggest > FILE` leaves such a file.
+    if text
+        .parse::<toml::Table>()
+        .is_ok_and(|table| table.is_empty())
+    {
+        return Err("it is empty; to remove all rules, write `rule = []`".to_owned());
+    }
     let file: RulesFile = toml::from_str(text).map_err(|error| error.to_string())?;
     let mut wanted = Vec::new();
     for rule in file.rule {
@@ -113,10 +158,11 @@ fn read(text: &str) -> Result<Vec<WantedRule>, String> {
         if to.is_empty() || on.is_empty() {
             return Err(format!("the rule for {principals} needs `to` and `on`"));
         }
+        let actions = Actions::parse(&to.join(","))?.to_string();
         wanted.extend(on.into_iter().map(|on| WantedRule {
             denies,
             principals: principals.clone(),
-            actions: to.join(","),
+            actions: actions.clone(),
             on,
             note: note.clone(),
         }));
@@ -130,19 +176,21 @@ mod tests {
 
     #[test]
     fn rule_for_several_topics_becomes_several_rules() {
-        let text = "[[rule]]\nallow = 'client/a'\nto = ['publish', 'see']\non = ['a', 'b.*']\n\
+        let text = "[[rule]]\nallow = 'client/a'\nto = ['see', 'publish']\non = ['a', 'b.*']\n\
                     [[rule]]\ndeny = '*'\nto = ['delete']\non = ['*']\nnote = 'safe'\n";
         let rules = read(text).unwrap();
         let on: Vec<_> = rules.iter().map(|rule| rule.on.as_str()).collect();
         assert_eq!(on, ["a", "b.*", "*"]);
         assert_eq!(rules[0].actions, "publish,see");
         assert!(!rules[1].denies && rules[2].denies);
-        assert_eq!(read("").unwrap(), []);
+        assert_eq!(read("rule = []").unwrap(), []);
     }
 
     #[test]
     fn unclear_rule_is_refused() {
         for (text, problem) in [
+            ("", "it is empty"),
+            ("# rules\n", "it is empty"),
             ("[[rule]]\nto = ['see']\non = ['a']", "either"),
             (
                 "[[rule]]\nallow = 'a'\ndeny = 'b'\nto = ['see']\non = ['a']",

@@ -60,7 +60,6 @@ const fn effect(rule: &AccessRule) -> &'static str {
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RulesFile {
-    #[serde(default)]
     pub(super) rule: Vec<FileRule>,
 }
 

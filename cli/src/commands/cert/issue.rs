@@ -1,6 +1,5 @@
 //! `quorate cert issue ROLE NAME`: issues a certificate.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use crate::commands::cert::issued::IssuedOutput;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::values;
+use crate::windows_text;
 
 /// Arguments of `cert issue`.
 #[derive(Debug, clap::Args)]
@@ -41,12 +41,11 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<(), Failure> {
-    let csr = match &arguments.csr {
-        Some(path) => {
-            Some(fs::read_to_string(path).map_err(|error| Failure::file("read", path, &error))?)
-        }
-        None => None,
-    };
+    let csr = arguments
+        .csr
+        .as_deref()
+        .map(windows_text::read_text)
+        .transpose()?;
     let authority =
         Authority::load(&arguments.ca).map_err(|error| Failure::usage(error.to_string()))?;
     let issued = authority

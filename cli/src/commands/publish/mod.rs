@@ -6,7 +6,6 @@ mod template;
 
 use std::path::PathBuf;
 use std::time::Duration;
-use std::time::SystemTime;
 
 use quorate::Event;
 use quorate::Events;
@@ -80,17 +79,17 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
     /// Store the message only if it gets this offset, so that another program has appended nothing meanwhile; further
-    /// messages must get the next offsets
+    /// messages must get the next offsets, and each is sent after the receipt of the one before
     #[arg(long, value_name = "OFFSET")]
     expect_end: Option<u64>,
     /// Store the message only if the newest one of --key has this offset; `none`: if the key has no message. For compacted
     /// topics
     #[arg(long, value_name = "OFFSET", value_parser = newest, requires = "key", conflicts_with_all = ["expect_end", "input"])]
     expect_newest: Option<NewestOffset>,
-    /// Work queues deliver the messages after this time, such as 10m; plain subscriptions take no notice
+    /// Work queues deliver each message this long after it is published, such as 10m; plain subscriptions take no notice
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     delay: Option<Duration>,
-    /// Subscriptions, groups and `get` do not return the messages after this time, such as 10m
+    /// Subscriptions, groups and `get` return each message only this long after it is published, such as 10m
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     ttl: Option<Duration>,
     /// When a message counts as acknowledged: quorum, leader or none [default: the topic's setting]
@@ -131,14 +130,12 @@ fn newest(text: &str) -> Result<NewestOffset, String> {
     values::number(text).map(|offset| NewestOffset(Some(offset)))
 }
 
-/// The time after a duration that an option names.
-fn time_after(duration: Option<Duration>, option: &str) -> Result<Option<SystemTime>, Failure> {
-    let Some(duration) = duration else {
-        return Ok(None);
-    };
-    let time = clock::wall().checked_add(duration);
-    let too_long = || Failure::usage(format!("{option} is too long"));
-    time.map(Some).ok_or_else(too_long)
+/// Refuses a duration that cannot be added to the time of day.
+fn addable(duration: Option<Duration>, option: &str) -> Result<Option<Duration>, Failure> {
+    match duration.is_some_and(|duration| clock::wall().checked_add(duration).is_none()) {
+        true => Err(Failure::usage(format!("{option} is too long"))),
+        false => Ok(duration),
+    }
 }
 
 /// Publishes all messages and prints their receipts in order.
@@ -154,14 +151,18 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         partition: arguments.partition,
         expect_end: arguments.expect_end,
         expect_newest: arguments.expect_newest.map(|NewestOffset(offset)| offset),
-        deliver_at: time_after(arguments.delay, "--delay")?,
-        expires_at: time_after(arguments.ttl, "--ttl")?,
+        delay: addable(arguments.delay, "--delay")?,
+        ttl: addable(arguments.ttl, "--ttl")?,
     };
     let private_key = PrivateKey {
         key: arguments.key_file,
     };
     let mut settings = invocation.settings(arguments.target, Some(private_key))?;
     settings.flag_if("producer.ack", arguments.ack);
+    if template.is_chained() && settings.get("producer.ack") == Some("none") {
+        // Only an answer shows that a message has met its condition.
+        settings.flag("producer.ack", "leader");
+    }
     let pipeline = Pipeline {
         source,
         template,

@@ -10,6 +10,7 @@ use quorate::Producer;
 use quorate::Receipt;
 use quorate_json::ReceiptView;
 use tokio::sync::mpsc;
+use tokio::sync::oneshot;
 
 use crate::clock;
 use crate::clock::Moment;
@@ -58,6 +59,8 @@ struct SentMessage {
     index: u64,
     at: Moment,
     delivery: Result<Delivery, quorate::Error>,
+    /// Tells a sender that waits for it that the message is stored. Dropped if it is not.
+    stored: Option<oneshot::Sender<()>>,
 }
 
 impl Pipeline {
@@ -123,13 +126,28 @@ impl Pipeline {
             for sign in self.source.take_signs() {
                 output.remark(&sign.to_string(), "add --windows-text to convert the text");
             }
-            let Some(sent) = sent else { break };
+            let Some(mut sent) = sent else { break };
+            let (stored, is_stored) = self.template.is_chained().then(oneshot::channel).unzip();
+            sent.stored = stored;
             let finished = sent
                 .delivery
                 .as_ref()
                 .is_err_and(|error| !is_about_one_message(error));
             if queue.send(sent).await.is_err() || finished {
                 break;
+            }
+            if let Some(is_stored) = is_stored {
+                let is_stored = tokio::select! {
+                    stored = is_stored => stored.is_ok(),
+                    () = stop.requested() => {
+                        interrupted = true;
+                        break;
+                    }
+                };
+                if !is_stored {
+                    output.note("no later message was sent, because of --expect-end");
+                    break;
+                }
             }
             if index % PROGRESS_EVERY == 0 {
                 progress.set_position(self.source.done());
@@ -151,13 +169,14 @@ impl Pipeline {
         if let Some(rate) = self.rate {
             tokio::time::sleep_until(start + rate.due(index)).await;
         }
-        let message = self.template.message(index, value);
+        let message = self.template.message(index, value, clock::wall);
         let at = clock::now();
         let delivery = producer.send(message).await;
         Ok(Some(SentMessage {
             index,
             at,
             delivery,
+            stored: None,
         }))
     }
 }
@@ -209,6 +228,7 @@ async fn report_all(
             index,
             at,
             delivery,
+            stored,
         }) = next
         else {
             break;
@@ -220,6 +240,7 @@ async fn report_all(
         match result {
             Ok(receipt) => {
                 outcomes.acked += 1;
+                let _interrupted = stored.map(|stored| stored.send(()));
                 if style.shown {
                     print(&receipt, at, output).map_err(stopped)?;
                 }

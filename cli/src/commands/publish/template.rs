@@ -1,5 +1,6 @@
 //! The properties that all messages of one `pub` command share.
 
+use std::time::Duration;
 use std::time::SystemTime;
 
 use quorate::Message;
@@ -19,12 +20,24 @@ pub(super) struct Template {
     pub(super) expect_end: Option<u64>,
     /// The offset that the newest message of the key must have, if any.
     pub(super) expect_newest: Option<Option<u64>>,
-    pub(super) deliver_at: Option<SystemTime>,
-    pub(super) expires_at: Option<SystemTime>,
+    pub(super) delay: Option<Duration>,
+    pub(super) ttl: Option<Duration>,
 }
 
 impl Template {
-    pub(super) fn message(&self, index: u64, value: Vec<u8>) -> Message {
+    /// Whether a message may be sent only after the one before is stored. Otherwise the message of another writer, which makes one
+    /// condition fail, could make the next one hold.
+    pub(super) const fn is_chained(&self) -> bool {
+        self.expect_end.is_some() && !self.single
+    }
+
+    /// `now` is the clock from which the delay and the time to live count.
+    pub(super) fn message(
+        &self,
+        index: u64,
+        value: Vec<u8>,
+        now: impl Fn() -> SystemTime,
+    ) -> Message {
         let mut message = match self.deletes {
             true => Message::empty(),
             false => Message::new(value),
@@ -41,10 +54,10 @@ impl Template {
         if let Some(partition) = self.partition {
             message = message.partition(partition);
         }
-        if let Some(time) = self.deliver_at {
+        if let Some(time) = self.delay.and_then(|delay| now().checked_add(delay)) {
             message = message.deliver_at(time);
         }
-        if let Some(time) = self.expires_at {
+        if let Some(time) = self.ttl.and_then(|ttl| now().checked_add(ttl)) {
             message = message.expires_at(time);
         }
         if let Some(newest) = self.expect_newest {
@@ -80,8 +93,8 @@ mod tests {
             partition: None,
             expect_end: None,
             expect_newest: None,
-            deliver_at: None,
-            expires_at: None,
+            delay: None,
+            ttl: None,
         }
     }
 
