@@ -101,6 +101,9 @@ pub(crate) enum Command {
     Sub(sub::Arguments),
     /// Run a command for each message of a work queue
     Work(work::Arguments),
+    /// Kill the commands of `work` when it ends
+    #[command(hide = true)]
+    WorkWatchdog,
     /// Print one page of a partition's stored messages
     Read(read::Arguments),
     /// Print the newest message of a key in a compacted topic; exit status 1 if there is none

@@ -1,4 +1,4 @@
-//! Logging to standard error: for a broker as configured, for other commands with `-v`.
+//! Logging to standard error: for a broker as configured, for members of groups from warnings on, for other commands with `-v`.
 
 use std::io;
 use std::io::IsTerminal;
@@ -76,6 +76,14 @@ pub(crate) fn start_client(verbose: u8) {
         1 => start(LevelFilter::INFO, false),
         2 => start(LevelFilter::DEBUG, false),
         _ => start(LevelFilter::TRACE, false),
+    }
+}
+
+/// Starts the logging of a member of a consumer group, which runs unattended: warnings are shown without `-v`.
+pub(crate) fn start_member(verbose: u8, json: bool) {
+    match verbose {
+        0 => start(LevelFilter::WARN, json),
+        _ => start_client(verbose),
     }
 }
 

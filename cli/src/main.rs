@@ -59,6 +59,10 @@ fn execute(line: CommandLine) -> Exit {
         target: line.target,
         private_key: line.private_key,
     };
+    // The arguments of these two are data.
+    if !matches!(line.command, Command::Pub(_) | Command::Get(_)) {
+        warn_of_milliseconds(&invocation.output);
+    }
     let log = logging::finish_when_dropped();
     let result = run(line.command, &invocation);
     drop(log);
@@ -69,6 +73,18 @@ fn execute(line: CommandLine) -> Exit {
             invocation.output.failure(&failure);
             failure.exit()
         }
+    }
+}
+
+/// A time ago without a unit is in milliseconds, as in the settings of clients, while other durations of commands are in seconds.
+fn warn_of_milliseconds(output: &Output) {
+    let arguments = std::env::args_os().take_while(|argument| argument != "--");
+    for millis in arguments.filter_map(|argument| values::time_ago_without_unit(argument.to_str()?))
+    {
+        output.remark(
+            &format!("time:-{millis} means {millis} milliseconds ago"),
+            &format!("write the unit, such as -{millis}s or -{millis}d"),
+        );
     }
 }
 
@@ -90,6 +106,7 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         Command::Pub(arguments) => commands::publish::run(arguments, invocation),
         Command::Sub(arguments) => commands::sub::run(arguments, invocation),
         Command::Work(arguments) => commands::work::run(arguments, invocation),
+        Command::WorkWatchdog => commands::work::watchdog::run(),
         Command::Read(arguments) => commands::read::run(arguments, invocation),
         Command::Get(arguments) => commands::get::run(arguments, invocation),
         Command::Topic(command) => commands::topic::run(command, invocation),

@@ -42,6 +42,11 @@ impl Stop {
         })
     }
 
+    /// Waits for the next Ctrl-C. Cancel-safe.
+    pub(crate) async fn interrupted(&mut self) {
+        self.interrupt.recv().await;
+    }
+
     /// Waits for the next signal. Cancel-safe.
     pub(crate) async fn requested(&mut self) {
         tokio::select! {

@@ -72,6 +72,14 @@ pub(crate) fn position(text: &str) -> Result<String, String> {
     }
 }
 
+/// The number in an argument such as `time:-60` or `read.from=time:-60`, which is in milliseconds.
+pub(crate) fn time_ago_without_unit(argument: &str) -> Option<u64> {
+    let value = argument.rsplit('=').next()?;
+    number(value.strip_prefix("time:-")?)
+        .ok()
+        .filter(|millis| *millis > 0)
+}
+
 /// Reads a position in a topic, such as `earliest` or `-1h`.
 pub(crate) fn start(text: &str) -> Result<Start, String> {
     position(text)?.parse()

@@ -95,7 +95,10 @@ type Arrival = Result<Vec<Record>, quorate::Error>;
 
 /// Prints records until the end, the count, the timeout or a signal, or until the reader has gone.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    logging::start_client(invocation.verbose);
+    match arguments.group {
+        Some(_) => logging::start_member(invocation.verbose, invocation.output.is_json()),
+        None => logging::start_client(invocation.verbose),
+    }
     let mut settings = invocation.settings(
         arguments.target.clone(),
         Some(arguments.private_key.clone()),

@@ -1,5 +1,6 @@
 //! `pub --ttl` and `pub --delay` with a real broker.
 
+use std::io::Write;
 use std::time::Duration;
 
 use crate::messages::cluster;
@@ -35,4 +36,48 @@ fn delay_holds_a_message_back_in_work_queues_only() {
     };
     let between = time("quorate-expires").abs_diff(time("quorate-deliver-at"));
     assert_eq!(between.as_secs() / 60, 120);
+}
+
+#[test]
+fn times_of_each_line_count_from_its_publication() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let (input, mut lines) = std::io::pipe().unwrap();
+    let publish = [
+        "pub",
+        "log",
+        "--stdin-lines",
+        "--ttl",
+        "1h",
+        "--delay",
+        "1m",
+        "--json",
+    ];
+    let mut publisher = JsonProcess::start(home.command(&publish).stdin(input));
+    for line in ["early", "late"] {
+        writeln!(lines, "{line}").unwrap();
+        publisher.next();
+    }
+    let page = home.json(&["read", "log"]);
+    for header in ["quorate-expires", "quorate-deliver-at"] {
+        let time = |at: usize| page["records"][at]["headers"][header].as_str().unwrap();
+        assert!(time(0) < time(1), "{page}");
+    }
+}
+
+#[test]
+fn time_in_an_unexpected_unit_is_refused_or_explained() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let refused = home.run(&["pub", "log", "a", "--header", "quorate-expires=1800000000"]);
+    assert!(
+        refused.code == 2 && refused.stderr.contains("in seconds"),
+        "{refused:?}"
+    );
+    let read = home.run(&["read", "log", "--from", "time:-60"]);
+    assert!(
+        read.code == 0 && read.stderr.contains("60 milliseconds"),
+        "{read:?}"
+    );
+    assert_eq!(home.run(&["read", "log", "--from", "time:-60s"]).stderr, "");
 }

@@ -1,10 +1,18 @@
 //! `quorate work` and the commands for its group, with a real broker.
 
+use std::io::BufRead;
+use std::io::BufReader;
+use std::os::unix::process::CommandExt;
+
+use rustix::process::Pid;
 use rustix::process::Signal;
+use rustix::process::kill_process_group;
+use serde_json::json;
 
 use crate::process::Home;
 use crate::process::JsonProcess;
 use crate::process::kill;
+use crate::process::wait_until_gone;
 
 /// Refuses one message for good, and fails once with another.
 const SCRIPT: &str = r#"
@@ -132,4 +140,177 @@ fn frozen_member_returns_without_the_records_that_it_lost() {
     kill(frozen.pid(), Signal::CONT);
     home.json(&["pub", "jobs", "after"]);
     assert_eq!(frozen.next()["value"], "after");
+}
+
+/// Reads the message, starts a program, prints its process id as JSON to the descriptor 3, and waits for it.
+const PARENT: &str = "cat >/dev/null; sleep 3600 & echo $! >&3; wait";
+
+/// `work` in a process group of its own, whose commands can write to its standard output as descriptor 3.
+fn worker(home: &Home, options: &[&str], script: &str) -> JsonProcess {
+    let mut shell = home.program("sh");
+    shell.args([
+        "-c",
+        "exec \"$@\" 3>&1",
+        "sh",
+        env!("CARGO_BIN_EXE_quorate"),
+    ]);
+    shell
+        .args(["work", "jobs", "--group", "g", "--json"])
+        .args(options);
+    JsonProcess::start(shell.args(["--", "sh", "-c", script]).process_group(0))
+}
+
+fn next_pid(worker: &mut JsonProcess) -> i32 {
+    worker.next().as_i64().unwrap().try_into().unwrap()
+}
+
+fn signal_group(worker: &JsonProcess, signal: Signal) {
+    kill_process_group(Pid::from_raw(worker.pid()).unwrap(), signal).unwrap();
+}
+
+#[test]
+fn failed_attempt_leaves_no_process_and_has_its_reason() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    home.json(&["pub", "jobs", "report"]);
+    let script = "sleep 3600 & echo $! >&3; [ $QUORATE_ATTEMPT = 2 ] || kill -9 $$; wait";
+    let retry = [
+        "--set",
+        "group.retry_backoff_ms=1",
+        "--set",
+        "group.retry_attempts_max=2",
+    ];
+    let mut worker = worker(
+        &home,
+        &[&retry[..], &["--kill-after", "3s"]].concat(),
+        script,
+    );
+    for (reason, is_last) in [("signal: 9", false), ("time limit of 3s", true)] {
+        let program = next_pid(&mut worker);
+        let line = worker.next();
+        assert!(line["reason"].as_str().unwrap().contains(reason), "{line}");
+        assert_eq!(line["last_attempt"] == true, is_last, "{line}");
+        wait_until_gone(program);
+    }
+}
+
+#[test]
+fn commands_end_when_work_is_killed() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    home.json(&["pub", "jobs", "report"]);
+    let mut worker = worker(&home, &[], PARENT);
+    let program = next_pid(&mut worker);
+    signal_group(&worker, Signal::KILL);
+    wait_until_gone(program);
+}
+
+#[test]
+fn ctrl_c_lets_a_running_command_finish() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    home.json(&["pub", "jobs", "report"]);
+    let mut worker = worker(&home, &[], PARENT);
+    let program = next_pid(&mut worker);
+    signal_group(&worker, Signal::INT);
+    kill(program, Signal::TERM);
+    assert_eq!(worker.next()["result"], "done");
+    assert_eq!(worker.wait(), Some(0));
+}
+
+#[test]
+fn second_ctrl_c_kills_running_commands() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    home.json(&["pub", "jobs", "report"]);
+    let work = ["work", "jobs", "--group", "g", "--", "sh", "-c"];
+    let mut command = home.command(&[&work[..], &["sleep 3600 & echo $!; wait"]].concat());
+    let (notes, stderr) = std::io::pipe().unwrap();
+    let mut worker = JsonProcess::start(command.stderr(stderr));
+    drop(command);
+    let program = next_pid(&mut worker);
+    let mut notes = BufReader::new(notes).lines().map(Result::unwrap);
+    kill(worker.pid(), Signal::INT);
+    assert!(notes.any(|note| note.contains("Ctrl-C kills them")));
+    assert_eq!(worker.end(Signal::INT), Some(130));
+    assert!(notes.any(|note| note.contains("was interrupted")));
+    wait_until_gone(program);
+}
+
+#[test]
+fn order_is_that_of_the_setting_or_of_the_group() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    for options in [&["--set", "group.order=key"][..], &[]] {
+        home.json(&["pub", "jobs", "report"]);
+        let mut worker = worker(&home, options, "true");
+        assert_eq!(worker.next()["result"], "done");
+        assert_eq!(worker.end(Signal::TERM), Some(0));
+        let group = home.json(&["group", "describe", "g"]);
+        assert_eq!(group["settings"]["order"], "key");
+    }
+    let other = home.run(&[
+        "work", "jobs", "--group", "g", "--order", "none", "--", "true",
+    ]);
+    assert!(other.stderr.contains("has order = key"), "{other:?}");
+}
+
+#[test]
+fn program_that_cannot_start_ends_work() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    let script = |name: &str, text: &str| {
+        let written = format!("printf '{text}' > {name}; chmod +x {name}");
+        assert!(
+            home.program("sh")
+                .args(["-c", &written])
+                .status()
+                .unwrap()
+                .success()
+        );
+    };
+    script("crlf", "#!/bin/sh\r\n");
+    script("once", "#!/bin/sh\nrm once\n");
+    home.json(&["pub", "jobs", "first"]);
+    home.json(&["pub", "jobs", "second"]);
+    for (program, code, cause) in [
+        ("no-such-program", 2, "no executable file"),
+        ("./crlf", 2, "its interpreter"),
+        ("./once", 1, "cannot run `./once`"),
+    ] {
+        let ran = home.run(&["work", "jobs", "--group", "g", "--", program]);
+        assert!(ran.code == code && ran.stderr.contains(cause), "{ran:?}");
+    }
+    let line = worker(&home, &[], "true").next();
+    assert_eq!((&line["offset"], &line["attempt"]), (&1.into(), &1.into()));
+}
+
+#[test]
+fn command_gets_key_and_headers_unless_they_are_too_long() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    let script = r#"printf '["%s","%s",%s]\n' "${QUORATE_KEY-unset}" "$QUORATE_OMITTED" "${QUORATE_HEADERS-null}" >&3"#;
+    let mut worker = worker(&home, &[], script);
+    let (longest, half) = ("k".repeat(100_000), format!("h={}", "v".repeat(50_000)));
+    let too_long = format!("{longest}k");
+    for (options, expected) in [
+        (vec![], json!(["unset", "", {}])),
+        (
+            vec!["--key", "ann", "--header", "a=1", "--header", "a=2"],
+            json!(["ann", "", {"a": ["1", "2"]}]),
+        ),
+        (vec!["--key", &longest], json!([longest, "", {}])),
+        (
+            vec!["--key", &too_long],
+            json!(["unset", "QUORATE_KEY", {}]),
+        ),
+        (
+            vec!["--header", &half, "--header", &half],
+            json!(["unset", "QUORATE_HEADERS", null]),
+        ),
+    ] {
+        home.json(&[&["pub", "jobs", "report"], &options[..]].concat());
+        assert_eq!(worker.next(), expected);
+        assert_eq!(worker.next()["result"], "done");
+    }
 }

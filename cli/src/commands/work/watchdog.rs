@@ -1,0 +1,89 @@
+//! A process that kills the running commands of `work` when `work` ends, even by SIGKILL.
+//!
+//! Its standard input has a line `+N` when the process group N starts, and `-N` when its command has ended. The input ends
+//! with `work`. A command gets its message after its line is written: if `work` is killed before that, the command runs on with
+//! an empty input.
+
+use std::collections::HashSet;
+use std::io;
+use std::io::PipeWriter;
+use std::io::Write;
+use std::process::Stdio;
+
+use rustix::io::Errno;
+use rustix::process::Pid;
+use rustix::process::Signal;
+use tokio::io::AsyncBufReadExt;
+use tokio::io::BufReader;
+use tokio::process::Command;
+
+use crate::failure::Exit;
+use crate::failure::Failure;
+use crate::runtime;
+use crate::stop::Stop;
+
+/// The pipe to the watchdog process.
+#[derive(Debug)]
+pub(super) struct Watchdog(PipeWriter);
+
+impl Watchdog {
+    pub(super) fn start() -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        Command::new(std::env::current_exe()?)
+            .arg("work-watchdog")
+            .stdin(reader)
+            .stdout(Stdio::null())
+            // A signal to the process group of `work` must not reach it.
+            .process_group(0)
+            .spawn()?;
+        Ok(Self(writer))
+    }
+
+    pub(super) fn watch(&self, group: Pid) -> io::Result<()> {
+        self.tell('+', group)
+    }
+
+    pub(super) fn forget(&self, group: Pid) -> io::Result<()> {
+        self.tell('-', group)
+    }
+
+    fn tell(&self, sign: char, group: Pid) -> io::Result<()> {
+        // One write, so that no line is cut off.
+        (&self.0).write_all(format!("{sign}{}\n", group.as_raw_pid()).as_bytes())
+    }
+}
+
+/// Kills all processes of a group, if it still has any.
+pub(super) fn kill_group(group: Pid) -> io::Result<()> {
+    match rustix::process::kill_process_group(group, Signal::KILL) {
+        Err(Errno::SRCH) => Ok(()),
+        killed => Ok(killed?),
+    }
+}
+
+/// Runs the watchdog process.
+pub(crate) fn run() -> Result<Exit, Failure> {
+    runtime::run(async {
+        // A service manager sends SIGTERM to all processes, after which `work` still waits for its commands.
+        let _ignored = Stop::listen()?;
+        let mut lines = BufReader::new(tokio::io::stdin()).lines();
+        let mut groups = HashSet::new();
+        let unreadable = |error| Failure::system("cannot read from `quorate work`", &error);
+        while let Some(line) = lines.next_line().await.map_err(unreadable)? {
+            // To kill(2), the group 1 means all processes.
+            let number = line.get(1..).and_then(|number| number.parse().ok());
+            let group = number.filter(|number| *number > 1).and_then(Pid::from_raw);
+            let group =
+                group.ok_or_else(|| Failure::usage("only `quorate work` starts this command"))?;
+            match line.starts_with('+') {
+                true => groups.insert(group),
+                false => groups.remove(&group),
+            };
+        }
+        let killed: Vec<_> = groups.into_iter().map(kill_group).collect();
+        let killed: io::Result<()> = killed.into_iter().collect();
+        killed
+            .map_err(|error| Failure::system("cannot kill a command of `quorate work`", &error))?;
+        Ok(Exit::Done)
+    })
+}
