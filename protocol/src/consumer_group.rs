@@ -211,7 +211,7 @@ pub struct AssignDetails {
 }
 
 /// Records of the [`Assign`] or [`Lend`] that follows which a member may have had when it crashed. The member announces each of them
-/// with [`Running`], so that the next crash counts for the right record.
+/// with [`Announce`], so that the next crash counts for the right record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspects {
     /// The offset from which the pairs count.
@@ -227,7 +227,7 @@ pub struct Suspects {
 /// The only record that the program of a member has. If the member crashes now, that counts as a failed attempt of the record.
 /// Replaces the earlier frame. The answer is a [`Settled`], sent at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Running {
+pub struct Announce {
     /// Chosen by the member; the answer repeats it.
     pub request: u64,
     /// The number of the assignment, and the record. None: there is no such record.
@@ -260,7 +260,7 @@ messages! {
     AssignTerm: ASSIGN_TERM v 1,
     AssignDetails: ASSIGN_DETAILS v 1,
     Suspects: SUSPECTS v 1,
-    Running: RUNNING v 1,
+    Announce: ANNOUNCE v 1,
     Demand: DEMAND v 1,
 }
 

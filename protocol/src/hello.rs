@@ -33,7 +33,7 @@ pub const FEATURE_CERTIFICATES: u64 = 1;
 /// them.
 pub const FEATURE_PATTERNS: u64 = 2;
 
-/// The bit in `features` of a broker or client that knows the frames `AssignDetails`, `Suspects`, `Running` and `Demand`, and the
+/// The bit in `features` of a broker or client that knows the frames `AssignDetails`, `Suspects`, `Announce` and `Demand`, and the
 /// request `ANSWER_LEASES`. Such a broker also keeps the time of delayed records.
 pub const FEATURE_FAILING_JOBS: u64 = 4;
 

@@ -89,7 +89,7 @@ wire_code! {
         /// Records that a member may have had when it crashed.
         SUSPECTS = 0x5E,
         /// The only record that the program of a member has.
-        RUNNING = 0x5F,
+        ANNOUNCE = 0x5F,
         /// How many records of a work queue a member wants, and which.
         DEMAND = 0x60,
         /// First frame of a connection between brokers.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_protocol::Announce;
 use quorate_protocol::End;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupJoined;
@@ -17,7 +18,6 @@ use quorate_protocol::GroupOrder;
 use quorate_protocol::Message;
 use quorate_protocol::Offset;
 use quorate_protocol::Recall;
-use quorate_protocol::Running;
 use quorate_protocol::Settle;
 use quorate_protocol::Settled;
 use quorate_protocol::Text;
@@ -29,7 +29,6 @@ use tokio::task::JoinSet;
 use crate::consumer_groups::balance::PartitionKey;
 use crate::consumer_groups::crashes::Crashes;
 use crate::consumer_groups::dispatcher::loans::Lent;
-use crate::consumer_groups::dispatcher::writes::Written;
 use crate::consumer_groups::events::Action;
 use crate::consumer_groups::events::GroupPartitions;
 use crate::consumer_groups::events::JoinRefusal;
@@ -73,7 +72,7 @@ pub(super) enum Input {
         stream: StreamNumber,
         aborted: bool,
     },
-    Running(StreamNumber, Running),
+    Announce(StreamNumber, Announce),
     Settle(StreamNumber, Box<Settle>),
     Closed {
         stream: StreamNumber,
@@ -95,6 +94,14 @@ pub(super) enum Input {
         change: CursorChange,
         answer: oneshot::Sender<ErrorCode>,
     },
+}
+
+/// The outcome of writing changes to the log of a partition.
+struct Written {
+    partition: PartitionKey,
+    term: u64,
+    result: Result<(), ErrorCode>,
+    ownership: Ownership,
 }
 
 /// Runs one consumer group.
@@ -334,7 +341,7 @@ impl Dispatcher {
             Input::WillNotReturn { stream, aborted } => {
                 self.state.members_mut().will_not_return(stream, aborted)
             }
-            Input::Running(stream, running) => {
+            Input::Announce(stream, running) => {
                 self.state.members_mut().announce(stream, &running);
                 let (request, code) = (running.request, ErrorCode::OK);
                 self.send(stream, &Settled { request, code });

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_protocol::Announce;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::LentRecord;
 use quorate_protocol::MemberId;
-use quorate_protocol::Running;
 use quorate_protocol::Settle;
 use quorate_protocol::offset_ranges;
 
@@ -170,7 +170,7 @@ impl Members {
     }
 
     /// A member says which record its program has.
-    pub(super) fn announce(&mut self, stream: StreamNumber, running: &Running) {
+    pub(super) fn announce(&mut self, stream: StreamNumber, running: &Announce) {
         if let Some(member) = self.of_mut(stream) {
             let place = |(number, record)| Some((*member.assignments.get(&number)?, record));
             member.running = running.record.and_then(place);

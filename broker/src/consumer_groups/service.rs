@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_protocol::Announce;
 use quorate_protocol::Claim;
 use quorate_protocol::ConsumerGroupId;
 use quorate_protocol::Demand;
@@ -16,7 +17,6 @@ use quorate_protocol::GroupId;
 use quorate_protocol::GroupJoin;
 use quorate_protocol::GroupOrder;
 use quorate_protocol::GroupParams;
-use quorate_protocol::Running;
 use quorate_protocol::Settle;
 use quorate_protocol::TopicPatterns;
 use quorate_protocol::offset_ranges;
@@ -415,9 +415,9 @@ impl Membership {
     }
 
     /// The member says which record its program has. The answer is a frame.
-    pub(crate) async fn announce(&self, running: Running) -> bool {
+    pub(crate) async fn announce(&self, running: Announce) -> bool {
         self.inputs
-            .send(Input::Running(self.stream, running))
+            .send(Input::Announce(self.stream, running))
             .await
             .is_ok()
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::Announce;
 use quorate_protocol::Capacity;
 use quorate_protocol::Claim;
 use quorate_protocol::Credit;
@@ -18,7 +19,6 @@ use quorate_protocol::Offset;
 use quorate_protocol::Ping;
 use quorate_protocol::Pong;
 use quorate_protocol::ProducerId;
-use quorate_protocol::Running;
 use quorate_protocol::Settle;
 use quorate_protocol::StreamAccept;
 use quorate_protocol::StreamOpen;
@@ -107,6 +107,10 @@ async fn run(
             frame = stream.receiver.next() => match frame? {
                 Some(frame) => {
                     if !take(stream, &membership, &frame).await? {
+                        // If the group was deleted, the frame that says so is among the last ones.
+                        while frames.recv_many(&mut waiting, FRAMES_AT_ONCE).await > 0 {
+                            stream.sender.send_all(&mut waiting).await?;
+                        }
                         let detail = "the broker is shutting down";
                         return end(stream, &Refusal::new(ErrorCode::DRAINING, detail)).await;
                     }
@@ -153,8 +157,8 @@ async fn take(
             let demand = Demand::decode_frame(&frame.header, &frame.body)?;
             Ok(membership.set_demand(demand).await)
         }
-        Kind::RUNNING => {
-            let running = Running::decode_frame(&frame.header, &frame.body)?;
+        Kind::ANNOUNCE => {
+            let running = Announce::decode_frame(&frame.header, &frame.body)?;
             Ok(membership.announce(running).await)
         }
         Kind::CLAIM => {

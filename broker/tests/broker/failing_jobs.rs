@@ -302,3 +302,31 @@ async fn dead_letter_comes_from_any_thread_and_does_not_expire() {
         assert_eq!(position(&client, order).await.lag, 0);
     }
 }
+
+#[tokio::test]
+async fn job_that_waits_for_its_key_holds_back_no_other_key() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 0).await;
+    let job = |key: &'static str| Message::new("x").key(key);
+    for in_flight_max in [1_000, 2] {
+        let mut group = within(member(&client, "key").in_flight_max(in_flight_max))
+            .await
+            .unwrap();
+        publish(&client, (0..20).map(|_| job("ann"))).await;
+        // A program that is fast gets several records of a key at once.
+        for _ in 0..10 {
+            next(&mut group).await.ack();
+        }
+        let running = next(&mut group).await;
+        let (other, ()) = tokio::join!(next(&mut group), async {
+            while position(&client, "key").await.lag > 10 {}
+            publish(&client, [job("bob")].into_iter()).await;
+        });
+        assert_eq!(other.key.as_deref(), Some(&b"bob"[..]));
+        [running, other].into_iter().for_each(GroupRecord::ack);
+        for _ in 0..9 {
+            next(&mut group).await.ack();
+        }
+        within(group.close()).await;
+    }
+}

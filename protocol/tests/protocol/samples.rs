@@ -305,7 +305,7 @@ structs! {
     AssignTerm { term }
     AssignDetails { from settled failed }
     Suspects { from records alone wait_ms }
-    Running { request record }
+    Announce { request record }
     Demand { records untried standby }
     AnswerLeases { answers held hold_ms park }
     LeasesAnswered { settled topic dead_letter to_copy }
@@ -429,7 +429,7 @@ wire_types! {
         AssignTerm: "assign_term",
         AssignDetails: "assign_details",
         Suspects: "suspects",
-        Running: "running",
+        Announce: "announce",
         Demand: "demand",
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",

@@ -16,6 +16,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::Announce;
 use quorate_protocol::Assign;
 use quorate_protocol::AssignDetails;
 use quorate_protocol::BrokerId;
@@ -26,7 +27,6 @@ use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 use quorate_protocol::PartitionId;
 use quorate_protocol::RangeSet;
-use quorate_protocol::Running;
 use quorate_protocol::Settle;
 use quorate_protocol::Settled;
 use quorate_protocol::Suspects;
@@ -324,7 +324,7 @@ impl Assigned {
     }
 
     /// What a broker has to be told about the record that the program has.
-    pub(super) fn announcement(&self, broker: BrokerId) -> Option<Running> {
+    pub(super) fn announcement(&self, broker: BrokerId) -> Option<Announce> {
         let mut state = self.state.lock();
         let request = state.last_request + 1;
         let frame = state.guard.take_frame(broker, request)?;

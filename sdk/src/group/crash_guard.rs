@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_protocol::Announce;
 use quorate_protocol::BrokerId;
 use quorate_protocol::LentRecord;
 use quorate_protocol::Offset;
-use quorate_protocol::Running;
 
 use crate::group::owned::PartitionKey;
 use crate::group::progress::Suspicion;
@@ -24,7 +24,7 @@ const SPENT_MEMORY: Duration = Duration::from_secs(60);
 
 /// A record that the program has, or is to get next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Candidate {
+pub(super) struct GuardedRecord {
     pub(super) partition: PartitionKey,
     pub(super) record: LentRecord,
     /// The broker and its number of the assignment; `None` if it takes no announcement now.
@@ -34,7 +34,7 @@ pub(super) struct Candidate {
 
 #[derive(Debug, Clone, Copy)]
 struct Announced {
-    candidate: Candidate,
+    candidate: GuardedRecord,
     /// Whether the program has got the record.
     is_begun: bool,
 }
@@ -96,7 +96,7 @@ impl CrashGuard {
     pub(super) fn admit(
         &mut self,
         now: Duration,
-        candidate: Candidate,
+        candidate: GuardedRecord,
         others: usize,
     ) -> Result<(), Duration> {
         if let (since, true) = self.held {
@@ -124,13 +124,13 @@ impl CrashGuard {
     fn decide(
         &mut self,
         now: Duration,
-        candidate: Candidate,
+        candidate: GuardedRecord,
         others: usize,
         left: Duration,
     ) -> Option<Duration> {
         let is_careful = !left.is_zero();
         let running = self.announced.filter(|announced| announced.is_begun);
-        let is_alone = |candidate: Candidate| candidate.suspicion == Suspicion::Alone;
+        let is_alone = |candidate: GuardedRecord| candidate.suspicion == Suspicion::Alone;
         if is_careful
             && others > 0
             && (is_alone(candidate) || running.is_some_and(|one| is_alone(one.candidate)))
@@ -162,7 +162,7 @@ impl CrashGuard {
     }
 
     /// Announces the only record that the program has, or is to get.
-    pub(super) fn announce(&mut self, now: Duration, candidate: Candidate, is_begun: bool) {
+    pub(super) fn announce(&mut self, now: Duration, candidate: GuardedRecord, is_begun: bool) {
         if let (None, Some((broker, number))) = (self.announced, candidate.assignment) {
             self.announced = Some(Announced {
                 candidate,
@@ -238,12 +238,12 @@ impl CrashGuard {
     }
 
     /// What to send to a broker, as the request with this number.
-    pub(super) fn take_frame(&mut self, broker: BrokerId, request: u64) -> Option<Running> {
+    pub(super) fn take_frame(&mut self, broker: BrokerId, request: u64) -> Option<Announce> {
         let record = self.unsent.remove(&broker)?;
         self.awaited
             .entry(broker)
             .and_modify(|sent| *sent = Some(request));
-        Some(Running { request, record })
+        Some(Announce { request, record })
     }
 
     /// A broker has answered a request. Returns whether deliveries have waited for that.
@@ -267,8 +267,8 @@ mod tests {
     const BROKER: BrokerId = BrokerId::new(1);
     const NOW: Duration = Duration::from_secs(100);
 
-    fn candidate(offset: u64, suspicion: Suspicion) -> Candidate {
-        Candidate {
+    fn candidate(offset: u64, suspicion: Suspicion) -> GuardedRecord {
+        GuardedRecord {
             partition: PartitionKey::default(),
             record: LentRecord {
                 offset: Offset::new(offset),
@@ -280,7 +280,11 @@ mod tests {
     }
 
     /// Delivers a record, with a broker that answers at once. Returns what it was told: `Some(None)` is a withdrawal.
-    fn deliver(guard: &mut CrashGuard, candidate: Candidate, others: usize) -> Option<Option<u64>> {
+    fn deliver(
+        guard: &mut CrashGuard,
+        candidate: GuardedRecord,
+        others: usize,
+    ) -> Option<Option<u64>> {
         guard.admit(NOW, candidate, others).err()?;
         let frame = guard.take_frame(BROKER, 7).unwrap();
         assert!(!guard.confirm(BROKER, 6) && guard.admit(NOW, candidate, others).is_err());

@@ -65,7 +65,7 @@ pub fn run(input: &[u8]) {
         SnapshotManifest, SnapshotResume, SnapshotDone,
         Audience, MarkTimes, TimeMark, GroupJoin, GroupJoined, Assign, Recall, Unassign, Settle,
         Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm,
-        AssignDetails, Suspects, Running, Demand,
+        AssignDetails, Suspects, Announce, Demand,
     } bodies {
         0x80: ProduceParams,
         0x81: SubscribeParams,

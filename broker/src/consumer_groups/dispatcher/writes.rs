@@ -7,6 +7,7 @@ use quorate_protocol::ErrorCode;
 
 use crate::consumer_groups::balance::PartitionKey;
 use crate::consumer_groups::dispatcher::Dispatcher;
+use crate::consumer_groups::dispatcher::Written;
 use crate::consumer_groups::events::Ownership;
 use crate::consumer_groups::positions;
 use crate::consumer_groups::settled_records::SettledRecords;
@@ -18,14 +19,6 @@ use crate::partition::cursors::GroupCursor;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The wait before a group asks again for a position in a partition that has too many.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
-
-/// The outcome of writing changes to the log of a partition.
-pub(super) struct Written {
-    partition: PartitionKey,
-    term: u64,
-    result: Result<(), ErrorCode>,
-    ownership: Ownership,
-}
 
 impl Dispatcher {
     pub(super) fn write(&mut self, key: PartitionKey, changes: Vec<CursorChange>) {

@@ -19,10 +19,8 @@ use quorate_protocol::TopicPatterns;
 
 use super::*;
 use crate::auth::PrincipalKey;
-use crate::consumer_groups::events::KeysRead;
 use crate::consumer_groups::events::Led;
 use crate::consumer_groups::events::Loan;
-use crate::consumer_groups::events::TimesRead;
 use crate::consumer_groups::key_order::KeyHash;
 use crate::consumer_groups::queue::tests::member::FakeMember;
 use crate::consumer_groups::queue::tests::records::Place;
@@ -517,40 +515,6 @@ impl World {
             self.clients[at].unconfirmed.clear();
             self.confirmed.extend(done);
         }
-    }
-
-    /// Every seventh record is delayed, some of them until after the first events.
-    fn read_times(&mut self, leader: usize, partition: PartitionKey, from: Offset) {
-        let Leader { state, term, .. } = &mut self.leaders[leader];
-        let delayed = (from.get()..self.end).filter(|at| at % 7 == 6);
-        let times = delayed
-            .map(|at| (Offset::new(at), (100 + at / 2) * 1_000_000))
-            .collect();
-        let read = TimesRead::Times {
-            to: Offset::new(self.end),
-            times,
-        };
-        state.take_event(
-            self.now,
-            QueueEvent::Times {
-                partition,
-                term: *term,
-                from,
-                read,
-            },
-        );
-    }
-
-    fn read_keys(&mut self, leader: usize, partition: PartitionKey, from: Offset) {
-        let Leader { state, term, .. } = &mut self.leaders[leader];
-        let keys = (from.get()..self.end).map(|at| key_of(Offset::new(at)));
-        let event = QueueEvent::Keys {
-            partition,
-            term: *term,
-            from,
-            read: KeysRead::Keys(keys.collect()),
-        };
-        state.take_event(self.now, event);
     }
 
     /// The member may get records of a partition, and says which it has.

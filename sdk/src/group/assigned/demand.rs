@@ -117,15 +117,23 @@ impl Assigned {
         // A record that waits for its announcement is one that the program wants.
         let ahead = ahead.max(usize::from(state.starving || state.guard.waiting.is_some()));
         let free = self.options.lent_max().saturating_sub(state.in_flight);
-        let mut records = state.share_of(broker, ahead.min(free), now);
+        let share = state.share_of(broker, ahead.min(free), now);
+        let mut records = share;
         for owned in state
             .partitions
             .values_mut()
             .filter(|owned| owned.broker == broker)
         {
             records += owned.progress.delivered();
-            if ahead == 0 && owned.progress.unbegun() > 0 {
+            // Records that wait for their keys must not take the place of one that the program could begin.
+            let keys = owned.progress.keys().filter(|_| state.starving);
+            let waiting = keys.map_or(0, |keys| keys.waiting());
+            let waiting =
+                waiting.min(usize::try_from(owned.progress.unbegun()).unwrap_or(usize::MAX));
+            if (ahead == 0 && owned.progress.unbegun() > 0) || (waiting > 0 && waiting >= free) {
                 owned.return_unbegun();
+            } else {
+                records += waiting.min(free.saturating_sub(share));
             }
         }
         Demand {

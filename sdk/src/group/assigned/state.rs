@@ -17,8 +17,8 @@ use tokio::sync::Notify;
 
 use crate::error::Error;
 use crate::error::Result;
-use crate::group::crash_guard::Candidate;
 use crate::group::crash_guard::CrashGuard;
+use crate::group::crash_guard::GuardedRecord;
 use crate::group::notice_queue::NoticeQueue;
 use crate::group::notice_queue::PartitionChange;
 use crate::group::outage::FAILURES_MAX;
@@ -264,14 +264,14 @@ impl AssignedState {
         &self,
         partition: PartitionKey,
         (offset, attempt): (Offset, u32),
-    ) -> Option<Candidate> {
+    ) -> Option<GuardedRecord> {
         let owned = self.partitions.get(&partition)?;
         let session = self.brokers.get(&owned.broker);
         let number = owned
             .progress
             .number
             .filter(|_| session.is_some_and(|session| session.knows_failing_jobs));
-        Some(Candidate {
+        Some(GuardedRecord {
             partition,
             record: LentRecord { offset, attempt },
             assignment: number.map(|number| (owned.broker, number)),

@@ -36,6 +36,11 @@ impl KeyTurns {
         !self.next.is_empty()
     }
 
+    /// The number of records that wait for earlier ones of their keys.
+    pub(crate) fn waiting(&self) -> usize {
+        self.later.values().map(VecDeque::len).sum()
+    }
+
     /// Returns the record if it is its turn, and keeps it otherwise.
     pub(crate) fn begin(&mut self, record: Record) -> Option<Record> {
         let Some(key) = record.key.clone() else {

@@ -3,15 +3,54 @@
 use quorate_protocol::GroupOrder;
 use quorate_protocol::Offset;
 
+use crate::consumer_groups::balance::PartitionKey;
+use crate::consumer_groups::events::KeysRead;
 use crate::consumer_groups::events::Loan;
 use crate::consumer_groups::events::LoanResult;
 use crate::consumer_groups::events::QueueEvent;
+use crate::consumer_groups::events::TimesRead;
+use crate::consumer_groups::queue::tests::Leader;
 use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::Place;
+use crate::consumer_groups::queue::tests::records::key_of;
 use crate::consumer_groups::queue::tests::steps::ModelStep;
 use crate::consumer_groups::sharing::Sharing;
 
 impl World {
+    /// Every seventh record is delayed, some of them until after the first events.
+    pub(super) fn read_times(&mut self, leader: usize, partition: PartitionKey, from: Offset) {
+        let Leader { state, term, .. } = &mut self.leaders[leader];
+        let delayed = (from.get()..self.end).filter(|at| at % 7 == 6);
+        let times = delayed
+            .map(|at| (Offset::new(at), (100 + at / 2) * 1_000_000))
+            .collect();
+        let read = TimesRead::Times {
+            to: Offset::new(self.end),
+            times,
+        };
+        state.take_event(
+            self.now,
+            QueueEvent::Times {
+                partition,
+                term: *term,
+                from,
+                read,
+            },
+        );
+    }
+
+    pub(super) fn read_keys(&mut self, leader: usize, partition: PartitionKey, from: Offset) {
+        let Leader { state, term, .. } = &mut self.leaders[leader];
+        let keys = (from.get()..self.end).map(|at| key_of(Offset::new(at)));
+        let event = QueueEvent::Keys {
+            partition,
+            term: *term,
+            from,
+            read: KeysRead::Keys(keys.collect()),
+        };
+        state.take_event(self.now, event);
+    }
+
     /// A leader has read records, or some of them, and the member gets them.
     pub(super) fn lend(&mut self, term: u64, loan: Loan) {
         let Some(leader) = self.leaders.iter().position(|leader| leader.term == term) else {
