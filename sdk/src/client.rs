@@ -38,6 +38,7 @@ use crate::requester::OpenRequester;
 use crate::stats::CloseReport;
 use crate::stats::Stats;
 use crate::table::OpenTable;
+use crate::timers::Timers;
 
 /// A connection with a cluster. Clones share it. It ends when the last clone and the last of its producers
 /// and subscriptions are dropped.
@@ -115,6 +116,11 @@ impl Client {
     }
 
     async fn start(options: Options, environment: Environment) -> Result<Self> {
+        if tokio::runtime::Handle::try_current().is_err() {
+            return Err(Error::invalid(
+                "connect within a tokio runtime, which then runs the client; after that, any thread may use it",
+            ));
+        }
         let core = Core::new(options, environment);
         let client = Self {
             handle: ClientHandle::new(Arc::clone(&core)),
@@ -246,7 +252,11 @@ impl Client {
         let core = &self.handle.core;
         let unanswered = Unanswered::close(&self.handle.producers);
         // The report counts the messages without an answer.
-        let _in_time = tokio::time::timeout(timeout, unanswered.wait())
+        let _in_time = self
+            .handle
+            .core
+            .executor
+            .timeout(timeout, unanswered.wait())
             .await
             .is_ok();
         core.end().await;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +48,7 @@ use crate::event::EventBus;
 use crate::pool::Pool;
 use crate::random::random_id;
 use crate::stats::Counters;
+use crate::timers::Timers;
 use crate::topology::Topology;
 
 /// How long a broker may take to answer before another broker is asked too.
@@ -128,7 +130,7 @@ impl Core {
     /// Ends every task and closes the connections. Takes at most one second.
     pub(crate) async fn end(&self) {
         self.cancel.cancel();
-        self.pool.close().await;
+        self.executor.within(pin!(self.pool.close())).await;
         self.tracker.close();
         self.tracker.wait().await;
     }
@@ -209,7 +211,7 @@ impl Core {
     async fn report_created(&self, topic: &TopicInfo) {
         let question = ListTopics { internal: false };
         let listing = self.ask(Op::LIST_TOPICS, &question, Hedging::IfLate);
-        let listed: Option<TopicList> = match tokio::time::timeout(PROBE_LIMIT, listing).await {
+        let listed: Option<TopicList> = match self.executor.timeout(PROBE_LIMIT, listing).await {
             Ok(listed) => listed.ok(),
             Err(_) => None,
         };
@@ -240,7 +242,7 @@ impl Core {
             name: name.to_text(),
         };
         let asking = self.ask::<TopicDescription>(Op::DESCRIBE_TOPIC, &question, Hedging::IfLate);
-        let message = match tokio::time::timeout(PROBE_LIMIT, asking).await {
+        let message = match self.executor.timeout(PROBE_LIMIT, asking).await {
             Ok(Err(error)) if error.code() == ErrorCode::UNKNOWN_TOPIC => error.to_string(),
             _ => format!("there is no topic {}", name.as_str()),
         };
@@ -363,10 +365,10 @@ impl Core {
                 let wait = backoff.next(random());
                 let wait = error.retry_after().unwrap_or(wait);
                 last = Some(error);
-                tokio::time::sleep(wait).await;
+                self.executor.sleep(wait).await;
             }
         };
-        let asked = tokio::time::timeout(limit, asking).await;
+        let asked = self.executor.timeout(limit, asking).await;
         let asked = asked.unwrap_or_else(|_| {
             Err(last.unwrap_or_else(|| {
                 let message = format!("no broker answered within {limit:?}");
@@ -390,7 +392,7 @@ impl Core {
         let limit = self.options.client.request_timeout;
         let asked = link.request(op, question, limit);
         tokio::pin!(asked);
-        match tokio::time::timeout(ANSWER_WAIT, &mut asked).await {
+        match self.executor.timeout(ANSWER_WAIT, &mut asked).await {
             Ok(answer) => return answer,
             Err(_) => self.pool.suspect(link.broker),
         }

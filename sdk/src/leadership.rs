@@ -7,7 +7,6 @@ use quorate_protocol::BrokerId;
 use quorate_protocol::MetadataRequest;
 use quorate_protocol::Op;
 use quorate_protocol::Text;
-use tokio::time::timeout;
 
 use crate::backoff::random;
 use crate::connection::Rejected;
@@ -17,6 +16,7 @@ use crate::core::PROBE_LIMIT;
 use crate::error::Error;
 use crate::error::Result;
 use crate::retry::Retry;
+use crate::timers::Timers;
 use crate::topology::PartitionRef;
 use crate::topology::Redirect;
 use crate::topology::TriedLeader;
@@ -36,7 +36,9 @@ impl Core {
     ) {
         if tried.leader.is_none() && self.pool.may_recover(error) {
             // No broker accepts this client, so that a leader is known means nothing.
-            let connected = timeout(retry.wait(random()), self.pool.connected());
+            let connected = self
+                .executor
+                .timeout(retry.wait(random()), self.pool.connected());
             let _in_time = connected.await.is_ok();
             return;
         }
@@ -48,7 +50,7 @@ impl Core {
             Redirect::None => self.topology.mark_stale(partition_ref.name, tried.seen),
         }
         let wait = retry.wait(random());
-        let time = tokio::time::sleep(error.retry_after().unwrap_or(wait));
+        let time = self.executor.sleep(error.retry_after().unwrap_or(wait));
         let renewed = self.topology.new_term(partition_ref, tried.term);
         tokio::pin!(time, renewed);
         tokio::select! {
@@ -87,7 +89,7 @@ impl Core {
     ) -> Result<T, Rejected> {
         let probing = async {
             loop {
-                tokio::time::sleep(ANSWER_WAIT).await;
+                self.executor.sleep(ANSWER_WAIT).await;
                 self.probe(partition_ref.name, leader);
             }
         };
@@ -106,9 +108,11 @@ impl Core {
             return;
         }
         let (core, name) = (Arc::clone(self), name.to_owned());
-        self.tracker.spawn(async move {
+        self.spawn(async move {
             let cancel = core.cancel.clone();
-            let asked = timeout(PROBE_LIMIT, core.ask_another(&name, broker));
+            let asked = core
+                .executor
+                .timeout(PROBE_LIMIT, core.ask_another(&name, broker));
             // If no broker answers, the next call asks again.
             let _asked = tokio::select! {
                 asked = asked => asked.is_ok(),

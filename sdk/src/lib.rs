@@ -35,6 +35,7 @@ mod retry;
 mod rfc3339;
 mod stats;
 mod table;
+mod timers;
 mod topology;
 
 pub use admin::AccessRule;

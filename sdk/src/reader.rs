@@ -25,7 +25,6 @@ use quorate_protocol::StreamOpen;
 use quorate_protocol::StreamType;
 use quorate_protocol::TopicId;
 use quorate_protocol::Until;
-use tokio::time::timeout;
 
 use crate::client_handle::ClientHandle;
 use crate::config::Options;
@@ -46,6 +45,7 @@ use crate::record::Cursor;
 use crate::record::Page;
 use crate::record::Record;
 use crate::retry::Retry;
+use crate::timers::Timers;
 use crate::topology::PartitionRef;
 use crate::topology::TriedLeader;
 use crate::topology::partition;
@@ -221,7 +221,11 @@ impl Read {
         let limit = core.options.client.request_timeout;
         let _pending = core.pool.begin_request();
         let mut refused = None;
-        if let Ok(page) = timeout(limit, self.retrying(&mut refused)).await {
+        if let Ok(page) = core
+            .executor
+            .timeout(limit, self.retrying(&mut refused))
+            .await
+        {
             return page;
         }
         Err(refused.unwrap_or_else(|| {

@@ -23,6 +23,7 @@ use crate::position::Start;
 use crate::producer::Publish;
 use crate::random::random_id;
 use crate::record::Record;
+use crate::timers::Timers;
 
 /// The header of a request with the topic for the reply.
 const REPLY_TO: &str = "quorate-reply-to";
@@ -91,7 +92,7 @@ impl OpenRequester {
         let (waiting, ended) = (WaitingRequests::default(), CancellationToken::new());
         let receiving = receive(replies, Arc::clone(&waiting));
         let cancel = ended.clone();
-        self.client.core().tracker.spawn(async move {
+        self.client.core().spawn(async move {
             // Ends with the last requester.
             let _ended = cancel.run_until_cancelled(receiving).await;
         });
@@ -202,7 +203,12 @@ impl Ask {
                 Error::new(ErrorCode::CLOSED, why).with_outcome(Outcome::Unknown)
             })
         };
-        let answered = tokio::time::timeout(self.timeout, asking).await;
+        let answered = requester
+            .client
+            .core()
+            .executor
+            .timeout(self.timeout, asking)
+            .await;
         let answered = answered.unwrap_or_else(|_| {
             let message = format!("no reply to the request within {:?}", self.timeout);
             let error = Error::new(ErrorCode::TIMEOUT, message);

@@ -145,8 +145,8 @@ impl OpenTable {
             table: Arc::clone(&inner),
             source,
         };
-        let (stopped, tracker) = (stop.clone(), &inner.handle.core.tracker);
-        tracker.spawn(async move {
+        let stopped = stop.clone();
+        inner.handle.core.spawn(async move {
             // Ends with the table.
             let _stopped = stopped.run_until_cancelled(follower.run()).await;
         });

@@ -42,6 +42,7 @@ mod revocation;
 mod ring;
 mod sdk;
 mod subscribe;
+mod threads;
 mod topic_changes;
 mod topics;
 mod trace;

@@ -86,7 +86,6 @@ use quorate_protocol::TopicDescription as DescriptionBody;
 use quorate_protocol::TopicId;
 use quorate_protocol::TopicList;
 use quorate_protocol::TopicName;
-use tokio::time::timeout;
 
 use crate::backoff::Backoff;
 use crate::backoff::random;
@@ -97,6 +96,7 @@ use crate::connection::milliseconds;
 use crate::error::Error;
 use crate::error::Result;
 use crate::retry::RETRY_MIN;
+use crate::timers::Timers;
 
 /// How long a broker may take to answer before another one is asked.
 const ANSWER_LIMIT: Duration = Duration::from_millis(1500);
@@ -254,7 +254,7 @@ impl Admin {
         let limit = core.options.client.request_timeout;
         let _pending = core.pool.begin_request();
         let asking = self.ask_until_answered(op, question.to_bytes(), repeat, sent);
-        let Ok(body) = timeout(limit, asking).await else {
+        let Ok(body) = self.handle.core.executor.timeout(limit, asking).await else {
             let message = format!("no broker answered within {limit:?}");
             return Err(Error::new(ErrorCode::TIMEOUT, message));
         };
@@ -279,7 +279,13 @@ impl Admin {
             let other = other.map(|link| link.broker);
             let asked = self.exchange(op, question.clone(), other, &mut failed, sent);
             let asked = match repeat {
-                Repeat::Allowed => timeout(answer_limit(op), asked).await,
+                Repeat::Allowed => {
+                    self.handle
+                        .core
+                        .executor
+                        .timeout(answer_limit(op), asked)
+                        .await
+                }
                 Repeat::Forbidden => Ok(asked.await),
             };
             let error = match asked {
@@ -291,7 +297,11 @@ impl Admin {
                 return Err(error);
             }
             let wait = backoff.next(random());
-            tokio::time::sleep(error.retry_after().unwrap_or(wait)).await;
+            self.handle
+                .core
+                .executor
+                .sleep(error.retry_after().unwrap_or(wait))
+                .await;
         }
     }
 
@@ -305,7 +315,13 @@ impl Admin {
         let (mut asked, mut sent) = (None, SendState::default());
         let question = question.to_bytes();
         let exchange = self.exchange(op, question, Some(broker), &mut asked, &mut sent);
-        let Ok(body) = timeout(answer_limit(op), exchange).await else {
+        let Ok(body) = self
+            .handle
+            .core
+            .executor
+            .timeout(answer_limit(op), exchange)
+            .await
+        else {
             let message = format!("broker {broker} did not answer in time");
             return Err(Error::new(ErrorCode::TIMEOUT, message));
         };

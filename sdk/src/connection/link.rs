@@ -22,6 +22,7 @@ use quorate_protocol::Outcome;
 use quorate_protocol::StreamAccept;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::StreamReject;
+use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc;
@@ -36,6 +37,7 @@ use crate::connection::liveness::Traffic;
 use crate::connection::liveness::acknowledged_frames;
 use crate::error::Error;
 use crate::error::Result;
+use crate::timers::Timers;
 
 /// How many requests may wait for the control task.
 pub(super) const REQUESTS_MAX: usize = 64;
@@ -68,6 +70,7 @@ pub(crate) struct Link {
     pub(crate) knows_patterns: bool,
     /// Whether the broker has `FEATURE_FAILING_JOBS`.
     pub(crate) knows_failing_jobs: bool,
+    executor: Handle,
     limits: Limits,
     slots: Arc<Semaphore>,
     calls: mpsc::Sender<Call>,
@@ -173,6 +176,7 @@ impl Link {
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
             knows_patterns: ack.features & FEATURE_PATTERNS != 0,
             knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,
+            executor: Handle::current(),
             limits: established(ack),
             slots: Arc::new(Semaphore::new(streams)),
             calls,
@@ -276,7 +280,7 @@ impl Link {
             let unanswered = |_| gone().with_outcome(Outcome::Unknown);
             answered.await.map_err(unanswered)?
         };
-        let Ok(reply) = tokio::time::timeout(timeout, exchange).await else {
+        let Ok(reply) = self.executor.timeout(timeout, exchange).await else {
             let message = format!("{} did not answer within {timeout:?}", self.address);
             return Err(Error::new(ErrorCode::TIMEOUT, message).with_outcome(Outcome::Unknown));
         };

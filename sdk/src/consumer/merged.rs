@@ -28,6 +28,7 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::position::Start;
 use crate::record::Record;
+use crate::timers::Timers;
 
 /// The least that one partition may buffer, whatever its share of the prefetch is.
 const SHARE_MIN: usize = 64 << 10;
@@ -112,7 +113,7 @@ impl MergedPartitions {
             progress: FeedProgress::default(),
         };
         let (started, starting) = oneshot::channel();
-        self.core.tracker.spawn(feed.run(cancel, started));
+        self.core.spawn(feed.run(cancel, started));
         self.starting.push(starting);
         let mut reader = PartitionReader::new(queue, Arc::clone(&topic.name), topic.id);
         reader.expiry = Some(self.core.expiry(&topic.name));
@@ -156,7 +157,7 @@ impl MergedPartitions {
             return;
         };
         let client = self.core.cancel.clone();
-        self.core.tracker.spawn(async move {
+        self.core.spawn(async move {
             let work = cancel.run_until_cancelled(work);
             client.run_until_cancelled(work).await;
         });
@@ -281,7 +282,7 @@ impl MergedPartitions {
             }
             Err(Some(until)) => {
                 let left = until.saturating_sub(self.core.clock.monotonic());
-                let mut order_timer = Box::pin(tokio::time::sleep(left));
+                let mut order_timer = Box::pin(self.core.executor.sleep(left));
                 if order_timer.as_mut().poll(cx).is_ready() {
                     cx.waker().wake_by_ref();
                 }

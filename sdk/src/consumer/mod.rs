@@ -55,6 +55,7 @@ use crate::error::Result;
 use crate::position::End;
 use crate::position::Start;
 use crate::record::Record;
+use crate::timers::Timers;
 use crate::topology::PartitionRef;
 
 /// The records of a topic, as they are committed. A `Stream`. After a lost connection it resumes without
@@ -161,7 +162,12 @@ impl Subscription {
     /// Waits until brokers have accepted the subscription to every partition, within the request timeout.
     async fn wait_until_accepted(&mut self) -> Result<()> {
         let limit = self.handle.core.options.client.request_timeout;
-        let started = tokio::time::timeout(limit, self.merged.started()).await;
+        let started = self
+            .handle
+            .core
+            .executor
+            .timeout(limit, self.merged.started())
+            .await;
         started.unwrap_or_else(|_| {
             let topic = &self.topic.name;
             let message =

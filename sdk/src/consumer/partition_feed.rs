@@ -72,7 +72,7 @@ impl PartitionFeed {
         let cancel = CancellationToken::new();
         // A failure is the last item of the queue.
         let (started, _) = oneshot::channel();
-        core.tracker.spawn(feed.run(cancel.clone(), started));
+        core.spawn(feed.run(cancel.clone(), started));
         Self {
             reader: PartitionReader::new(queue, topic, topic_id),
             next,

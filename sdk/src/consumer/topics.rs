@@ -27,6 +27,7 @@ use crate::error::Result;
 use crate::position::End;
 use crate::position::Start;
 use crate::record::Record;
+use crate::timers::Timers;
 use crate::topology::FollowedPatterns;
 
 /// The most names and patterns of one subscription.
@@ -249,7 +250,12 @@ impl TopicsSubscription {
 
     async fn wait_until_accepted(&mut self) -> Result<()> {
         let limit = self.handle.core.options.client.request_timeout;
-        let started = tokio::time::timeout(limit, self.merged.started()).await;
+        let started = self
+            .handle
+            .core
+            .executor
+            .timeout(limit, self.merged.started())
+            .await;
         match started {
             // Comes with the records, unless it is one of those that are left out.
             Ok(_) => Ok(()),

@@ -30,6 +30,7 @@ use crate::group::member::MemberIdentity;
 use crate::group::member::MemberStream;
 use crate::position::Start;
 use crate::random::random_id;
+use crate::timers::Timers;
 
 /// How often the member looks for new brokers.
 const BROKERS_INTERVAL: Duration = Duration::from_secs(10);
@@ -207,7 +208,7 @@ impl JoinGroup {
             let _ended = decision.wait_for(|decided| *decided).await.is_err();
             group.fail_if_ended()
         };
-        let joined = tokio::time::timeout(limit, decided).await;
+        let joined = core.executor.timeout(limit, decided).await;
         joined.unwrap_or_else(|_| {
             let message = format!("no broker accepted the member within {limit:?}");
             Err(Error::new(ErrorCode::TIMEOUT, message))

@@ -55,6 +55,7 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::group::assigned::Assigned;
 use crate::group::owned::NextDelivery;
+use crate::timers::Timers;
 
 /// How long a member that closes waits until what it has acknowledged is stored.
 const STORE_TIME_MAX: Duration = Duration::from_secs(5);
@@ -184,10 +185,7 @@ impl Group {
         };
         let now = self.assigned.core.clock.monotonic();
         let core = &self.assigned.core;
-        self.timer = wake.map(|wake| {
-            let _runtime = core.executor.enter();
-            Box::pin(tokio::time::sleep(wake.saturating_sub(now)))
-        });
+        self.timer = wake.map(|wake| Box::pin(core.executor.sleep(wake.saturating_sub(now))));
         if let Some(timer) = &mut self.timer
             && timer.as_mut().poll(cx).is_ready()
         {
@@ -234,7 +232,12 @@ impl Group {
     /// If this future is dropped, closing continues in the background.
     pub async fn close(mut self) {
         // If a leader fails now, the next one assigns its partitions, and stores what was acknowledged.
-        let stored = tokio::time::timeout(STORE_TIME_MAX, self.assigned.commit(false)).await;
+        let stored = self
+            .assigned
+            .core
+            .executor
+            .timeout(STORE_TIME_MAX, self.assigned.commit(false))
+            .await;
         if !matches!(stored, Ok(Ok(()))) {
             let group = self.name();
             tracing::warn!(
@@ -246,7 +249,11 @@ impl Group {
         self.cancel = None;
         self.tasks.close();
         // The sessions of a member that cannot reach its brokers end by themselves.
-        let _in_time = tokio::time::timeout(CLOSE_TIME_MAX, self.tasks.wait())
+        let _in_time = self
+            .assigned
+            .core
+            .executor
+            .timeout(CLOSE_TIME_MAX, self.tasks.wait())
             .await
             .is_ok();
     }

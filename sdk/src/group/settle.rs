@@ -28,6 +28,7 @@ use crate::group::letter::FailedDelivery;
 use crate::group::letter::without_letter;
 use crate::group::receipt::LoanReceipt;
 use crate::reader::Read;
+use crate::timers::Timers;
 
 /// Records in one request to a broker.
 const RECORDS_MAX: usize = 128;
@@ -329,11 +330,11 @@ async fn ask(
                 }
             }
             // The leader has just been elected, and waits for the member to say what it has.
-            tokio::time::sleep(ASK_AGAIN_AFTER).await;
+            core.executor.sleep(ASK_AGAIN_AFTER).await;
             core.refresh_brokers().await?;
         }
     };
-    let answered = tokio::time::timeout(limit, asking).await;
+    let answered = core.executor.timeout(limit, asking).await;
     answered.unwrap_or_else(|_| {
         let message = format!("no broker has stored the answers within {limit:?}");
         let error = Error::new(ErrorCode::TIMEOUT, message);

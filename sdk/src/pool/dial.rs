@@ -1,6 +1,7 @@
 //! Opens the pool's connections: chooses the brokers, and tries them in order.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::pool::Pool;
 use crate::pool::PoolState;
 use crate::pool::State;
 use crate::pool::refusals::is_refusal;
+use crate::timers::Timers;
 
 /// How long the first server may take before the next one is tried too.
 const STAGGER: Duration = Duration::from_millis(100);
@@ -65,7 +67,7 @@ impl Pool {
                 return Err(error);
             }
             tokio::select! {
-                () = tokio::time::sleep(wait) => {}
+                () = self.executor.sleep(wait) => {}
                 () = self.request_waits_since(self.clock.monotonic()) => {}
                 () = self.cancel.cancelled() => return Err(Error::closed("client")),
             }
@@ -78,7 +80,8 @@ impl Pool {
         let mut requests = self.requests.subscribe();
         // The wait cannot fail: `self` holds the sender of the watch channel.
         let _open = requests.wait_for(|requests| *requests > 0).await.is_ok();
-        self.clock.sleep_until(failed + REQUEST_WAIT_MAX).await;
+        let wait = (failed + REQUEST_WAIT_MAX).saturating_sub(self.clock.monotonic());
+        self.executor.sleep(wait).await;
     }
 
     /// Returns a connection with this broker. Without one, tries to connect once.
@@ -161,7 +164,7 @@ impl Pool {
         if addresses.is_empty() {
             return Err(DialFailures::default().into_error());
         }
-        let identity = Arc::new(self.dialer.identity().await?);
+        let identity = Arc::new(self.executor.within(pin!(self.dialer.identity())).await?);
         let mut addresses = addresses.into_iter();
         let mut dials = JoinSet::new();
         let mut failures = DialFailures::default();
@@ -169,13 +172,16 @@ impl Pool {
         loop {
             if let Some(address) = addresses.next().filter(|_| more) {
                 let (pool, identity) = (Arc::clone(self), Arc::clone(&identity));
-                dials.spawn(async move { pool.dial(&address, &identity).await });
+                dials.spawn_on(
+                    async move { pool.dial(&address, &identity).await },
+                    &self.executor,
+                );
             } else {
                 more = false;
             }
             let finished = tokio::select! {
                 finished = dials.join_next() => finished,
-                () = tokio::time::sleep(STAGGER), if more => continue,
+                () = self.executor.sleep(STAGGER), if more => continue,
                 () = self.cancel.cancelled() => return Err(Error::closed("client")),
             };
             match finished {
@@ -218,8 +224,10 @@ impl Pool {
             address: Arc::clone(&link.address),
             broker: link.broker,
         });
-        self.tracker
-            .spawn(Arc::clone(self).run(Arc::clone(&link), dialled));
+        self.tracker.spawn_on(
+            Arc::clone(self).run(Arc::clone(&link), dialled),
+            &self.executor,
+        );
         self.wake_maintainer();
         link
     }

@@ -23,6 +23,7 @@ use quorate_protocol::BrokerId;
 use quorate_protocol::BrokerInfo;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::StreamOpen;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::watch;
@@ -43,6 +44,7 @@ use crate::event::Event;
 use crate::event::EventBus;
 use crate::pool::refusals::Refusals;
 use crate::pool::refusals::is_refusal;
+use crate::timers::Timers;
 
 /// A client with producers or subscriptions keeps connections with this many brokers, if the cluster has
 /// them.
@@ -71,6 +73,7 @@ pub(crate) struct Pool {
     clock: Clock,
     events: EventBus,
     tracker: TaskTracker,
+    executor: Handle,
     cancel: CancellationToken,
     state: watch::Sender<State>,
     links: Mutex<PoolState>,
@@ -161,6 +164,7 @@ impl Pool {
             clock,
             events,
             tracker,
+            executor: Handle::current(),
             cancel,
             state: watch::Sender::new(State::Reconnecting),
             links: Mutex::default(),
@@ -260,7 +264,11 @@ impl Pool {
     ) -> Result<Stream, Rejected> {
         let (link, slot) = self.stream_slot(broker).await?;
         let timeout = self.options.request_timeout;
-        match tokio::time::timeout(timeout, link.open(slot, open, priority)).await {
+        match self
+            .executor
+            .timeout(timeout, link.open(slot, open, priority))
+            .await
+        {
             Ok(opened) => opened,
             Err(_) => {
                 let message = format!("{} did not answer a new stream in time", link.address);

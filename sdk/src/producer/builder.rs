@@ -221,7 +221,7 @@ fn follow_growth(handle: &ClientHandle, producer: &Producer, end: CancellationTo
     let core = &handle.core;
     let shared = Arc::downgrade(&producer.shared);
     let following = Shared::follow_growth(shared, Arc::clone(&core.topology));
-    core.tracker.spawn(async move {
+    core.spawn(async move {
         end.run_until_cancelled(following).await;
     });
 }

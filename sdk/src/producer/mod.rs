@@ -47,6 +47,7 @@ use crate::producer::batcher::Pushed;
 use crate::producer::shared::Shared;
 use crate::producer::shared::push_error;
 use crate::stats::CloseReport;
+use crate::timers::Timers;
 
 /// Publishes to one topic, in order. Clones share the order, the buffers and the identity.
 ///
@@ -235,7 +236,15 @@ impl Producer {
     /// None at present. The report counts the messages that failed.
     pub async fn close_within(&self, limit: Duration) -> Result<CloseReport> {
         let before = self.shared.counts();
-        if tokio::time::timeout(limit, self.close()).await.is_err() {
+        if self
+            .shared
+            .context
+            .core
+            .executor
+            .timeout(limit, self.close())
+            .await
+            .is_err()
+        {
             self.shared.context.cancel.cancel();
             self.close().await?;
         }

@@ -20,6 +20,7 @@ use crate::producer::Producer;
 use crate::producer::ProducerBuilder;
 use crate::producer::lane::maybe_stored;
 use crate::record::Receipt;
+use crate::timers::Timers;
 
 /// A message is sent to at most this many topics of the same name, each created after the previous one was
 /// deleted.
@@ -105,7 +106,7 @@ impl Publish {
         let publishing = self.send(timeout, &mut accepted);
         // The delivery has the same timeout. A little later its error is known, which says more than ours.
         let limit = timeout.saturating_add(Duration::from_millis(100));
-        let Ok(published) = tokio::time::timeout(limit, publishing).await else {
+        let Ok(published) = self.handle.core.executor.timeout(limit, publishing).await else {
             let message = format!("{}: no receipt within {timeout:?}", self.topic);
             let error = Error::new(ErrorCode::TIMEOUT, message);
             return Err(match accepted {
