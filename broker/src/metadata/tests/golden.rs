@@ -288,7 +288,7 @@ fn revocations_trials_and_history_have_stable_bytes() {
 
 #[test]
 fn unsupported_level_is_refused_with_advice() {
-    let logged = logged(40, Command::RaiseLevel { level: 3 });
+    let logged = logged(40, Command::RaiseLevel { level: 4 });
     let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
     let error = LoggedCommand::decode(&bytes).unwrap_err().to_string();
     assert!(
