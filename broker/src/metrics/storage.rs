@@ -67,6 +67,12 @@ impl Storage for TimedStorage {
         Ok(Arc::new(TimedFile { inner, timer }))
     }
 
+    fn create_unreserved(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        let inner = self.inner.create_unreserved(path)?;
+        let timer = self.timer.clone();
+        Ok(Arc::new(TimedFile { inner, timer }))
+    }
+
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.inner.create_dir(path)
     }

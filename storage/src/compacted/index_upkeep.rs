@@ -92,8 +92,7 @@ impl IndexUpkeep {
                 let ranges = &merging.ranges;
                 if let (Some(first), Some(last)) = (ranges.first(), ranges.last()) {
                     let offsets = (first.from, last.until);
-                    let storage = &**self.log.storage();
-                    let by = merging.writer.finish(storage, offsets, last.merges + 1)?;
+                    let by = merging.writer.finish(offsets, last.merges + 1)?;
                     self.log.shared().keys.replace(ranges, by);
                 }
                 return Ok(bytes);

@@ -64,11 +64,10 @@ impl RangeWriter {
     /// The range of these offsets, whose keys were merged so often.
     pub(crate) fn finish(
         self,
-        storage: &dyn Storage,
         (from, until): (Offset, Offset),
         merges: u32,
     ) -> Result<IndexedRange, Fault> {
-        let table = self.table.finish_nameless(storage)?;
+        let table = self.table.finish_nameless()?;
         let (path, file, end) = table.file();
         Ok(IndexedRange {
             from,
@@ -112,20 +111,31 @@ impl IndexedKeys {
 
     /// Adds the keys of the records in `self.next..end`. They must be the next ones of the log.
     fn add(&mut self, batch: &RecordBatch, end: Offset) {
-        let payload = batch.payload();
-        let all = records(&payload, batch.record_count(), batch.base_timestamp_us());
-        let mut offset = batch.base_offset();
-        for record in all.map_while(Result::ok) {
-            if offset >= self.next
-                && offset < end
-                && let Some(key) = record.key
-            {
-                let deleted = record.value.is_none();
-                self.new.insert(key, KeyEntry { offset, deleted });
-            }
-            offset = offset.next();
-        }
+        each_key(batch, (self.next, end), |key, entry| {
+            self.new.insert(key, entry)
+        });
         self.next = batch.next_offset().min(end).max(self.next);
+    }
+}
+
+/// Passes the key of each record of a batch in `from..end` to a function, the oldest first.
+pub(crate) fn each_key(
+    batch: &RecordBatch,
+    (from, end): (Offset, Offset),
+    mut visit: impl FnMut(&[u8], KeyEntry),
+) {
+    let payload = batch.payload();
+    let all = records(&payload, batch.record_count(), batch.base_timestamp_us());
+    let mut offset = batch.base_offset();
+    for record in all.map_while(Result::ok) {
+        if offset >= from
+            && offset < end
+            && let Some(key) = record.key
+        {
+            let deleted = record.value.is_none();
+            visit(key, KeyEntry { offset, deleted });
+        }
+        offset = offset.next();
     }
 }
 
@@ -175,6 +185,11 @@ impl KeyIndex {
         Ok(Some(batches.iter().map(RecordBatch::len).sum()))
     }
 
+    /// The records below this offset are indexed.
+    pub(crate) fn end(&self) -> Offset {
+        self.indexed.lock().next
+    }
+
     /// Moves the keys from memory to a table, unless some of them are at `end` or behind it.
     pub(crate) fn store_below(&self, end: Offset) -> Result<(), PassError> {
         let mut indexed = self.indexed.lock();
@@ -192,7 +207,7 @@ impl KeyIndex {
             for (key, entry) in indexed.new.sorted() {
                 writer.push(key, entry)?;
             }
-            let range = writer.finish(&*self.storage, (from, until), 0)?;
+            let range = writer.finish((from, until), 0)?;
             indexed.ranges.push(Arc::new(range));
         }
         indexed.new.clear();
@@ -204,7 +219,7 @@ impl KeyIndex {
     pub(crate) fn range_writer(&self, from: Offset, keys: u64) -> Result<RangeWriter, Fault> {
         let name = format!("{}-{}.keys", self.name, from.get());
         Ok(RangeWriter {
-            table: KeyTableWriter::create(&*self.storage, &self.dir.join(name))?,
+            table: KeyTableWriter::create_nameless(&*self.storage, &self.dir.join(name))?,
             filter: KeyFilterBuilder::new(keys),
         })
     }

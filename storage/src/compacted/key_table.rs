@@ -67,13 +67,20 @@ pub(crate) struct KeyTableWriter {
 impl KeyTableWriter {
     pub(crate) fn create(storage: &dyn Storage, path: &Path) -> Result<Self, Fault> {
         Ok(Self {
-            staged: Staged::create(storage, path)?,
+            staged: Staged::create_unreserved(storage, path)?,
             levels: vec![(PageBuilder::new(0), 0)],
             buffer: Vec::new(),
             pages: 0,
             entries: 0,
             crc: Crc::new(),
         })
+    }
+
+    /// Begins a table without a name: its file takes space only as long as the writer or the table exists.
+    pub(crate) fn create_nameless(storage: &dyn Storage, path: &Path) -> Result<Self, Fault> {
+        let writer = Self::create(storage, path)?;
+        Staged::remove_leftover(storage, path)?;
+        Ok(writer)
     }
 
     /// Adds an entry. Its key must be greater than those before.
@@ -136,12 +143,12 @@ impl KeyTableWriter {
         })
     }
 
-    /// Completes a table without a name: its file exists only as long as the table.
-    pub(crate) fn finish_nameless(mut self, storage: &dyn Storage) -> Result<KeyTable, Fault> {
+    /// Completes a table without a name.
+    pub(crate) fn finish_nameless(mut self) -> Result<KeyTable, Fault> {
         let root = self.write_end()?;
         Ok(KeyTable {
             path: self.staged.path().into(),
-            file: self.staged.into_nameless(storage)?,
+            file: self.staged.into_file(),
             root,
             pages: self.pages,
             entries: self.entries,

@@ -4,6 +4,7 @@ use quorate_protocol::Offset;
 use quorate_protocol::RecordBatch;
 
 use crate::compacted::key_index::KeyIndex;
+use crate::compacted::key_index::each_key;
 use crate::compacted::key_table::KeyEntry;
 use crate::compacted::pass_error::PassError;
 use crate::log::LogReader;
@@ -16,18 +17,51 @@ const STEP_BYTES: usize = 256 << 10;
 
 impl LogReader {
     /// Where the newest record of a key below `end` is, if it has one. The records below `end` must be committed. The search may find a
-    /// newer one. Blocks on the disk.
+    /// newer one. Needs no free space: records that cannot be indexed are searched one by one. Blocks on the disk.
     ///
     /// # Errors
     /// See [`PassError`].
     pub fn find_key(&self, key: &[u8], end: Offset) -> Result<Option<KeyEntry>, PassError> {
         let index = &self.shared().keys;
-        while self.extend_index(index, end)?.is_some() {}
+        loop {
+            match self.extend_index(index, end) {
+                Ok(Some(_)) => {}
+                Ok(None) => break,
+                Err(PassError::Temporary { .. }) => match self.scan(key, index.end(), end)? {
+                    None => break,
+                    found => return Ok(found),
+                },
+                Err(error) => return Err(error),
+            }
+        }
         let indexed = index.find(key)?;
         Ok(match indexed {
             None => self.entry_of_pass(key)?,
             found => found,
         })
+    }
+
+    /// The newest record of a key in `from..end`, found by reading all of them.
+    fn scan(
+        &self,
+        key: &[u8],
+        mut from: Offset,
+        end: Offset,
+    ) -> Result<Option<KeyEntry>, ReadError> {
+        let mut newest = None;
+        while from < end {
+            let batches = self.read_step(from, end)?;
+            for batch in &batches {
+                each_key(batch, (from, end), |other, entry| {
+                    if other == key {
+                        newest = Some(entry);
+                    }
+                });
+            }
+            from = batches.last().map_or(end, RecordBatch::next_offset);
+        }
+        // A pass may have removed a newer record before the scan reached it. Then the keys of that pass decide.
+        Ok(newest.filter(|entry| entry.offset >= self.keys_until()))
     }
 
     /// Reads the newest record of a key from where it was found, unless it deletes the key. Blocks on the disk.
@@ -62,13 +96,14 @@ impl LogReader {
         end: Offset,
     ) -> Result<Option<usize>, PassError> {
         let start = self.keys_until().max(self.log_start());
-        index.extend((start, end), |from| {
-            let read = self.read(from, end, STEP_BYTES, ReadMode::Blocking)?;
-            Ok(match read {
-                ReadOutcome::Batches(batches) => batches,
-                ReadOutcome::WouldBlock => Vec::new(),
-            })
-        })
+        index.extend((start, end), |from| self.read_step(from, end))
+    }
+
+    fn read_step(&self, from: Offset, end: Offset) -> Result<Vec<RecordBatch>, ReadError> {
+        match self.read(from, end, STEP_BYTES, ReadMode::Blocking)? {
+            ReadOutcome::Batches(batches) => Ok(batches),
+            ReadOutcome::WouldBlock => Ok(Vec::new()),
+        }
     }
 
     fn record(&self, offset: Offset) -> Result<Option<RecordBatch>, ReadError> {

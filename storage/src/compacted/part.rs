@@ -131,7 +131,7 @@ impl PartWriter {
         head: PartHead,
         bytes_max: u64,
     ) -> Result<Self, Fault> {
-        let staged = Staged::create(storage, path)?;
+        let staged = Staged::create_unreserved(storage, path)?;
         let mut writer = Self {
             staged,
             head,

@@ -20,6 +20,7 @@ use crate::compacted::manifest::part_path;
 use crate::compacted::part::PartHead;
 use crate::compacted::part::PartWriter;
 use crate::compacted::pass_error::PassError;
+use crate::file::Staged;
 use crate::log::LogReader;
 use crate::log::ReadError;
 use crate::log::ReadMode;
@@ -421,6 +422,7 @@ impl CompactionPass {
         if let Some(part) = self.part.take() {
             part.discard(&**storage)?;
         }
+        Staged::remove_leftover(&**storage, &keys_path(self.dir(), self.order.pass))?;
         Ok(())
     }
 }

@@ -96,6 +96,14 @@ pub trait Storage: Debug + Send + Sync {
     /// The error of the operating system.
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>>;
 
+    /// Creates a file that can wait for free space, so that it takes none from the reserve of a [`ReservedStorage`].
+    ///
+    /// # Errors
+    /// As for [`Access::CreateNew`].
+    fn create_unreserved(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        self.open(path, Access::CreateNew)
+    }
+
     /// Creates one directory; its parent must exist.
     ///
     /// # Errors

@@ -27,6 +27,16 @@ pub(crate) struct Staged {
 impl Staged {
     /// Creates the temporary file, removing one that an earlier attempt left.
     pub(crate) fn create(storage: &dyn Storage, path: &Path) -> Result<Self, Fault> {
+        Self::create_with(storage, path, |name| storage.open(name, Access::CreateNew))
+    }
+
+    /// As [`Self::create`], for a file that takes no space from the reserve of a full disk.
+    pub(crate) fn create_unreserved(storage: &dyn Storage, path: &Path) -> Result<Self, Fault> {
+        Self::create_with(storage, path, |name| storage.create_unreserved(name))
+    }
+
+    /// Removes the temporary file that an attempt to write `path` left, if there is one. Returns its name.
+    pub(crate) fn remove_leftover(storage: &dyn Storage, path: &Path) -> Result<PathBuf, Fault> {
         let mut name = path.as_os_str().to_owned();
         name.push(".");
         name.push(TEMPORARY);
@@ -39,9 +49,16 @@ impl Staged {
                 .remove(&temporary)
                 .map_err(|error| Fault::fatal(&temporary, error))?;
         }
-        let file = storage
-            .open(&temporary, Access::CreateNew)
-            .map_err(|error| Fault::of(&temporary, error))?;
+        Ok(temporary)
+    }
+
+    fn create_with(
+        storage: &dyn Storage,
+        path: &Path,
+        create: impl FnOnce(&Path) -> io::Result<Arc<dyn File>>,
+    ) -> Result<Self, Fault> {
+        let temporary = Self::remove_leftover(storage, path)?;
+        let file = create(&temporary).map_err(|error| Fault::of(&temporary, error))?;
         Ok(Self {
             temporary,
             path: path.into(),
@@ -100,11 +117,9 @@ impl Staged {
         &self.path
     }
 
-    /// Removes the name. The file exists until its handle is dropped.
-    pub(crate) fn into_nameless(self, storage: &dyn Storage) -> Result<Arc<dyn File>, Fault> {
-        let file = Arc::clone(&self.file);
-        self.discard(storage)?;
-        Ok(file)
+    /// The handle of the file, which stays usable without a name.
+    pub(crate) fn into_file(self) -> Arc<dyn File> {
+        self.file
     }
 
     /// Removes the temporary file.

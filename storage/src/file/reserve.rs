@@ -168,7 +168,19 @@ impl Storage for ReservedStorage {
             .reserve
             .with_space(0, || self.volume.open(path, access))?;
         let reserve = Arc::clone(&self.reserve);
-        Ok(Arc::new(ReservedFile { file, reserve }))
+        Ok(Arc::new(ReservedFile {
+            file,
+            reserve,
+            takes_reserve: true,
+        }))
+    }
+
+    fn create_unreserved(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        Ok(Arc::new(ReservedFile {
+            file: self.volume.create_unreserved(path)?,
+            reserve: Arc::clone(&self.reserve),
+            takes_reserve: false,
+        }))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -228,6 +240,7 @@ impl Storage for ReservedStorage {
 struct ReservedFile {
     file: Arc<dyn File>,
     reserve: Arc<Reserve>,
+    takes_reserve: bool,
 }
 
 impl File for ReservedFile {
@@ -242,7 +255,10 @@ impl File for ReservedFile {
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         let bytes = slices.iter().map(|slice| slice.len() as u64).sum();
         let write = || self.file.write_vectored_at(slices, position);
-        self.reserve.with_space(bytes, write)?;
+        match self.takes_reserve {
+            true => self.reserve.with_space(bytes, write)?,
+            false => write()?,
+        }
         self.reserve.count(bytes);
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Compaction: each pass keeps the newest record of every key, at every crash and on every replica.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use proptest::prelude::*;
@@ -19,6 +20,7 @@ use quorate_storage::OpenError;
 use quorate_storage::OpenedLog;
 use quorate_storage::PassError;
 use quorate_storage::ReadError;
+use quorate_storage::ReservedStorage;
 use quorate_storage::SimulatedStorage;
 use quorate_storage::SnapshotImport;
 use quorate_storage::SnapshotVerifier;
@@ -459,11 +461,54 @@ fn index_of_keys_is_complete_after_a_full_disk() {
     let opened = write(&storage, &all, 4 << 20);
     let end = opened.reader.log_end();
     memory.limit_space(Some(0));
-    let failed = newest_record(&opened.reader, "key-1", end);
-    assert!(matches!(failed, Err(PassError::Temporary { .. })));
+    for key in [1, 99_999] {
+        let found = newest_record(&opened.reader, &format!("key-{key}"), end).unwrap();
+        assert_eq!(found.map(|batch| batch.base_offset().get()), Some(key));
+    }
     memory.limit_space(None);
     for key in (0..100_000).step_by(997) {
         let found = newest_record(&opened.reader, &format!("key-{key}"), end).unwrap();
         assert_eq!(found.map(|batch| batch.base_offset().get()), Some(key));
     }
+}
+
+#[test]
+fn keys_are_found_on_a_full_disk_without_its_reserve() {
+    let (memory, disk) = memory();
+    let reserve = Path::new("reserve");
+    let reserved = ReservedStorage::new(disk, reserve.into(), Box::new(|| ()));
+    reserved.refill();
+    let storage: Arc<dyn Storage> = Arc::new(reserved);
+    // The keys take twice the memory of the index.
+    let key = |number: usize| format!("{number:-<500}");
+    let mut place = Place::start();
+    let mut all: Vec<_> = (0..400_usize)
+        .map(|batch| {
+            let record = |number: usize| (key(batch * 10 + number), Some("old".to_owned()));
+            place.keyed(&(0..10).map(record).collect::<Vec<_>>())
+        })
+        .collect();
+    all.push(place.keyed(&[(key(1), Some("new".to_owned())), (key(2), None)]));
+    all.push(place.keyed(&[(key(3_998), Some("new".to_owned()))]));
+    let opened = write(&storage, &all, 1 << 20);
+    let end = opened.reader.log_end();
+    let check = || {
+        let value = |number| {
+            let found = newest_record(&opened.reader, &key(number), end).unwrap();
+            found.and_then(|batch| decoded(&batch).remove(0).2)
+        };
+        let found = [0, 1, 2, 3_998, 3_999, 4_000].map(value);
+        let (old, new) = (Some("old"), Some("new"));
+        let found = found.each_ref().map(Option::as_deref);
+        assert_eq!(found, [old, new, None, new, old, None]);
+    };
+    let (files, length) = (names(&storage), memory.contents(reserve).unwrap().len());
+    memory.limit_space(Some(100_000));
+    check();
+    let pass = compact(&opened.reader, order(1, end, 0));
+    assert!(matches!(pass, Err(PassError::Temporary { .. })), "{pass:?}");
+    assert_eq!(memory.contents(reserve).unwrap().len(), length);
+    assert_eq!(names(&storage), files);
+    memory.limit_space(None);
+    check();
 }
