@@ -7,25 +7,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::Blob;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::FindNewest;
 use quorate_protocol::NewestFound;
 use quorate_protocol::Op;
 use quorate_protocol::PartitionId;
 use quorate_protocol::RecordBatch;
+use quorate_protocol::partition_of_key;
 
 use crate::client_handle::ClientHandle;
 use crate::connection::Rejected;
 use crate::consumer::BatchReader;
 use crate::consumer::RecordOrigin;
+use crate::error::Error;
 use crate::error::Result;
 use crate::error::in_topic;
-use crate::producer::partition_of_key;
 use crate::reader::Read;
 use crate::record::Record;
 use crate::topology::PartitionRef;
 
 /// How long the leader may take to answer before the stream is opened.
 const ANSWER_LIMIT: Duration = Duration::from_millis(1500);
+/// How many topics of the same name one look-up tries.
+const TOPICS_MAX: usize = 3;
 
 /// Looks up the newest record of a key when awaited: `None` if the topic has none, or if the newest one deletes the key.
 ///
@@ -58,20 +62,29 @@ impl Get {
 
     async fn get(self) -> Result<Option<Record>> {
         let _pending = self.handle.core.pool.begin_request();
-        let topic = self.handle.core.topic(&self.topic, false).await?;
-        let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-        let partition = partition_of_key(&self.key, partitions);
-        let place = PartitionRef {
-            name: &self.topic,
-            topic: topic.id,
-            partition: PartitionId::new(partition),
-        };
-        if let Some(found) = self.ask_leader(place).await {
-            return Ok(found);
+        let core = &self.handle.core;
+        let mut topic = core.topic(&self.topic, false).await?;
+        for _ in 0..TOPICS_MAX {
+            let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+            let partition = partition_of_key(&self.key, partitions);
+            let place = PartitionRef {
+                name: &self.topic,
+                topic: topic.id,
+                partition: PartitionId::new(partition),
+            };
+            if let Some(found) = self.ask_leader(place).await {
+                return Ok(found);
+            }
+            let read = Read::new(&self.handle, &self.topic).partition(partition);
+            let page = read.newest_of(self.key.clone()).await;
+            // The read follows the name to a topic that was created again, where the key may have another partition.
+            match core.topology.last_known(&self.topic) {
+                Some(now) if now.id != topic.id => topic = now,
+                _ => return Ok(page?.records.pop()),
+            }
         }
-        let read = Read::new(&self.handle, &self.topic).partition(partition);
-        let mut page = read.newest_of(self.key).await?;
-        Ok(page.records.pop())
+        let message = "the topic was deleted and created again during each look-up: try again";
+        Err(Error::new(ErrorCode::TOPIC_MISMATCH, message))
     }
 
     /// Asks the leader of the partition once. `None`: the record has to come on a stream, because it is long or because the request

@@ -103,6 +103,7 @@ fn spec(replica: ReplicaId, members: &[(BrokerId, ReplicaId)]) -> Outcome<Partit
         topic: TOPIC,
         name: TopicName::try_from("counted")?,
         partition: PartitionId::new(0),
+        partitions: 1,
         group: GROUP,
         tag: GroupTag::new(1),
         replica,

@@ -307,7 +307,8 @@ impl Registry {
         let label = spec.label();
         self.check_folder(&spec, &dir).await?;
         let progress = Arc::new(Progress::new(Arc::clone(&self.shared.leadership_changes)));
-        let rules = Rules::new(spec.topic, &spec.settings, config.batch_bytes_max);
+        let rules = Rules::new(spec.topic, &spec.settings, config.batch_bytes_max)
+            .of_partition(spec.partition, spec.partitions);
         let settings = Arc::clone(rules.settings());
         let cache = Arc::new(BatchCache::new(Arc::clone(&self.shared.cached_bytes)));
         let cursors = Arc::<SharedCursors>::default();

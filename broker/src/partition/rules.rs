@@ -1,6 +1,6 @@
 //! Validates a batch before deduplication: topic, sizes, sequence numbers.
 //!
-//! Pure. Takes constant time, unless the batch is larger than the topic's limit for one record.
+//! Pure. Takes constant time, unless the topic is compacted or the batch is larger than the topic's limit for one record.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -12,9 +12,11 @@ use quorate_protocol::COMPACTED_KEY_BYTES_MAX;
 use quorate_protocol::Codec;
 use quorate_protocol::DraftBatch;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::PartitionId;
 use quorate_protocol::RecordView;
 use quorate_protocol::TopicId;
 use quorate_protocol::TopicSettings;
+use quorate_protocol::partition_of_key;
 use quorate_protocol::records;
 
 use crate::partition::dedup::WindowLimits;
@@ -59,6 +61,8 @@ pub(crate) struct Rules {
     pub(crate) window: WindowLimits,
     /// Only the newest record of each key is kept.
     pub(crate) compacted: bool,
+    /// This partition, and how many the topic has.
+    place: (u32, u32),
 }
 
 impl Rules {
@@ -75,7 +79,14 @@ impl Rules {
             record_bytes_max: settings.record_bytes_max,
             window: WindowLimits::new(settings.dedup_ids_max, settings.dedup_window_ms),
             compacted: settings.is_compacted(),
+            place: (0, 1),
         }
+    }
+
+    /// The same rules for one of several partitions.
+    pub(crate) fn of_partition(self, partition: PartitionId, partitions: u32) -> Self {
+        let place = (partition.get(), partitions);
+        Self { place, ..self }
     }
 
     pub(crate) fn settings(&self) -> &Arc<LiveSettings> {
@@ -126,7 +137,7 @@ impl Rules {
             ));
         }
         if self.compacted {
-            check_keys(draft)?;
+            check_keys(draft, self.place)?;
         }
         self.check_records(draft)
     }
@@ -170,8 +181,9 @@ impl Rules {
     }
 }
 
-/// In a compacted topic each record needs a key that the broker can read.
-fn check_keys(draft: &DraftBatch) -> Result<(), Refusal> {
+/// In a compacted topic each record needs a key that the broker can read, and that belongs to this partition: `get` looks in no other,
+/// and the records of two partitions have no order.
+fn check_keys(draft: &DraftBatch, (partition, partitions): (u32, u32)) -> Result<(), Refusal> {
     if draft.attributes().codec != Codec::NONE {
         return Err(Refusal::new(
             ErrorCode::UNSUPPORTED_CODEC,
@@ -192,7 +204,10 @@ fn check_keys(draft: &DraftBatch) -> Result<(), Refusal> {
             Some(key) if key.len() > COMPACTED_KEY_BYTES_MAX => {
                 format!("has a key of {} bytes", key.len())
             }
-            Some(_) => continue,
+            Some(key) => match partition_of_key(key, partitions) {
+                own if own == partition => continue,
+                own => return Err(foreign_key(number, partition, own)),
+            },
         };
         return Err(Refusal::new(
             ErrorCode::INVALID_ARGUMENT,
@@ -203,6 +218,14 @@ fn check_keys(draft: &DraftBatch) -> Result<(), Refusal> {
         ));
     }
     Ok(())
+}
+
+fn foreign_key(number: usize, partition: u32, own: u32) -> Refusal {
+    let detail = format!(
+        "message {number} of the batch was sent to partition {partition}, but the topic is compacted and keeps its key in partition \
+         {own}: name no partition, and use producer.partitioner = hash"
+    );
+    Refusal::new(ErrorCode::INVALID_ARGUMENT, detail)
 }
 
 #[cfg(test)]
@@ -299,6 +322,31 @@ mod tests {
     }
 
     #[test]
+    fn compacted_partition_refuses_the_keys_of_another() {
+        let batch_of = |keys: &[&str]| {
+            let mut builder = BatchBuilder::new(1_024);
+            for key in keys {
+                let tombstone = RecordDraft {
+                    key: Some(key.as_bytes()),
+                    value: None,
+                    headers: &[],
+                    timestamp_us: 5,
+                    id: None,
+                };
+                builder.push(&tombstone).unwrap();
+            }
+            builder.finish(BatchIdentity::default())
+        };
+        let own = partition_of_key(b"ann", 2);
+        assert!(check_keys(&batch_of(&["ann"]), (own, 2)).is_ok());
+        let refusal = check_keys(&batch_of(&["ann"]), (1 - own, 2)).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::INVALID_ARGUMENT);
+        let mut keys = (0..).map(|number| format!("key-{number}"));
+        let other = keys.find(|key| partition_of_key(key.as_bytes(), 2) != own);
+        assert!(check_keys(&batch_of(&["ann", &other.unwrap()]), (own, 2)).is_err());
+    }
+
+    #[test]
     fn compressed_batch_is_refused_by_a_compacted_topic() {
         let mut builder = BatchBuilder::new(1_024);
         let record = RecordDraft {
@@ -311,7 +359,7 @@ mod tests {
         builder.push(&record).unwrap();
         let draft = builder.finish_with(BatchIdentity::default(), Codec::LZ4, |_| vec![0; 50]);
         assert_eq!(
-            check_keys(&draft).unwrap_err().code,
+            check_keys(&draft, (0, 1)).unwrap_err().code,
             ErrorCode::UNSUPPORTED_CODEC
         );
     }

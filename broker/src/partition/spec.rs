@@ -28,6 +28,8 @@ pub struct PartitionSpec {
     pub name: TopicName,
     /// The partition.
     pub partition: PartitionId,
+    /// The number of partitions that the topic had when this one was opened. That of a compacted topic never changes.
+    pub partitions: u32,
     /// Its Raft group.
     pub group: GroupId,
     /// The group's incarnation.

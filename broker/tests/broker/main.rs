@@ -26,6 +26,7 @@ mod groups;
 mod joining;
 mod journal;
 mod key_order;
+mod key_partitions;
 mod kill;
 mod leaders;
 mod levels;

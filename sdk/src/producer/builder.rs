@@ -199,7 +199,8 @@ impl ProducerBuilder {
                 lanes: topic.partitions.iter().map(|_| OnceLock::new()).collect(),
                 later_lanes: OnceLock::new(),
                 _growth: growth.clone().drop_guard(),
-                chooser: PartitionChooser::new(self.options.partitioner, count, random()),
+                chooser: PartitionChooser::new(self.options.partitioner, count, random())
+                    .compacted(compacted),
                 timeout: self.options.delivery_timeout,
                 message_limit,
                 bytes_since_yield: AtomicUsize::new(0),

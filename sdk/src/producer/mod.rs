@@ -20,7 +20,6 @@ mod stream;
 mod unanswered;
 mod window;
 
-pub(crate) use partitioner::partition_of_key;
 pub(crate) use registry::ProducerRegistry;
 pub(crate) use unanswered::Unanswered;
 

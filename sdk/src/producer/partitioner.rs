@@ -1,13 +1,12 @@
 //! Chooses the partition of a message.
 //!
-//! Every client must choose in the same way: `mix(CRC32C(key))` modulo the number of partitions, where
-//! `mix` is the finalizer of MurmurHash3 (32 bits). Without a key, the message id's 16 bytes are hashed,
+//! Every client must choose in the same way: by [`partition_of_key`]. Without a key, the message id's 16 bytes are hashed,
 //! big-endian as in its text. Without both, one partition is used until its batch is full.
 
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering;
 
-use quorate_protocol::crc32c;
+use quorate_protocol::partition_of_key;
 
 use crate::config::Partitioner;
 use crate::error::Error;
@@ -18,6 +17,8 @@ use crate::message::MessageRef;
 #[derive(Debug)]
 pub(super) struct PartitionChooser {
     kind: Partitioner,
+    /// The topic is compacted, so only the key decides.
+    compacted: bool,
     partitions: AtomicU32,
     sticky: AtomicU32,
 }
@@ -28,9 +29,15 @@ impl PartitionChooser {
         let partitions = partitions.max(1);
         Self {
             kind,
+            compacted: false,
             partitions: AtomicU32::new(partitions),
             sticky: AtomicU32::new(start % partitions),
         }
+    }
+
+    /// The same for a topic that may be compacted.
+    pub(super) fn compacted(self, compacted: bool) -> Self {
+        Self { compacted, ..self }
     }
 
     /// How many partitions are used.
@@ -45,6 +52,14 @@ impl PartitionChooser {
     }
 
     pub(super) fn choose(&self, message: &MessageRef<'_>) -> Result<u32> {
+        if self.compacted
+            && let Some(key) = message.key
+            && message
+                .partition
+                .is_none_or(|named| named < self.partitions())
+        {
+            return required_partition(self.hashed(key), message.partition);
+        }
         if let Some(partition) = message.partition {
             let count = self.partitions();
             if partition < count {
@@ -80,16 +95,15 @@ impl PartitionChooser {
     }
 }
 
-/// The partition of a key, if the topic has this many.
-pub(crate) fn partition_of_key(key: &[u8], partitions: u32) -> u32 {
-    mix(crc32c(key)) % partitions.max(1)
-}
-
-/// Spreads the bits of the checksum: those of short, similar keys differ too little.
-fn mix(checksum: u32) -> u32 {
-    let hash = (checksum ^ (checksum >> 16)).wrapping_mul(0x85eb_ca6b);
-    let hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
-    hash ^ (hash >> 16)
+/// The partition of a key in a compacted topic, unless the message names another one.
+fn required_partition(own: u32, named: Option<u32>) -> Result<u32> {
+    match named {
+        Some(named) if named != own => Err(Error::invalid(format!(
+            "the message names partition {named}, but the topic is compacted and keeps its key in partition {own}, where `get` \
+             looks for it: leave the partition out"
+        ))),
+        _ => Ok(own),
+    }
 }
 
 #[cfg(test)]
@@ -107,9 +121,7 @@ mod tests {
     fn partition_of_a_key_is_the_same_in_every_client() {
         let chooser = PartitionChooser::new(Partitioner::Hash, 12, 0);
         let at = |key: &'static str| choose(&chooser, &Message::new("x").key(key)).unwrap();
-        // CRC32C("123456789") is the algorithm's published check value.
-        assert_eq!(at("123456789"), mix(0xe306_9283) % 12);
-        assert_eq!(mix(0xe306_9283), 0xac70_81cc);
+        assert_eq!(at("123456789"), 0xac70_81cc % 12);
         assert_eq!(at("c1"), at("c1"));
     }
 

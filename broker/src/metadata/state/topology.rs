@@ -383,6 +383,7 @@ impl Topic {
                     topic: self.id,
                     name: self.name.clone(),
                     partition: partition.id,
+                    partitions: u32::try_from(self.partitions.len()).unwrap_or(u32::MAX),
                     group: assignment.group,
                     tag: assignment.tag,
                     replica: own.replica,
