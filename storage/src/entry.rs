@@ -1,5 +1,6 @@
 //! Log entries: one Raft entry holding one record batch.
 
+use quorate_protocol::ControlRecord;
 use quorate_protocol::LogIndex;
 use quorate_protocol::Offset;
 use quorate_protocol::RecordBatch;
@@ -59,6 +60,13 @@ impl Entry {
     #[must_use]
     pub fn term(&self) -> Term {
         self.batch.term()
+    }
+
+    /// Whether the entry begins a new segment whatever the limits say: a blank record that is not a leader's first entry.
+    #[must_use]
+    pub fn begins_segment(&self) -> bool {
+        self.kind == EntryKind::Control
+            && matches!(ControlRecord::decode(&self.batch), Ok(ControlRecord::Blank))
     }
 
     /// The offset after this entry, given the offset before it: only data entries advance it.

@@ -54,6 +54,8 @@ pub(super) struct WriteQueue {
     pub(super) writes: VecDeque<WriteJob>,
     /// Remove the segments up to here.
     pub(super) trim: Option<LogIndex>,
+    /// Count one interval for the spare files, and remove those that have expired.
+    pub(super) expire_spares: bool,
     /// Flush the log.
     pub(super) flush: bool,
     /// Close the files, then notify the sender.
@@ -69,6 +71,7 @@ pub(super) struct WriteQueue {
 /// The next piece of work.
 pub(super) enum IoStep {
     Trim(LogIndex),
+    ExpireSpares,
     Write(WriteJob),
     Flush,
     Close(oneshot::Sender<()>),

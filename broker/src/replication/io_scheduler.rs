@@ -52,6 +52,9 @@ use crate::replication::shard::input::Input;
 /// How long a log has no writes before its durable mark is brought up to date. After a crash, opening such a log flushes nothing.
 const IDLE: Duration = Duration::from_secs(10);
 
+/// How often a log with spare files checks whether they have expired.
+const SPARE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Logs that become idle together are not flushed together.
 fn mark_wait(group: GroupId) -> Duration {
     IDLE + Duration::from_millis(u64::from(group.get() % 64) * 100)
@@ -66,6 +69,10 @@ pub(super) struct IoScheduler<M: StateMachine> {
     flush_timer: FlushTimer,
     /// The logs whose durable mark does not cover the last flush.
     mark_timer: FlushTimer,
+    /// The logs that keep the space of removed segments.
+    spare_timer: FlushTimer,
+    /// The disk has little free space, so logs keep no spare files.
+    disk_low: AtomicBool,
     groups: Mutex<BTreeMap<GroupId, Arc<GroupFiles>>>,
     poison: watch::Sender<Option<Poison>>,
     batch_bytes_max: usize,
@@ -92,6 +99,8 @@ impl<M: StateMachine> IoScheduler<M> {
             states: HardStateLog::new(state_log),
             flush_timer: FlushTimer::new(tick),
             mark_timer: FlushTimer::new(tick),
+            spare_timer: FlushTimer::new(tick),
+            disk_low: AtomicBool::new(false),
             groups: Mutex::default(),
             poison,
             batch_bytes_max,
@@ -112,6 +121,10 @@ impl<M: StateMachine> IoScheduler<M> {
 
     pub(super) fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
+    }
+
+    pub(super) fn set_disk_low(&self, low: bool) {
+        self.disk_low.store(low, Ordering::Relaxed);
     }
 
     /// The saved hard state of a replica.
@@ -220,11 +233,12 @@ impl<M: StateMachine> IoScheduler<M> {
         }
     }
 
-    /// Whether work waits for space on the disk or for its time to be flushed.
+    /// Whether work waits for space on the disk or for its time.
     pub(super) fn needs_ticks(&self) -> bool {
         self.waits_for_space.load(Ordering::Relaxed)
             || !self.flush_timer.is_empty()
             || !self.mark_timer.is_empty()
+            || !self.spare_timer.is_empty()
     }
 
     /// Whether acknowledged entries are not flushed yet.
@@ -232,12 +246,18 @@ impl<M: StateMachine> IoScheduler<M> {
         !self.flush_timer.is_empty()
     }
 
-    /// Counts a tick and flushes the logs that are due.
+    /// Counts a tick, flushes the logs that are due, and lets spare files expire.
     pub(super) fn tick(self: &Arc<Self>) {
         let due = self.flush_timer.tick().into_iter();
         for group in due.chain(self.mark_timer.tick()) {
             if let Some(files) = self.files(group) {
                 files.queue.lock().flush = true;
+                self.wake(&files);
+            }
+        }
+        for group in self.spare_timer.tick() {
+            if let Some(files) = self.files(group) {
+                files.queue.lock().expire_spares = true;
                 self.wake(&files);
             }
         }
@@ -270,6 +290,7 @@ impl<M: StateMachine> IoScheduler<M> {
         while let Some(step) = self.next_step(files) {
             let done = match step {
                 IoStep::Trim(point) => self.trim_now(files, writer.as_mut(), point),
+                IoStep::ExpireSpares => self.expire_spares(files, writer.as_mut(), SPARE_INTERVAL),
                 IoStep::Write(job) => self.write_now(files, writer.as_mut(), job),
                 IoStep::Flush => flush(writer.as_mut()),
                 IoStep::Close(done) => files.close(writer.take(), done),
@@ -296,6 +317,8 @@ impl<M: StateMachine> IoScheduler<M> {
             None
         } else if let Some(point) = queue.trim.take() {
             Some(IoStep::Trim(point))
+        } else if std::mem::take(&mut queue.expire_spares) {
+            Some(IoStep::ExpireSpares)
         } else if let Some(job) = queue.next_write(self.batch_bytes_max) {
             Some(IoStep::Write(job))
         } else if std::mem::take(&mut queue.flush) {
@@ -310,14 +333,32 @@ impl<M: StateMachine> IoScheduler<M> {
     fn trim_now(
         &self,
         files: &GroupFiles,
-        writer: Option<&mut LogWriter>,
+        mut writer: Option<&mut LogWriter>,
         point: LogIndex,
     ) -> Result<(), IoFailure> {
         let before = files.reader.bytes().get();
-        let done = files.trim(writer, point);
+        let done = files.trim(writer.as_deref_mut(), point);
         let removed = before.saturating_sub(files.reader.bytes().get());
         self.metrics.retention_deleted_bytes.add(removed);
-        done
+        done.and_then(|()| self.expire_spares(files, writer, Duration::ZERO))
+    }
+
+    /// Frees the spare files that have expired, and sets the timer for the others.
+    fn expire_spares(
+        &self,
+        files: &GroupFiles,
+        writer: Option<&mut LogWriter>,
+        elapsed: Duration,
+    ) -> Result<(), IoFailure> {
+        let Some(writer) = writer else { return Ok(()) };
+        let low = files.durability != Durability::Memory && self.disk_low.load(Ordering::Relaxed);
+        let kept = writer.expire_spares(elapsed, low);
+        if kept.map_err(|error| IoFailure::Fatal(Poison::of_write(&error)))? {
+            self.spare_timer.note(files.group, SPARE_INTERVAL);
+            // The task ticks only while something waits.
+            self.inbox.wake();
+        }
+        Ok(())
     }
 
     fn write_now(

@@ -313,6 +313,11 @@ impl<M: StateMachine> Replication<M> {
         self.0.routes.update(group, holders);
     }
 
+    /// Says whether the disk has little free space. While it has, logs keep no files of removed segments.
+    pub fn set_disk_low(&self, low: bool) {
+        self.0.io.set_disk_low(low);
+    }
+
     /// The state of all groups that are led here, at one moment.
     pub async fn inspect_led(&self) -> Vec<(GroupId, Inspection)> {
         let (reply, inspections) = oneshot::channel();

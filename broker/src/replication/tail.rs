@@ -137,7 +137,7 @@ impl Tail {
                 roller.note_stored(len, time, begins);
                 begins
             }
-            None => roller.note(len, time),
+            None => roller.note(&entry),
         };
         let (kind, bytes) = (entry.kind, entry.batch.len());
         self.bytes += if keep { bytes } else { 0 };

@@ -145,6 +145,20 @@ impl ActiveFile {
         Ok(())
     }
 
+    /// Removes what is left of the removed segment that had this file. The new length needs no flush: if a crash undoes it, the
+    /// reuse mark still covers the old bytes.
+    pub(crate) fn cut_stale_bytes(&mut self) -> Result<(), Fault> {
+        if self.stale <= self.end.position {
+            return Ok(());
+        }
+        // A new preallocation would forget the error of this one.
+        self.preallocation.stop();
+        if let Some(why) = self.preallocation.claim(self.end.position) {
+            return Err(Fault::fatal(&self.path, io::Error::other(why)));
+        }
+        self.cut_tail()
+    }
+
     /// Truncates the file at a position. If the durable mark is higher, both copies of it are lowered first.
     pub(crate) fn truncate(&mut self, end: LogCursor) -> Result<(), Fault> {
         let mark = DurableMark::at(&end);

@@ -2,12 +2,14 @@
 //! ones with zeros first.
 //!
 //! They have temporary names, so opening the log removes them. A log has at most as many as it has begun segments between two
-//! removals. If it is not busy, or the volume has little free space, it has none.
+//! removals. If it is not busy, or the volume has little free space, it has none. They hold deleted records, so they expire.
 
 use std::path::Path;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use quorate_protocol::HybridTime;
+use quorate_protocol::LogIndex;
 
 use super::preallocation::has_ample_space;
 use super::segment_file::first_page;
@@ -22,10 +24,20 @@ use crate::segment::REUSE_SECTOR;
 use crate::segment::SegmentHeader;
 use crate::segment::encode_reuse;
 
+/// How long the bytes of a removed segment stay, in a spare file and then behind the frames of the segment that got the file.
+const AGE_MAX: Duration = Duration::from_secs(45);
+/// A log without a new entry for so long needs no spare files.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
 /// The spare files of one log.
 #[derive(Debug, Default)]
 pub(crate) struct SpareFiles {
-    paths: Vec<PathBuf>,
+    /// Each with the time since its segment was removed, the oldest first.
+    files: Vec<(PathBuf, Duration)>,
+    /// The same time for the file that was last used again.
+    reused: Option<Duration>,
+    /// The end of the log, and for how long it has not moved.
+    idle: (LogIndex, Duration),
     /// How many segments were begun since the last removal because the one before was full.
     begun: usize,
 }
@@ -47,7 +59,7 @@ impl SpareFiles {
         storage: &dyn Storage,
         removed: Vec<PathBuf>,
     ) -> Result<(), Fault> {
-        let mut wanted = std::mem::take(&mut self.begun).saturating_sub(self.paths.len());
+        let mut wanted = std::mem::take(&mut self.begun).saturating_sub(self.files.len());
         if !removed
             .first()
             .is_some_and(|path| has_ample_space(storage, path))
@@ -58,7 +70,7 @@ impl SpareFiles {
             let done = if number < wanted {
                 let spare = path.with_extension(TEMPORARY);
                 let renamed = storage.rename(&path, &spare);
-                self.paths.push(spare);
+                self.files.push((spare, Duration::ZERO));
                 renamed
             } else {
                 storage.remove(&path)
@@ -68,10 +80,43 @@ impl SpareFiles {
         Ok(())
     }
 
+    /// Whether no bytes of removed segments are kept.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.files.is_empty() && self.reused.is_none()
+    }
+
+    /// Counts time, and removes the files that have expired; with `low`, all. `end` is the end of the log. Returns whether the old bytes
+    /// in the file that was used again have expired.
+    pub(crate) fn expire(
+        &mut self,
+        storage: &dyn Storage,
+        elapsed: Duration,
+        end: LogIndex,
+        low: bool,
+    ) -> Result<bool, Fault> {
+        self.idle = match self.idle {
+            (known, idle) if known == end => (end, idle.saturating_add(elapsed)),
+            _ => (end, Duration::ZERO),
+        };
+        let ages = self.files.iter_mut().map(|(_, age)| age);
+        for age in ages.chain(&mut self.reused) {
+            *age = age.saturating_add(elapsed);
+        }
+        let all = low || self.idle.1 >= IDLE_MAX;
+        let has_expired = |age: Duration| all || age >= AGE_MAX;
+        let expired = self.files.partition_point(|(_, age)| has_expired(*age));
+        self.remove_oldest(storage, expired)?;
+        Ok(self.reused.take_if(|age| has_expired(*age)).is_some())
+    }
+
     /// Removes all files.
     pub(crate) fn discard(&mut self, storage: &dyn Storage) -> Result<(), Fault> {
         self.begun = 0;
-        self.paths.drain(..).try_for_each(|path| {
+        self.remove_oldest(storage, self.files.len())
+    }
+
+    fn remove_oldest(&mut self, storage: &dyn Storage, count: usize) -> Result<(), Fault> {
+        self.files.drain(..count).try_for_each(|(path, _)| {
             storage
                 .remove(&path)
                 .map_err(|error| Fault::fatal(&path, error))
@@ -85,11 +130,11 @@ impl SpareFiles {
         path: &Path,
         header: &SegmentHeader,
     ) -> Result<Option<(Staged, u64)>, Fault> {
-        let Some(spare) = self.paths.last() else {
+        let Some((spare, _)) = self.files.last() else {
             return Ok(None);
         };
         let staged = Staged::reuse(storage, spare, path)?;
-        self.paths.pop();
+        self.reused = self.files.pop().map(|(_, age)| age);
         let stale = staged.len()?;
         let start = LogCursor::start(header, HybridTime::new(0));
         let mut page = first_page(header, DurableMark::at(&start));

@@ -7,6 +7,7 @@ use std::io;
 use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_protocol::LogIndex;
 
@@ -15,6 +16,7 @@ use super::TrimError;
 use super::WriteError;
 use super::active_file::ActiveFile;
 use super::error::CheckError;
+use super::preallocation::has_ample_space;
 use super::shared::SharedLog;
 use super::spare::SpareFiles;
 use crate::entry::Entry;
@@ -29,7 +31,6 @@ use crate::segment::LogCursor;
 use crate::segment::PADDING;
 use crate::segment::SegmentRoller;
 use crate::segment::checkpoint_path;
-use crate::segment::frame_len;
 use crate::segment::index_path;
 use crate::segment::padded;
 
@@ -137,6 +138,29 @@ impl LogWriter {
         })
     }
 
+    /// Frees the space of removed segments that was kept for new ones, if it has waited too long, if the log is idle, or if the
+    /// volume has little free space. `elapsed` is the time since the last call or removal; `disk_low` frees all of it. Returns whether
+    /// some is still kept, so that another call is needed.
+    ///
+    /// # Errors
+    /// The volume reports an error. The writer then refuses all further calls.
+    pub fn expire_spares(&mut self, elapsed: Duration, disk_low: bool) -> Result<bool, WriteError> {
+        self.check_not_failed()?;
+        if self.spares.is_empty() {
+            return Ok(false);
+        }
+        let storage = &*self.shared.storage;
+        let low = disk_low || !has_ample_space(storage, &self.active_file.path);
+        let end = self.active_file.end.next_index;
+        let expired = self.spares.expire(storage, elapsed, end, low);
+        let done = expired.and_then(|reused_expired| match reused_expired {
+            true => self.active_file.cut_stale_bytes(),
+            false => Ok(()),
+        });
+        self.remember_failure(done)?;
+        Ok(!self.spares.is_empty())
+    }
+
     /// Makes everything durable and records it in the durable mark, so that opening the log has nothing to
     /// flush.
     ///
@@ -189,7 +213,7 @@ impl LogWriter {
             }
             let run = self.run_len(rest);
             let (now, later) = rest.split_at(run.min(rest.len()));
-            let rolls = self.rolls_before(now.first());
+            let rolls = self.roller.rolls_before(first);
             let done = if rolls {
                 self.roll(now.first())
             } else {
@@ -213,7 +237,7 @@ impl LogWriter {
         let mut expected = self.active_file.end.next_index;
         let mut count = 0;
         for entry in entries {
-            let rolls = roller.note(frame_len(entry.batch.len()), entry.batch.append_time());
+            let rolls = roller.note(entry);
             if entry.index != expected || (rolls && count > 0) {
                 break;
             }
@@ -221,13 +245,6 @@ impl LogWriter {
             count += 1;
         }
         count
-    }
-
-    fn rolls_before(&self, entry: Option<&Entry>) -> bool {
-        entry.is_some_and(|entry| {
-            let len = frame_len(entry.batch.len());
-            self.roller.rolls_before(len, entry.batch.append_time())
-        })
     }
 
     /// Appends consecutive entries to the active segment with one write.
@@ -269,7 +286,8 @@ impl LogWriter {
     fn add_to_segment(&mut self, frames: &[(Frame, BatchSummary)]) {
         let mut state = self.shared.state.write();
         for (frame, batch) in frames {
-            self.roller.note(frame.total_len(), batch.time);
+            self.roller
+                .note_stored(frame.total_len(), batch.time, false);
             state.active.append(frame, batch);
         }
     }

@@ -7,6 +7,8 @@ use quorate_protocol::ByteSize;
 use quorate_protocol::HybridTime;
 
 use super::PAGE;
+use super::frame_len;
+use crate::entry::Entry;
 
 /// Decides for each entry whether it begins a new segment.
 ///
@@ -40,9 +42,14 @@ impl SegmentRoller {
         self
     }
 
-    /// Whether an entry with a frame of `frame_len` bytes, appended at `time`, begins a new segment.
+    /// Whether the next entry begins a new segment.
     #[must_use]
-    pub fn rolls_before(&self, frame_len: u64, time: HybridTime) -> bool {
+    pub fn rolls_before(&self, entry: &Entry) -> bool {
+        self.exceeds_limits(frame_len(entry.batch.len()), entry.batch.append_time())
+            || (self.first_time.is_some() && entry.begins_segment())
+    }
+
+    fn exceeds_limits(&self, frame_len: u64, time: HybridTime) -> bool {
         self.first_time.is_some_and(|first| {
             let age = time.micros().saturating_sub(first.micros());
             self.position.saturating_add(frame_len) > self.segment_bytes
@@ -51,9 +58,10 @@ impl SegmentRoller {
     }
 
     /// Adds the next entry; returns whether it begins a new segment.
-    pub fn note(&mut self, frame_len: u64, time: HybridTime) -> bool {
-        let rolls = self.rolls_before(frame_len, time);
-        self.note_stored(frame_len, time, rolls);
+    pub fn note(&mut self, entry: &Entry) -> bool {
+        let rolls = self.rolls_before(entry);
+        let (len, time) = (frame_len(entry.batch.len()), entry.batch.append_time());
+        self.note_stored(len, time, rolls);
         rolls
     }
 
@@ -75,19 +83,26 @@ mod tests {
         HybridTime::from_parts(micros, 0)
     }
 
+    /// Adds a frame of records; returns whether it begins a new segment.
+    fn add(roller: &mut SegmentRoller, frame_len: u64, time: HybridTime) -> bool {
+        let rolls = roller.exceeds_limits(frame_len, time);
+        roller.note_stored(frame_len, time, rolls);
+        rolls
+    }
+
     #[test]
     fn entry_that_exceeds_the_size_limit_begins_a_segment() {
         let mut roller = SegmentRoller::new(ByteSize::new(PAGE + 100), Duration::ZERO);
-        assert!(!roller.note(60, at(1)));
-        assert!(!roller.note(40, at(1)));
-        assert!(roller.note(8, at(1)));
+        assert!(!add(&mut roller, 60, at(1)));
+        assert!(!add(&mut roller, 40, at(1)));
+        assert!(add(&mut roller, 8, at(1)));
     }
 
     #[test]
     fn oversized_first_entry_has_its_own_segment() {
         let mut roller = SegmentRoller::new(ByteSize::new(PAGE + 100), Duration::ZERO);
-        assert!(!roller.note(5000, at(1)));
-        assert!(roller.note(8, at(1)));
+        assert!(!add(&mut roller, 5000, at(1)));
+        assert!(add(&mut roller, 8, at(1)));
     }
 
     #[test]
@@ -98,15 +113,15 @@ mod tests {
         let mut written = SegmentRoller::new(ByteSize::new(PAGE + 100), Duration::ZERO);
         written = written.at(PAGE + 120, Some(at(1)));
         assert_eq!(roller, written);
-        assert!(roller.note(8, at(1)));
+        assert!(add(&mut roller, 8, at(1)));
     }
 
     #[test]
     fn segment_age_counts_from_its_first_entry() {
         let mut roller = SegmentRoller::new(ByteSize::new(1 << 20), Duration::from_micros(10));
-        assert!(!roller.note(8, at(5)));
-        assert!(!roller.note(8, at(15)));
-        assert!(roller.note(8, at(16)));
-        assert!(!roller.note(8, at(26)));
+        assert!(!add(&mut roller, 8, at(5)));
+        assert!(!add(&mut roller, 8, at(15)));
+        assert!(add(&mut roller, 8, at(16)));
+        assert!(!add(&mut roller, 8, at(26)));
     }
 }

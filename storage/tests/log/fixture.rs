@@ -211,6 +211,12 @@ impl Place {
         self.entry(EntryKind::Blank, batch)
     }
 
+    /// Creates the entry with which a leader closes a segment, and moves past it.
+    pub fn roll(&mut self) -> Entry {
+        let batch = control_batch(&ControlRecord::Blank, self.stamp()).unwrap();
+        self.entry(EntryKind::Control, batch)
+    }
+
     fn entry(&mut self, kind: EntryKind, batch: RecordBatch) -> Entry {
         let entry = Entry {
             index: LogIndex::new(self.index),

@@ -152,8 +152,7 @@ fn segments_end_where_the_roller_decides() {
     let written = entries(80, 900);
     let mut starts = vec![index(2)];
     for entry in &written {
-        let len = quorate_storage::frame_len(entry.batch.len());
-        if roller.note(len, entry.batch.append_time()) {
+        if roller.note(entry) {
             starts.push(entry.index);
         }
     }
