@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left"
           description: "It refuses to publish below storage.disk_stop_percent, and gives its leaderships away."
+      - alert: QuorateReleaseBlocked
+        expr: sum by (job) (quorate_release_blocked_records) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} finished records stay on disk, because an earlier record is parked, delayed or not finished"
+          description: "The topic grows until that record is done. quorate cluster status names its group, partition and offset, and the next step."
       - alert: QuorateCertificateExpires
         expr: quorate_tls_not_after_seconds - time() < 7 * 86400
         labels: {severity: warning}

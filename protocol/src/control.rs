@@ -108,6 +108,8 @@ wire_code! {
         PEER_EXPIRED = 74,
         /// Between brokers: the receiver reads its configuration again.
         PEER_RELOAD = 75,
+        /// Between brokers: the consumer groups that have a position in partitions that the receiver leads.
+        PEER_CONSUMERS = 76,
     }
 }
 

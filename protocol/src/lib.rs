@@ -254,6 +254,8 @@ pub use peer::PeerAlarms;
 pub use peer::PeerBody;
 pub use peer::PeerClock;
 pub use peer::PeerClockReply;
+pub use peer::PeerConsumers;
+pub use peer::PeerConsumersReply;
 pub use peer::PeerEntry;
 pub use peer::PeerExpired;
 pub use peer::PeerExpiredReply;

@@ -20,6 +20,7 @@ mod failover;
 mod five;
 mod flush;
 mod full_disk;
+mod full_queue;
 mod groups;
 mod kill;
 mod membership;

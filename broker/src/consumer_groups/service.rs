@@ -32,7 +32,7 @@ use crate::consumer_groups::events::JoinRefusal;
 use crate::consumer_groups::events::Joining;
 use crate::consumer_groups::events::QueueEvent;
 use crate::consumer_groups::events::StreamNumber;
-use crate::consumer_groups::release::release;
+use crate::consumer_groups::release;
 use crate::metadata::ConsumerGroup;
 use crate::metadata::Metadata;
 use crate::metadata::MetadataError;
@@ -157,6 +157,13 @@ impl ConsumerGroups {
         parts.tracker.spawn(async move {
             // Ends with the broker.
             let _stopped = stop.run_until_cancelled(sweeper.sweep()).await;
+        });
+        let (stop, releaser) = (parts.stop.clone(), groups.clone());
+        parts.tracker.spawn(async move {
+            let parts = &releaser.shared.parts;
+            let releasing = release::run(&parts.metadata, &*parts.clock, &parts.metrics);
+            // Ends with the broker.
+            let _stopped = stop.run_until_cancelled(releasing).await;
         });
         let (stop, meter) = (parts.stop.clone(), groups.clone());
         parts.tracker.spawn(async move {
@@ -350,7 +357,7 @@ impl ConsumerGroups {
         }
     }
 
-    /// Removes positions of groups that were deleted, and records that groups are done with.
+    /// Removes positions of groups that were deleted.
     async fn sweep(self) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -364,7 +371,6 @@ impl ConsumerGroups {
                     deleted.map(|group| (group, CursorChange::End)).collect()
                 };
                 if deleted.is_empty() {
-                    release(&partition, &topology).await;
                     continue;
                 }
                 // A leadership may end at any time; the next leader tries again.

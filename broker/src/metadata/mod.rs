@@ -33,6 +33,7 @@ pub use handle::Metadata;
 pub use handle::MetadataHealth;
 pub(crate) use quorum::directory::members_from_seeds;
 pub use reload_slot::Reload;
+pub(crate) use reports::consumers::TopicConsumers;
 pub use reports::describe;
 pub use reports::leaders::Leaders;
 pub use settings::CertificateState;

@@ -171,6 +171,8 @@ catalogue! {
     recovery_seconds: Gauge = Gauge::default(),
     /// Bytes that retention removed from logs.
     retention_deleted_bytes: Counter = Counter::default(),
+    /// Finished records that `group.release` cannot delete, in the partitions led here that have the alarm `release_blocked`.
+    release_blocked_records: Gauge = Gauge::default(),
 
     /// Open connections, by `plane`: client, peer.
     connections: Labelled<Gauge> = Labelled::default(),

@@ -60,7 +60,7 @@ pub enum Proposal {
         /// The last entry to remove.
         up_to: LogIndex,
     },
-    /// Append an entry without records, so that an expired segment can be closed.
+    /// Append an entry without records, which closes the newest segment.
     Roll,
     /// Append a control record which says that acknowledged records from here on may be lost.
     Loss,

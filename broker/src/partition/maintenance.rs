@@ -52,7 +52,7 @@ impl Registry {
         let retained = registry.clone();
         tracker.spawn(async move {
             while stop
-                .run_until_cancelled(tokio::time::sleep(interval))
+                .run_until_cancelled(tokio::time::sleep(retained.space().pause(interval)))
                 .await
                 .is_some()
             {

@@ -26,6 +26,7 @@ mod retention;
 mod rules;
 mod scrub;
 mod segment_ages;
+mod space;
 mod spec;
 mod subscribers;
 

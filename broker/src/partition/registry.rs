@@ -44,8 +44,10 @@ use crate::partition::progress::LeadershipChanges;
 use crate::partition::progress::Progress;
 use crate::partition::reads::CommittedReader;
 use crate::partition::retention;
+use crate::partition::retention::Reclaim;
 use crate::partition::retention::needs_smaller_segments;
 use crate::partition::rules::Rules;
+use crate::partition::space::SpaceReports;
 use crate::partition::spec::DeletedReplica;
 use crate::partition::spec::PartitionSpec;
 use crate::partition::spec::durability;
@@ -60,6 +62,8 @@ use crate::replication::Replication;
 
 /// Brokers of this feature level understand that records are hidden before their segment is removed.
 const HIDING_LEVEL: u16 = 2;
+/// Brokers of this feature level close a segment whenever the leader asks for it.
+const CLOSING_LEVEL: u16 = 3;
 /// How long retention waits for one partition before it continues with the next.
 const RETAIN_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -158,6 +162,7 @@ struct RegistryInner {
     cached_bytes: Arc<CacheTotal>,
     leadership_changes: Arc<LeadershipChanges>,
     metrics: Arc<Metrics>,
+    space: SpaceReports,
     /// The cluster's feature level, once it is known.
     feature_level: OnceLock<watch::Receiver<u16>>,
 }
@@ -188,6 +193,7 @@ impl Registry {
         Self {
             shared: Arc::new(RegistryInner {
                 config,
+                space: SpaceReports::new(replication.clone()),
                 replication,
                 storage,
                 clock,
@@ -204,6 +210,11 @@ impl Registry {
     #[must_use]
     pub fn segment_bytes(&self) -> ByteSize {
         self.shared.config.segment_bytes
+    }
+
+    /// Which disks are low, and what keeps space from being freed.
+    pub(crate) fn space(&self) -> &SpaceReports {
+        &self.shared.space
     }
 
     /// A published partition.
@@ -533,12 +544,19 @@ impl Registry {
     /// Runs one retention step in every partition that this broker leads.
     pub async fn retain(&self, now_micros: u64) {
         let level = self.shared.feature_level.get();
-        let hides = level.is_some_and(|level| *level.borrow() >= HIDING_LEVEL);
+        let level = level.map_or(1, |level| *level.borrow());
+        let hides = level >= HIDING_LEVEL;
         for partition in self.all() {
             let spec = partition.spec();
+            let reclaim = match self.space().is_low_for(&partition) {
+                _ if level < CLOSING_LEVEL => Reclaim::AtSegmentAge,
+                true => Reclaim::Urgently,
+                false => Reclaim::Soon,
+            };
             // On a full disk a proposal waits for space, which the other partitions must be able to
             // free. After the timeout the proposal may still be applied; the next run sees the result.
-            let retained = partition.retain(now_micros, self.shared.clock.monotonic(), hides);
+            let retained =
+                partition.retain(now_micros, self.shared.clock.monotonic(), hides, reclaim);
             let step = tokio::time::timeout(RETAIN_TIME_MAX, retained).await;
             match step.unwrap_or(Err(GroupError::Unknown)) {
                 Ok(Some(step)) => {

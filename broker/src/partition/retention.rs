@@ -27,12 +27,29 @@ const COMPACTED_SEGMENT_BYTES: ByteSize = ByteSize::new(8 << 20);
 const OVERTIME_SHARE: u32 = 64;
 const OVERTIME_MAX: Duration = Duration::from_secs(15 * 60);
 
+/// A segment with deleted records is closed at this age, so that it can be removed when the rest of them is deleted. A work queue
+/// that releases records all the time begins a segment no more often for this reason.
+const DELETED_AGE_MAX: Duration = Duration::from_secs(30);
+/// While a disk is low, a segment of this size is closed as soon as all its records are deleted.
+const URGENT_BYTES_MIN: u64 = 1 << 20;
+
+/// When the newest segment is closed because it has deleted records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reclaim {
+    /// At its age limit, because brokers below feature level 3 close it no earlier.
+    AtSegmentAge,
+    /// After [`DELETED_AGE_MAX`].
+    Soon,
+    /// The disk of a replica is low.
+    Urgently,
+}
+
 /// What the leader should propose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetentionStep {
     /// Remove all entries up to this one.
     Trim(LogIndex),
-    /// Append an entry without records, so that the expired newest segment is closed.
+    /// Append an entry without records, which closes the newest segment.
     Roll,
     /// Hide the records below this offset from readers.
     Hide(Offset),
@@ -48,6 +65,7 @@ pub(crate) struct Limits {
     records_max: Option<u64>,
     /// The records below this offset were deleted by a request.
     deleted_below: Offset,
+    reclaim: Reclaim,
     segment_age: Duration,
 }
 
@@ -60,15 +78,28 @@ impl Limits {
                 .map(Duration::from_millis),
             records_max: None,
             deleted_below: Offset::ZERO,
+            reclaim: Reclaim::AtSegmentAge,
             segment_age: Duration::from_millis(settings.segment_age_ms),
         }
     }
 
     /// The same limits for a log whose records below an offset were deleted.
-    pub(crate) const fn deleted_below(self, offset: Offset) -> Self {
+    pub(crate) const fn deleted_below(self, offset: Offset, reclaim: Reclaim) -> Self {
         Self {
             deleted_below: offset,
+            reclaim,
             ..self
+        }
+    }
+
+    /// Whether the newest segment, which has this age, is closed because of its deleted records.
+    fn reclaims(&self, newest: &SegmentInfo, age: Duration) -> bool {
+        let all = newest.next_offset <= self.deleted_below;
+        let due = newest.base_offset < self.deleted_below && age >= DELETED_AGE_MAX;
+        match self.reclaim {
+            Reclaim::AtSegmentAge => all && age > self.segment_age,
+            Reclaim::Soon => due,
+            Reclaim::Urgently => due || (all && newest.bytes.get() >= URGENT_BYTES_MIN),
         }
     }
 
@@ -168,13 +199,13 @@ pub(crate) fn plan(
         trim = Some(RetentionStep::Trim(segment.last_index));
     }
     let holds_records = |segment: &&SegmentInfo| segment.next_offset > segment.base_offset;
-    // A further entry begins a new segment only if this one is older.
-    let can_close = |segment: &SegmentInfo| age_since(segment.first_time) > limits.segment_age;
+    // Only `last_time` is corrected if a wrong clock dated the records.
+    let age = |segment: &SegmentInfo| age_since(segment.first_time.min(segment.last_time));
     let roll = || {
         segments
             .last()
             .filter(holds_records)
-            .is_some_and(|newest| expired(newest) || (deleted(newest) && can_close(newest)))
+            .is_some_and(|newest| expired(newest) || limits.reclaims(newest, age(newest)))
             .then_some(RetentionStep::Roll)
     };
     trim.or_else(roll)
@@ -257,17 +288,50 @@ mod tests {
     fn segments_of_deleted_records_are_trimmed() {
         let segments = log(&[(100, 1), (100, 1), (100, 1)]);
         let plan_of = |below, now| {
-            let limits = limits(0, 0).deleted_below(Offset::new(below));
+            let limits = limits(0, 0).deleted_below(Offset::new(below), Reclaim::AtSegmentAge);
             plan(&segments, ALL, now, limits)
         };
         assert_eq!(plan_of(99, 0), None);
         let both = Some(RetentionStep::Trim(LogIndex::new(21)));
         assert_eq!([plan_of(200, 0), plan_of(300, 0)], [both, both]);
         let newest = &segments[2..];
-        let limits = limits(0, 0).deleted_below(Offset::new(300));
+        let limits = limits(0, 0).deleted_below(Offset::new(300), Reclaim::AtSegmentAge);
         let week = 8 * 24 * 3_600 * 1_000_000;
         assert_eq!(plan(newest, ALL, 0, limits), None);
         assert_eq!(plan(newest, ALL, week, limits), Some(RetentionStep::Roll));
+    }
+
+    /// Whether the only segment, of 100 records, is closed.
+    fn closes(bytes: u64, deleted: u64, age: Duration, reclaim: Reclaim) -> bool {
+        let segments = log(&[(bytes, 1)]);
+        let now = segments[0].first_time.micros() + u64::try_from(age.as_micros()).unwrap();
+        let limits = limits(0, 0).deleted_below(Offset::new(deleted), reclaim);
+        plan(&segments, ALL, now, limits) == Some(RetentionStep::Roll)
+    }
+
+    #[test]
+    fn segment_with_deleted_records_is_closed_after_30_seconds() {
+        let young = DELETED_AGE_MAX - Duration::from_micros(1);
+        for deleted in [1, 100] {
+            assert!(!closes(1 << 27, deleted, young, Reclaim::Soon));
+            assert!(closes(100, deleted, DELETED_AGE_MAX, Reclaim::Soon));
+            assert!(!closes(
+                100,
+                deleted,
+                DELETED_AGE_MAX,
+                Reclaim::AtSegmentAge
+            ));
+        }
+        assert!(!closes(1 << 27, 0, DELETED_AGE_MAX, Reclaim::Soon));
+    }
+
+    #[test]
+    fn deleted_segment_is_closed_at_once_when_a_disk_is_low() {
+        let at_once = |bytes, deleted| closes(bytes, deleted, Duration::ZERO, Reclaim::Urgently);
+        assert!(at_once(URGENT_BYTES_MIN, 100));
+        assert!(!at_once(URGENT_BYTES_MIN - 1, 100));
+        assert!(!at_once(URGENT_BYTES_MIN, 99));
+        assert!(closes(100, 1, DELETED_AGE_MAX, Reclaim::Urgently));
     }
 
     #[test]

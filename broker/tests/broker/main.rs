@@ -34,6 +34,7 @@ mod lifecycle;
 mod monitor;
 mod produce;
 mod read;
+mod release;
 mod renewal;
 mod restart;
 mod revocation;

@@ -24,6 +24,8 @@ pub use request::LedRange;
 pub use request::PeerAlarms;
 pub use request::PeerClock;
 pub use request::PeerClockReply;
+pub use request::PeerConsumers;
+pub use request::PeerConsumersReply;
 pub use request::PeerExpired;
 pub use request::PeerExpiredReply;
 pub use request::PeerFigures;

@@ -9,6 +9,7 @@ use crate::bounded::Text;
 use crate::cluster::Alarm;
 use crate::error_code::ErrorCode;
 use crate::ids::BrokerId;
+use crate::ids::ConsumerGroupId;
 use crate::ids::GroupId;
 use crate::ids::Offset;
 use crate::ids::ReplicaId;
@@ -189,6 +190,20 @@ pub struct LedRange {
     pub bytes: u64,
 }
 
+/// Asks a leader which consumer groups have a position in its partitions. It refuses unless it leads all of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerConsumers {
+    /// The groups of the partitions.
+    pub groups: Bounded<GroupId, 1024>,
+}
+
+/// The reply to [`PeerConsumers`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerConsumersReply {
+    /// The consumer groups that have a position in any of the partitions.
+    pub consumers: Bounded<ConsumerGroupId, 10_000>,
+}
+
 /// Totals of one broker since its start, for a page that shows all brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerFigures {
@@ -212,5 +227,7 @@ bodies! {
     PeerExpiredReply,
     PeerRanges,
     PeerRangesReply,
+    PeerConsumers,
+    PeerConsumersReply,
     PeerFigures,
 }

@@ -116,6 +116,7 @@ numbers! {
     TopicId: u128, MessageId: u128, SessionId: u128, InstanceId: u128,
     ErrorCode: u16, Kind: u8, Op: u16, StreamType: u16, SlowPolicy: u16, GapReason: u16,
     GoAwayReason: u16, StorageMode: u16, AckLevel: u8,
+    ConsumerGroupId: u32,
     LogIndex: u64, GroupTag: u64, ReplicaId: u64, StorageId: u128, PeerPurpose: u16,
     Generation: u32, MemberId: u128, GroupChangeKind: u16,
     SnapshotFileKind: u16, ClusterHealth: u16, BrokerState: u16, ClusterChangeKind: u16,
@@ -325,6 +326,8 @@ structs! {
     PeerRanges { groups }
     PeerRangesReply { ranges }
     LedRange { group log_start high_watermark bytes }
+    PeerConsumers { groups }
+    PeerConsumersReply { consumers }
     PeerFigures { delivered ack }
     SnapshotOpen { group tag from index term }
     SnapshotManifest { files commit }
@@ -512,6 +515,8 @@ wire_types! {
         PeerExpiredReply: "peer_expired_reply",
         PeerRanges: "peer_ranges",
         PeerRangesReply: "peer_ranges_reply",
+        PeerConsumers: "peer_consumers",
+        PeerConsumersReply: "peer_consumers_reply",
         PeerFigures: "peer_figures",
     }
 }

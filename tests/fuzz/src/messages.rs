@@ -148,5 +148,7 @@ pub fn run(input: &[u8]) {
         0xCF: PeerAlarms,
         0xD0: PeerRanges,
         0xD1: PeerRangesReply,
+        0xD2: PeerConsumers,
+        0xD3: PeerConsumersReply,
     });
 }

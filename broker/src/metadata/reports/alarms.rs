@@ -13,6 +13,9 @@ use crate::partition::Registry;
 pub(crate) const CLOCK_SKEW_US_MAX: u64 = 500_000;
 /// The code of alarms about clocks. Every broker compares them by itself.
 pub(crate) const CLOCK_SKEW: &str = "clock_skew";
+/// The codes of alarms about free space.
+pub(crate) const DISK_LOW: &str = "disk_low";
+pub(crate) const DISK_FULL: &str = "disk_full";
 
 /// The alarms that only this broker can raise. It reports them to the others.
 pub(crate) fn own_alarms(
@@ -24,9 +27,9 @@ pub(crate) fn own_alarms(
     let mut alarms = Vec::new();
     if local_status.disk_full {
         let text = "the disk is full: publishing is refused";
-        alarms.push(alarm("disk_full", own_id, text));
+        alarms.push(alarm(DISK_FULL, own_id, text));
     } else if local_status.disk_low {
-        alarms.push(alarm("disk_low", own_id, "the disk is nearly full"));
+        alarms.push(alarm(DISK_LOW, own_id, "the disk is nearly full"));
     }
     if local_status.certificate_files_refused {
         let text = "the changed certificate files cannot be used: see the log of this broker";
@@ -39,6 +42,9 @@ pub(crate) fn own_alarms(
     for damage in registry.damaged() {
         let text = format!("{}: {}", damage.label, damage.why);
         alarms.push(alarm("replica_damaged", own_id, &text));
+    }
+    for text in registry.space().release_alarms() {
+        alarms.push(alarm("release_blocked", own_id, &text));
     }
     let ahead = clock.machine_ahead_micros();
     if ahead.unsigned_abs() > CLOCK_SKEW_US_MAX {

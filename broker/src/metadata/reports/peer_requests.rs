@@ -13,6 +13,7 @@ use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Op;
 use quorate_protocol::PeerAlarms;
+use quorate_protocol::PeerConsumers;
 use quorate_protocol::PeerExpired;
 use quorate_protocol::PeerExpiredReply;
 use quorate_protocol::PeerForward;
@@ -92,6 +93,7 @@ impl RequestHandler for WeakPeerRequestHandler {
                 Op::PEER_TRANSFER => handler.handle_transfer(&body),
                 Op::PEER_EXPIRED => handler.handle_expired(&body),
                 Op::PEER_RANGES => handler.handle_ranges(&body),
+                Op::PEER_CONSUMERS => handler.handle_consumers(&body),
                 Op::PEER_FIGURES => Ok(handler.metrics.figures().to_bytes()),
                 _ => Err(refusal(
                     ErrorCode::UNKNOWN_FRAME,
@@ -118,6 +120,15 @@ impl PeerRequestHandler {
     fn handle_ranges(&self, body: &[u8]) -> Result<Bytes, PeerError> {
         let request = PeerRanges::from_bytes(body).map_err(|error| malformed(&error))?;
         Ok(self.leaders.ranges(&request).to_bytes())
+    }
+
+    fn handle_consumers(&self, body: &[u8]) -> Result<Bytes, PeerError> {
+        let request = PeerConsumers::from_bytes(body).map_err(|error| malformed(&error))?;
+        let reply = self.leaders.led_consumers(&request).ok_or_else(|| {
+            let detail = "this broker does not lead all of these partitions".to_owned();
+            refusal(ErrorCode::NOT_LEADER, detail)
+        })?;
+        Ok(reply.to_bytes())
     }
 
     fn handle_expired(&self, body: &[u8]) -> Result<Bytes, PeerError> {

@@ -29,6 +29,8 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
 use crate::metadata::quorum::propose::Proposer;
+use crate::metadata::reports::alarms::DISK_FULL;
+use crate::metadata::reports::alarms::DISK_LOW;
 use crate::metadata::reports::alarms::own_alarms;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::settings::LocalStatus;
@@ -152,6 +154,7 @@ impl StatusReporter {
         }
         if regular {
             self.send_alarms(&connected);
+            self.note_low_disks(&connected);
         }
         self.history.connected = connected;
         self.history.last_sent = led.into_iter().map(|led| (led.group, led)).collect();
@@ -231,6 +234,18 @@ impl StatusReporter {
         for broker in connected {
             self.send_request(*broker, Op::PEER_ALARMS, body.to_bytes());
         }
+    }
+
+    /// Tells the partitions which brokers have little free space.
+    fn note_low_disks(&self, connected: &BTreeSet<BrokerId>) {
+        let alarms = self.leaders.alarms_of(|broker| connected.contains(broker));
+        let low = alarms
+            .iter()
+            .filter(|alarm| [DISK_LOW, DISK_FULL].contains(&alarm.code.as_str()));
+        let own = self.local_status.borrow().disk_low.then(|| self.own_id());
+        let brokers = low.filter_map(|alarm| alarm.broker).chain(own).collect();
+        let space = self.leaders.registry().space();
+        space.set_low_disks(self.own_id(), brokers);
     }
 
     /// The connected brokers.

@@ -16,6 +16,7 @@ use crate::partition::machine::Proposal;
 use crate::partition::reads::PartitionReadError;
 use crate::partition::receipt::Refusal;
 use crate::partition::retention;
+use crate::partition::retention::Reclaim;
 use crate::partition::retention::RetentionStep;
 use crate::partition::segment_ages::SegmentAges;
 use crate::replication::GroupError;
@@ -65,6 +66,7 @@ impl Partition {
         now_micros: u64,
         steady: Duration,
         hides: bool,
+        reclaim: Reclaim,
     ) -> Result<Option<RetentionStep>, GroupError> {
         if self.serving().is_err() {
             *self.shared.segment_ages.lock() = SegmentAges::default();
@@ -76,7 +78,7 @@ impl Partition {
         }
         let limits = retention::Limits::new(&settings)
             .of_records(self.shared.reads.history)
-            .deleted_below(self.shared.progress.deleted_below());
+            .deleted_below(self.shared.progress.deleted_below(), reclaim);
         let mut segments = self.shared.group.reader().segments();
         self.shared
             .segment_ages

@@ -1,0 +1,98 @@
+//! Finds the consumer groups of a topic. Only the logs of its partitions name them, and a broker need not have a replica of each.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_protocol::Body;
+use quorate_protocol::Bounded;
+use quorate_protocol::BrokerId;
+use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::GroupId;
+use quorate_protocol::Op;
+use quorate_protocol::PartitionId;
+use quorate_protocol::PeerConsumers;
+use quorate_protocol::PeerConsumersReply;
+
+use crate::metadata::reports::leaders::Leaders;
+use crate::metadata::state::topology::Topic;
+use crate::partition::Partition;
+
+/// Brokers of this feature level answer [`PeerConsumers`].
+const ASKING_LEVEL: u16 = 3;
+/// How long a leader may take to reply.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The consumer groups of one topic.
+#[derive(Debug, Default)]
+pub(crate) struct TopicConsumers {
+    /// The groups that have a position in any partition, as far as that is known.
+    pub(crate) groups: BTreeSet<ConsumerGroupId>,
+    /// The partitions whose groups are not known.
+    pub(crate) unknown: BTreeSet<PartitionId>,
+}
+
+impl Leaders {
+    /// The consumer groups of a topic, from the leaders of its partitions. Below feature level 3, from the replicas on this broker.
+    pub(crate) async fn consumers(&self, topic: &Topic, feature_level: u16) -> TopicConsumers {
+        let mut found = TopicConsumers::default();
+        let mut asked: BTreeMap<BrokerId, Vec<(PartitionId, GroupId)>> = BTreeMap::new();
+        let may_ask = feature_level >= ASKING_LEVEL;
+        for (partition, _) in topic.assignments() {
+            let local = self.registry().by_group(partition.group);
+            let local = local
+                .filter(|local| local.is_ready_leader() || (!may_ask && self.is_current(local)));
+            match (local, self.leader_of(partition.group)) {
+                (Some(local), _) => found.groups.extend(local.cursors().read().groups()),
+                (None, Some((leader, _))) if may_ask && leader != self.own_id() => {
+                    let led = asked.entry(leader).or_default();
+                    led.push((partition.id, partition.group));
+                }
+                (None, _) => found.unknown.extend([partition.id]),
+            }
+        }
+        // Every request is sent before the first reply is awaited.
+        let replies = asked.into_iter().map(|(leader, led)| {
+            let groups = Bounded::clipped(led.iter().map(|(_, group)| *group));
+            let body = PeerConsumers { groups }.to_bytes();
+            let peers = self.peers();
+            let reply =
+                peers.map(|peers| peers.request(leader, Op::PEER_CONSUMERS, body, ANSWER_TIME_MAX));
+            (led, reply)
+        });
+        for (led, reply) in replies.collect::<Vec<_>>() {
+            let reply = match reply {
+                Some(reply) => reply.await.ok(),
+                None => None,
+            };
+            match reply.and_then(|reply| PeerConsumersReply::from_bytes(&reply).ok()) {
+                Some(reply) => found.groups.extend(reply.consumers.iter()),
+                None => found.unknown.extend(led.iter().map(|(id, _)| *id)),
+            }
+        }
+        found
+    }
+
+    /// Whether a follower has applied what its leader last reported.
+    fn is_current(&self, local: &Partition) -> bool {
+        let report = self.report(local.spec().group);
+        report.in_sync().any(|broker| broker == self.own_id())
+            && local.describe().high_watermark >= report.high_watermark
+    }
+
+    /// The consumer groups of these partitions; `None` unless this broker leads all of them.
+    pub(in crate::metadata) fn led_consumers(
+        &self,
+        request: &PeerConsumers,
+    ) -> Option<PeerConsumersReply> {
+        let mut consumers = BTreeSet::new();
+        for group in request.groups.iter() {
+            let partition = self.registry().by_group(*group);
+            let partition = partition.filter(Partition::is_ready_leader)?;
+            consumers.extend(partition.cursors().read().groups());
+        }
+        Some(PeerConsumersReply {
+            consumers: Bounded::clipped(consumers),
+        })
+    }
+}

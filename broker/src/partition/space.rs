@@ -1,0 +1,61 @@
+//! What upper modules report about disk space: the disks that are low, and the records that `group.release` cannot delete.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use quorate_protocol::BrokerId;
+
+use crate::partition::handle::Partition;
+use crate::partition::machine::PartitionMachine;
+use crate::replication::Replication;
+
+/// The longest pause of a task that frees space while a disk is low.
+const URGENT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The latest reports.
+#[derive(Debug)]
+pub(crate) struct SpaceReports {
+    replication: Replication<PartitionMachine>,
+    low_disks: RwLock<BTreeSet<BrokerId>>,
+    release_alarms: RwLock<Vec<String>>,
+}
+
+impl SpaceReports {
+    pub(super) fn new(replication: Replication<PartitionMachine>) -> Self {
+        Self {
+            replication,
+            low_disks: RwLock::default(),
+            release_alarms: RwLock::default(),
+        }
+    }
+
+    /// Replaces the brokers whose disk is low or full. This broker, `own_id`, may be among them.
+    pub(crate) fn set_low_disks(&self, own_id: BrokerId, brokers: BTreeSet<BrokerId>) {
+        self.replication.set_disk_low(brokers.contains(&own_id));
+        *self.low_disks.write() = brokers;
+    }
+
+    /// Whether the disk of any replica is low. A broker with a full disk gives up its leaderships, so it is often a follower's.
+    pub(super) fn is_low_for(&self, partition: &Partition) -> bool {
+        let (members, low) = (partition.members(), self.low_disks.read());
+        members.brokers().any(|broker| low.contains(&broker))
+    }
+
+    /// The pause of a task that frees space: its usual one, or a short one while a disk is low.
+    pub(crate) fn pause(&self, usual: Duration) -> Duration {
+        match self.low_disks.read().is_empty() {
+            true => usual,
+            false => usual.min(URGENT_INTERVAL),
+        }
+    }
+
+    /// Replaces the texts of the alarms about finished records that `group.release` cannot delete.
+    pub(crate) fn set_release_alarms(&self, texts: Vec<String>) {
+        *self.release_alarms.write() = texts;
+    }
+
+    pub(crate) fn release_alarms(&self) -> Vec<String> {
+        self.release_alarms.read().clone()
+    }
+}

@@ -1,0 +1,192 @@
+//! Deleted and released records leave the disks, and an alarm says what keeps them.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+use std::time::SystemTime;
+
+use quorate::Client;
+use quorate::Group;
+use quorate::Message;
+use quorate::Start;
+
+use crate::brokers::Brokers;
+use crate::world::within;
+
+/// Enough finished records for an alarm.
+const JOBS: usize = 1_000;
+
+/// Waits for something that takes several rounds of a periodic task.
+async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
+    let mut ticks = tokio::time::interval(Duration::from_millis(200));
+    let checking = async {
+        loop {
+            ticks.tick().await;
+            if let Some(found) = check().await {
+                return found;
+            }
+        }
+    };
+    let found = tokio::time::timeout(Duration::from_secs(150), checking).await;
+    found.unwrap_or_else(|_| panic!("never happened: {what}"))
+}
+
+async fn publish(client: &Client, count: usize, message: &Message) {
+    let producer = within(client.producer("jobs")).await.unwrap();
+    let mut deliveries = Vec::new();
+    for _ in 0..count {
+        deliveries.push(within(producer.send(message.clone())).await.unwrap());
+    }
+    for delivery in deliveries {
+        within(delivery).await.unwrap();
+    }
+}
+
+async fn join(client: &Client, name: &str, release: bool) -> Group {
+    let joining = client.group(name).topics(["jobs"]);
+    let joining = joining.set("group.order", "none");
+    let joining = joining.set("group.release", &release.to_string());
+    within(joining).await.unwrap()
+}
+
+/// Handles so many records, and parks those that are bad.
+async fn work(mut group: Group, count: usize) {
+    for _ in 0..count {
+        let job = within(group.next()).await.unwrap().unwrap();
+        match job.text() {
+            Some("bad") => job.reject("it is bad"),
+            _ => job.ack(),
+        }
+    }
+    within(group.close()).await;
+}
+
+async fn blockage(client: &Client) -> Option<String> {
+    let status = within(client.admin().cluster_status()).await.unwrap();
+    let mut alarms = status.alarms.into_iter();
+    let alarm = alarms.find(|alarm| alarm.code == "release_blocked");
+    alarm.map(|alarm| alarm.text)
+}
+
+async fn stored(client: &Client, partition: u32) -> usize {
+    let read = client.read("jobs").partition(partition).limit(10_000);
+    within(read).await.unwrap().records.len()
+}
+
+async fn released(client: &Client, partition: u32) {
+    eventually("all records are released, without an alarm", async || {
+        (stored(client, partition).await == 0 && blockage(client).await.is_none()).then_some(())
+    })
+    .await;
+}
+
+/// Whether a file of any log has these bytes.
+fn is_on_disk(data: &Path, bytes: &[u8]) -> bool {
+    let logs = fs::read_dir(data.join("g")).unwrap();
+    let files = logs.flat_map(|log| fs::read_dir(log.unwrap().path()).unwrap());
+    // A file may be removed meanwhile.
+    let mut contents = files.filter_map(|file| fs::read(file.unwrap().path()).ok());
+    contents.any(|content| content.windows(bytes.len()).any(|part| part == bytes))
+}
+
+#[tokio::test]
+async fn deleted_records_leave_the_disk_of_every_replica() {
+    let mut brokers = Brokers::new(3);
+    brokers.set("storage.segment_bytes", "1MiB");
+    let runs = brokers.start_cluster(3).await;
+    let client = brokers.application(&runs).await;
+    let create = client.admin().create_topic("jobs").replicas(3);
+    within(create).await.unwrap();
+    publish(&client, 35, &Message::new("private-".repeat(10_000))).await;
+    let holders = || {
+        let holds = |id: &u16| is_on_disk(&brokers.data_dir(*id), b"private-private-");
+        (1..=3).filter(holds).count()
+    };
+    eventually("copies", async || (holders() == 3).then_some(())).await;
+    let delete = client.admin().delete_records("jobs", Start::Latest);
+    within(delete).await.unwrap();
+    eventually("no copy", async || (holders() == 0).then_some(())).await;
+    let receipt = within(client.publish("jobs", "next")).await.unwrap();
+    assert_eq!(receipt.offset.unwrap().get(), 35);
+}
+
+#[tokio::test]
+async fn parked_record_that_keeps_a_queue_raises_an_alarm() {
+    let brokers = Brokers::new(1);
+    let runs = brokers.start_cluster(1).await;
+    let client = brokers.application(&runs).await;
+    within(client.admin().create_topic("jobs")).await.unwrap();
+    publish(&client, 3, &Message::new("job")).await;
+    publish(&client, 1, &Message::new("bad")).await;
+    publish(&client, JOBS, &Message::new("job")).await;
+    work(join(&client, "workers", true).await, JOBS + 4).await;
+    let text = eventually("an alarm", async || blockage(&client).await).await;
+    assert!(text.contains("group drop workers jobs/0@3"), "{text}");
+    assert!(text.contains("group redrive workers"), "{text}");
+    assert_eq!(stored(&client, 0).await, JOBS + 1);
+    // A parked record that is not stored any more keeps nothing.
+    let delete = client.admin().delete_records("jobs", Start::Offset(4));
+    within(delete).await.unwrap();
+    released(&client, 0).await;
+}
+
+#[tokio::test]
+async fn delayed_record_that_keeps_a_queue_raises_an_alarm() {
+    let brokers = Brokers::new(1);
+    let runs = brokers.start_cluster(1).await;
+    let client = brokers.application(&runs).await;
+    within(client.admin().create_topic("jobs")).await.unwrap();
+    let year_2100 = SystemTime::UNIX_EPOCH + Duration::from_secs(4_102_444_800);
+    publish(&client, 1, &Message::new("job").deliver_at(year_2100)).await;
+    publish(&client, JOBS, &Message::new("job")).await;
+    work(join(&client, "workers", true).await, JOBS).await;
+    let text = eventually("an alarm", async || blockage(&client).await).await;
+    assert!(
+        text.contains("jobs/0@0 is delayed in group workers"),
+        "{text}"
+    );
+    assert_eq!(stored(&client, 0).await, JOBS + 1);
+}
+
+/// A partition is added on another broker while a group has no member.
+async fn check_new_partition(level: u16, replicas: u32) {
+    let mut brokers = Brokers::new(3);
+    (1..=3).for_each(|id| brokers.set_newest_level(id, level));
+    let runs = brokers.start_cluster(3).await;
+    let client = brokers.application(&runs).await;
+    let admin = client.admin();
+    let create = admin.create_topic("jobs").replicas(replicas);
+    within(create).await.unwrap();
+    // A group of another topic keeps nothing.
+    within(admin.create_topic("mails").replicas(3))
+        .await
+        .unwrap();
+    let _other = within(client.group("other").topics(["mails"]))
+        .await
+        .unwrap();
+    publish(&client, 1, &Message::new("job")).await;
+    work(join(&client, "slow", false).await, 1).await;
+    within(admin.alter_topic("jobs").partitions(2))
+        .await
+        .unwrap();
+    publish(&client, JOBS, &Message::new("job").partition(1)).await;
+    work(join(&client, "fast", true).await, JOBS + 1).await;
+    let text = eventually("an alarm", async || {
+        assert_eq!(stored(&client, 1).await, JOBS);
+        blockage(&client).await
+    });
+    let text = text.await;
+    assert!(text.contains("group slow consumes the topic"), "{text}");
+    work(join(&client, "slow", false).await, JOBS).await;
+    released(&client, 1).await;
+}
+
+#[tokio::test]
+async fn new_partition_waits_for_the_groups_of_other_brokers() {
+    check_new_partition(3, 1).await;
+}
+
+#[tokio::test]
+async fn new_partition_waits_for_its_groups_during_an_upgrade() {
+    check_new_partition(2, 3).await;
+}

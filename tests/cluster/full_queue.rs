@@ -1,0 +1,43 @@
+//! A work queue that has filled the disk with its open segments frees it once its jobs are done.
+
+use quorate::ErrorKind;
+use quorate_tests::SmallDisk;
+use quorate_tests::TestCluster;
+use quorate_tests::could_not_run;
+use quorate_tests::eventually;
+use quorate_tests::kept_offsets;
+use quorate_tests::within;
+
+use crate::topic;
+
+#[tokio::test]
+async fn publishing_continues_when_a_full_queue_is_done() {
+    let disk = match SmallDisk::mount(64) {
+        Ok(disk) => disk,
+        Err(why) => return could_not_run("publishing_continues_when_a_full_queue_is_done", &why),
+    };
+    let cluster = TestCluster::new().with_data(disk.path().join("data"));
+    let broker = cluster
+        .with("storage.disk_stop_percent", "15")
+        .start()
+        .await;
+    let options = [("producer.delivery_timeout_ms", "3s")];
+    let client = broker.client_with(&options).await;
+    topic::create(&client, 1).await;
+    let publish = async || within(client.publish("orders", vec![7; 250_000])).await;
+    let refused = loop {
+        if let Err(error) = publish().await {
+            break error;
+        }
+    };
+    assert_eq!(refused.kind(), ErrorKind::DiskFull, "{refused:?}");
+    let (_, jobs) = kept_offsets(&client, "orders").await.unwrap()[&0];
+    let joining = client.group("workers").topics(["orders"]);
+    let joining = joining.set("group.order", "none");
+    let mut group = within(joining.set("group.release", "true")).await.unwrap();
+    for _ in 0..jobs {
+        within(group.next()).await.unwrap().unwrap().ack();
+    }
+    within(group.close()).await;
+    eventually("publishing works again", async || publish().await.ok()).await;
+}
