@@ -151,5 +151,7 @@ pub fn run(input: &[u8]) {
         0xD1: PeerRangesReply,
         0xD8: AnswerLeases,
         0xD9: LeasesAnswered,
+        0xD2: PeerConsumers,
+        0xD3: PeerConsumersReply,
     });
 }
