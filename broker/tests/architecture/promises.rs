@@ -6,10 +6,11 @@ use std::path::Path;
 use crate::source;
 
 /// Where the tests that docs/GUARANTEES.md names are.
-const TESTED: [&str; 7] = [
+const TESTED: [&str; 8] = [
     "broker/src",
     "broker/tests",
     "cli/tests",
+    "gateway/tests",
     "protocol/src",
     "sdk",
     "storage",
