@@ -33,6 +33,7 @@ const RELOAD_WAIT: Duration = Duration::from_secs(1);
 type Records = BTreeMap<Bytes, Record>;
 
 /// The newest record of every key of a compacted topic. It is kept in memory, and follows the topic until it is dropped.
+/// Clones share the records, and each has its own [`Self::changed`].
 ///
 /// ```no_run
 /// # async fn name(client: quorate::Client) -> quorate::Result<()> {
@@ -43,12 +44,12 @@ type Records = BTreeMap<Bytes, Record>;
 /// }
 /// # }
 /// ```
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Table {
     inner: Arc<TableInner>,
     changes: watch::Receiver<u64>,
     /// Ends the task that follows the topic.
-    _follower: DropGuard,
+    _follower: Arc<DropGuard>,
 }
 
 #[derive(Debug)]
@@ -153,7 +154,7 @@ impl OpenTable {
         Ok(Table {
             inner,
             changes: changed,
-            _follower: stop.drop_guard(),
+            _follower: Arc::new(stop.drop_guard()),
         })
     }
 }
