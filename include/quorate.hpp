@@ -7,14 +7,18 @@
 #ifndef QUORATE_HPP
 #define QUORATE_HPP
 
+#include <atomic>
 #include <chrono>
 #include <cstdint>
 #include <exception>
+#include <functional>
 #include <initializer_list>
 #include <memory>
 #include <optional>
+#include <stdexcept>
 #include <string>
 #include <string_view>
+#include <type_traits>
 #include <utility>
 #include <vector>
 
@@ -64,6 +68,13 @@ inline bool nothing_yet(quorate_status_t status) {
   return status == QUORATE_E_WOULD_BLOCK || status == QUORATE_E_WAIT_TIMEOUT;
 }
 
+// Whether an answer came in time.
+inline bool counted(quorate_status_t status) {
+  if (status == QUORATE_E_STALE_GENERATION) return false;
+  check(status);
+  return true;
+}
+
 struct close_client {
   void operator()(quorate_client_t *handle) const noexcept { quorate_close(handle, 5000, nullptr); }
 };
@@ -74,6 +85,14 @@ struct close_producer {
 };
 struct close_consumer {
   void operator()(quorate_consumer_t *handle) const noexcept { quorate_consumer_close(handle, 0); }
+};
+struct close_member {
+  void operator()(quorate_consumer_t *handle) const noexcept {
+    quorate_consumer_close(handle, 5000);
+  }
+};
+struct close_table {
+  void operator()(quorate_table_t *handle) const noexcept { quorate_table_close(handle); }
 };
 struct free_batch {
   void operator()(quorate_batch_t *handle) const noexcept { quorate_batch_free(handle); }
@@ -159,6 +178,16 @@ class message {
     raw_.expires_at_us = micros;
     return *this;
   }
+  // Work queues deliver the message at this time or soon after it, in microseconds since 1970.
+  message &deliver_at_us(std::int64_t micros) {
+    raw_.deliver_at_us = micros;
+    return *this;
+  }
+  // The same, counted from now.
+  message &delay(std::chrono::microseconds time) {
+    const auto now = std::chrono::system_clock::now().time_since_epoch();
+    return deliver_at_us((std::chrono::duration_cast<decltype(time)>(now) + time).count());
+  }
 
   // The structure for the C functions; valid until this message is changed.
   quorate_message_t get() const noexcept {
@@ -195,6 +224,8 @@ class record {
   }
   std::uint64_t offset() const { return raw_->offset; }
   std::uint32_t partition() const { return raw_->partition; }
+  // How many times a consumer group has delivered the record, this time included.
+  std::uint32_t attempt() const { return raw_->attempt; }
   // With "subscribe.ordered_within_ms": a later record of another partition was returned before.
   bool late() const { return (raw_->flags & QUORATE_RECORD_LATE) != 0; }
   const quorate_record_t *get() const noexcept { return raw_; }
@@ -238,6 +269,7 @@ class batch {
   }
   iterator begin() const { return {this, 0}; }
   iterator end() const { return {this, handle_ ? size() : 0}; }
+  quorate_batch_t *get() const noexcept { return handle_.get(); }
 
  private:
   std::unique_ptr<quorate_batch_t, detail::free_batch> handle_;
@@ -316,6 +348,157 @@ class consumer {
   bool at_end_ = false;
 };
 
+// Records of a consumer group. Destroying it counts a failed attempt for each one without an answer.
+// An answer returns false if it came too late, so that the record is delivered again.
+class group_batch : public batch {
+ public:
+  using batch::batch;
+
+  // All records without an answer are done.
+  bool ack() { return get() == nullptr || detail::counted(quorate_batch_ack(get())); }
+  bool ack(std::size_t index) { return detail::counted(quorate_batch_ack_at(get(), index)); }
+  // As `ack`, and waits until a majority of the brokers has stored it.
+  bool ack_wait(milliseconds timeout = for_ever) {
+    return get() == nullptr || detail::counted(quorate_batch_ack_wait(get(), detail::count(timeout)));
+  }
+  // The record is delivered again after `delay`; without one, after the group's back-off.
+  bool nack(std::size_t index, const char *why, std::optional<milliseconds> delay = std::nullopt) {
+    const std::int64_t wait = !delay ? -1 : delay->count() < 0 ? 0 : delay->count();
+    return detail::counted(quorate_batch_nack_because_at(get(), index, why, wait));
+  }
+  // The record can never be handled, and is set aside.
+  bool reject(std::size_t index, const char *why) {
+    return detail::counted(quorate_batch_reject_at(get(), index, why));
+  }
+  // "group.handle_timeout_ms" begins anew.
+  bool extend(std::size_t index) { return detail::counted(quorate_batch_extend_at(get(), index)); }
+  // Whether an answer would still count.
+  bool is_owned(std::size_t index) const noexcept {
+    return quorate_batch_is_owned_at(get(), index) != 0;
+  }
+};
+
+// Thrown by a handler of `group::run`: the record can never be handled, and is set aside.
+class reject : public std::runtime_error {
+ public:
+  using std::runtime_error::runtime_error;
+};
+
+// A member of a consumer group. Thread-safe, apart from `on_notice`, `close` and `leave`.
+class group {
+ public:
+  using listener = std::function<void(const quorate_notice_t &)>;
+
+  explicit group(quorate_consumer_t *handle) : handle_(handle) {}
+
+  // `next` and `run` call `function` for each partition that this member gets or loses; see
+  // quorate_batch_notice. Set it before the first records are taken.
+  void on_notice(listener function) {
+    listener_ = std::move(function);
+    detail::check(quorate_consumer_enable_notices(get()));
+  }
+  // Returns an empty batch if no record arrives in time. Throws QUORATE_E_GAP if records are
+  // missing; the next call continues behind them.
+  group_batch next(std::size_t most = 1, milliseconds timeout = for_ever) {
+    return take([&](quorate_batch_t **raw) {
+      return quorate_consumer_next(get(), most, detail::count(timeout), raw);
+    });
+  }
+  // Calls `handler(record)` for each record until `stop` is true, which it notices within 100 ms.
+  // The record is done when the handler returns, and set aside after `reject`. Another
+  // std::exception is the reason of a failed attempt. Several threads may run at once; unless the
+  // group is a work queue, the records of a partition are handled one after the other.
+  template <typename Handler>
+  void run(const std::atomic<bool> &stop, Handler &&handler) {
+    while (!stop) {
+      group_batch one = take([&](quorate_batch_t **raw) {
+        const auto status = quorate_consumer_next_independent(get(), 100, raw);
+        // Missing records count as done.
+        return status == QUORATE_E_GAP ? QUORATE_E_WOULD_BLOCK : status;
+      });
+      if (one.get() == nullptr) continue;
+      try {
+        static_assert(std::is_void_v<decltype(handler(one[0]))>,
+                      "a handler returns nothing; it fails by throwing an exception");
+        handler(one[0]);
+      } catch (const reject &why) {
+        one.reject(0, why.what());
+      } catch (const std::exception &why) {
+        one.nack(0, why.what());
+      }
+      one.ack();
+    }
+  }
+  // Waits until the acknowledgements are stored. Needed with "group.commit" = "manual".
+  void commit(milliseconds timeout = for_ever) {
+    detail::check(quorate_consumer_commit(get(), detail::count(timeout)));
+  }
+  // Returns the partitions that this member owns, as the JSON of quorate_consumer_assignment.
+  std::string assignment() const {
+    char *json = nullptr;
+    detail::check(quorate_consumer_assignment(get(), &json));
+    return detail::taken(json);
+  }
+  void close(milliseconds timeout = for_ever) {
+    detail::check(quorate_consumer_close(handle_.release(), detail::count(timeout)));
+  }
+  // As `close`; a member with a name gives its partitions back too.
+  void leave(milliseconds timeout = for_ever) {
+    detail::check(quorate_consumer_leave(handle_.release(), detail::count(timeout)));
+  }
+  std::uint64_t lag() const noexcept { return quorate_consumer_lag(get()); }
+  int event_fd() const { return quorate_consumer_event_fd(get()); }
+  quorate_consumer_t *get() const noexcept { return handle_.get(); }
+
+ private:
+  template <typename Call>
+  group_batch take(Call call) {
+    for (;;) {
+      quorate_batch_t *raw = nullptr;
+      const quorate_status_t status = call(&raw);
+      if (detail::nothing_yet(status)) return group_batch();
+      detail::check(status);
+      group_batch taken(raw);
+      const quorate_notice_t *notice = quorate_batch_notice(raw);
+      if (notice == nullptr) return taken;
+      if (listener_) listener_(*notice);
+    }
+  }
+
+  std::unique_ptr<quorate_consumer_t, detail::close_member> handle_;
+  listener listener_;
+};
+
+// The newest record of every key of a compacted topic, in memory. Thread-safe.
+class table {
+ public:
+  explicit table(quorate_table_t *handle) : handle_(handle) {}
+
+  // A batch of one record, or an empty one if the key has none.
+  batch find(std::string_view key) const {
+    quorate_batch_t *raw = nullptr;
+    detail::check(quorate_table_get(get(), key.data(), key.size(), &raw));
+    return batch(raw);
+  }
+  batch records() const {
+    quorate_batch_t *raw = nullptr;
+    detail::check(quorate_table_records(get(), &raw));
+    return batch(raw);
+  }
+  std::size_t size() const noexcept { return quorate_table_len(get()); }
+  // Waits until the table has changed since the last call. Returns false if it has not in time.
+  bool changed(milliseconds timeout = for_ever) {
+    const auto status = quorate_table_changed(get(), detail::count(timeout));
+    if (detail::nothing_yet(status)) return false;
+    detail::check(status);
+    return true;
+  }
+  quorate_table_t *get() const noexcept { return handle_.get(); }
+
+ private:
+  std::unique_ptr<quorate_table_t, detail::close_table> handle_;
+};
+
 // A client of one cluster. Thread-safe. Declare it before its producers and consumers, so that it
 // is destroyed after them.
 class client {
@@ -340,6 +523,18 @@ class client {
   quorate::consumer subscribe(const char *topic) { return open_consumer(topic, nullptr); }
   quorate::consumer subscribe(const char *topic, const config &options) {
     return open_consumer(topic, options.get());
+  }
+  quorate::group group(const char *name, const std::vector<const char *> &topics) {
+    return join(name, topics, nullptr);
+  }
+  quorate::group group(const char *name, const std::vector<const char *> &topics,
+                       const config &options) {
+    return join(name, topics, options.get());
+  }
+  quorate::table table(const char *topic, milliseconds timeout = for_ever) {
+    quorate_table_t *raw = nullptr;
+    detail::check(quorate_table_open(handle_.get(), topic, detail::count(timeout), &raw));
+    return quorate::table(raw);
   }
   void create_topic(const char *topic, milliseconds timeout = for_ever) {
     detail::check(quorate_topic_create(handle_.get(), topic, nullptr, detail::count(timeout)));
@@ -393,6 +588,13 @@ class client {
     quorate_consumer_t *raw = nullptr;
     detail::check(quorate_subscribe(handle_.get(), topic, options, &raw));
     return quorate::consumer(raw);
+  }
+  quorate::group join(const char *name, const std::vector<const char *> &topics,
+                      const quorate_config_t *options) {
+    quorate_consumer_t *raw = nullptr;
+    detail::check(
+        quorate_group_join(handle_.get(), name, topics.data(), topics.size(), options, &raw));
+    return quorate::group(raw);
   }
 
   std::unique_ptr<quorate_client_t, detail::close_client> handle_;

@@ -46,6 +46,13 @@ pub const QUORATE_MSG_HAS_PARTITION: u32 = 1;
 /// partition was returned before this one.
 pub const QUORATE_RECORD_LATE: u32 = 1;
 
+/// `quorate_notice_t.change`: the member has got the partition.
+pub const QUORATE_PARTITION_ASSIGNED: u32 = 1;
+/// `quorate_notice_t.change`: the partition goes to another member when the notice is freed.
+pub const QUORATE_PARTITION_REVOKED: u32 = 2;
+/// `quorate_notice_t.change`: another member may own the partition already; a commit is too late.
+pub const QUORATE_PARTITION_LOST: u32 = 3;
+
 /// Only errors.
 pub const QUORATE_LOG_ERROR: i32 = 1;
 /// Errors and warnings.
@@ -99,6 +106,24 @@ pub struct quorate_batch_t {
     _never: (),
 }
 
+/// The newest record of every key of a compacted topic, in memory. Thread-safe.
+#[derive(Debug)]
+pub struct quorate_table_t {
+    _never: (),
+}
+
+/// A partition that a member of a consumer group gets or loses.
+#[repr(C)]
+#[derive(Debug, Clone, Copy)]
+pub struct quorate_notice_t {
+    /// The topic's name.
+    pub topic: *const c_char,
+    /// The partition.
+    pub partition: u32,
+    /// `QUORATE_PARTITION_...`.
+    pub change: u32,
+}
+
 /// A header of a message: a name and a value.
 #[repr(C)]
 #[derive(Debug, Clone, Copy)]
@@ -144,6 +169,10 @@ pub struct quorate_message_t {
     /// Subscriptions, consumer groups and `quorate_get` do not return the message after this time,
     /// in microseconds since 1970; 0: it does not expire. Stored as the header `quorate-expires`.
     pub expires_at_us: i64,
+    /// Work queues deliver the message at this time or soon after it, in microseconds since 1970;
+    /// 0: at once. Subscriptions, and groups that keep the order of partitions, take no notice.
+    /// Stored as the header `quorate-deliver-at`.
+    pub deliver_at_us: i64,
 }
 
 /// The report of one message: its receipt or its error.

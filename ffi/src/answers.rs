@@ -11,6 +11,7 @@ use crate::boundary;
 use crate::boundary::Wait;
 use crate::failure::Failure;
 use crate::open_records::OpenRecords;
+use crate::open_records::ack;
 
 fn open_records(batch: *const quorate_batch_t) -> Result<Arc<OpenRecords>, Failure> {
     let batch = BATCHES.get(batch)?;
@@ -26,9 +27,10 @@ fn open_records(batch: *const quorate_batch_t) -> Result<Arc<OpenRecords>, Failu
 /// stored; until then, the records may be delivered again if the process ends.
 /// Does not block. Use a batch from one thread at a time.
 ///
-/// Errors: `QUORATE_E_STALE_GENERATION`: some records were not acknowledged, because their
-/// partition was assigned to another member, which gets them again. `QUORATE_E_CLOSED`: the
-/// consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not of a consumer group.
+/// Errors: `QUORATE_E_STALE_GENERATION`: some records were not acknowledged, and are delivered
+/// again: their partition was assigned to another member, or "group.handle_timeout_ms" has passed.
+/// `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not of a
+/// consumer group.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_ack(batch: *mut quorate_batch_t) -> quorate_status_t {
     boundary::guard_status(|| open_records(batch)?.ack())
@@ -48,12 +50,11 @@ pub extern "C" fn quorate_batch_ack_wait(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        open_records(batch)?.ack_wait(wait)
+        open_records(batch)?.ack_wait(None, wait)
     })
 }
 
-/// Acknowledges the record at `index`, counted from 0, as `quorate_batch_ack` does. To wait until
-/// it is stored, call `quorate_consumer_commit`.
+/// Acknowledges the record at `index`, counted from 0, as `quorate_batch_ack` does.
 /// Does not block. Use a batch from one thread at a time.
 ///
 /// Errors: those of `quorate_batch_ack`. `QUORATE_E_INVALID_ARGUMENT`: there is no such record, or
@@ -63,9 +64,22 @@ pub extern "C" fn quorate_batch_ack_at(
     batch: *mut quorate_batch_t,
     index: usize,
 ) -> quorate_status_t {
+    boundary::guard_status(|| ack(open_records(batch)?.take(index)?))
+}
+
+/// Acknowledges the record at `index`, and waits as `quorate_batch_ack_wait` does. Use a batch from
+/// one thread at a time, and not from a callback.
+///
+/// Errors: those of `quorate_batch_ack_at` and `quorate_batch_ack_wait`.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_batch_ack_wait_at(
+    batch: *mut quorate_batch_t,
+    index: usize,
+    timeout_ms: i32,
+) -> quorate_status_t {
     boundary::guard_status(|| {
-        open_records(batch)?.take(index)?.ack();
-        Ok(())
+        let wait = Wait::new(timeout_ms)?.refuse_try()?;
+        open_records(batch)?.ack_wait(Some(index), wait)
     })
 }
 
@@ -83,19 +97,52 @@ pub extern "C" fn quorate_batch_nack_at(
     delay_ms: i64,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        let delay = match delay_ms {
-            -1 => None,
-            _ => Some(Duration::from_millis(u64::try_from(delay_ms).map_err(
-                |_| {
-                    Failure::invalid(format!(
-                        "delay_ms is {delay_ms}; it must be -1 (the group's back-off), 0 or positive"
-                    ))
-                },
-            )?)),
-        };
+        let delay = delay(delay_ms)?;
         open_records(batch)?.take(index)?.nack(delay);
         Ok(())
     })
+}
+
+/// As `quorate_batch_nack_at`. `why` is the reason, which is stored with the failure, and which a
+/// dead letter carries.
+/// Does not block. Use a batch from one thread at a time.
+///
+/// Errors: those of `quorate_batch_ack_at`.
+///
+/// # Safety
+/// `why` is NULL or NUL-terminated.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_batch_nack_because_at(
+    batch: *mut quorate_batch_t,
+    index: usize,
+    why: *const c_char,
+    delay_ms: i64,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        // SAFETY: as the caller promises.
+        let (why, delay) = (unsafe { boundary::reason(why) }?, delay(delay_ms)?);
+        open_records(batch)?.take(index)?.nack_because(&why, delay);
+        Ok(())
+    })
+}
+
+fn delay(delay_ms: i64) -> Result<Option<Duration>, Failure> {
+    match u64::try_from(delay_ms) {
+        Ok(milliseconds) => Ok(Some(Duration::from_millis(milliseconds))),
+        Err(_) if delay_ms == -1 => Ok(None),
+        Err(_) => Err(Failure::invalid(format!(
+            "delay_ms is {delay_ms}; it must be -1 (the group's back-off), 0 or positive"
+        ))),
+    }
+}
+
+/// Returns 1 if an answer for the record at `index` would still count. Returns 0 if the record is
+/// delivered again whatever the answer is, so that a long handler may give up; also if it was
+/// answered, or there is no such record.
+/// Does not block. Use a batch from one thread at a time.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_batch_is_owned_at(batch: *const quorate_batch_t, index: usize) -> u8 {
+    boundary::guard(|| open_records(batch)?.is_owned(index)).map_or(0, u8::from)
 }
 
 /// The program still works on the record at `index`: "group.handle_timeout_ms" begins anew.
@@ -113,7 +160,7 @@ pub extern "C" fn quorate_batch_extend_at(
 }
 
 /// The record at `index` can never be handled: the group sets it aside and goes on without it.
-/// `why` is the reason, which the broker logs.
+/// `why` is the reason, which is stored with the failure, and which a dead letter carries.
 /// Does not block. Use a batch from one thread at a time.
 ///
 /// Errors: those of `quorate_batch_ack_at`.
@@ -128,8 +175,8 @@ pub unsafe extern "C" fn quorate_batch_reject_at(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
-        let why = unsafe { boundary::text(why, "why") }?;
-        open_records(batch)?.take(index)?.reject(why);
+        let why = unsafe { boundary::reason(why) }?;
+        open_records(batch)?.take(index)?.reject(&why);
         Ok(())
     })
 }

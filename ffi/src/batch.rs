@@ -23,6 +23,7 @@ use crate::boundary::guard;
 use crate::failure::Failure;
 use crate::handle::Kind;
 use crate::handle::Table;
+use crate::notices::OpenNotice;
 use crate::open_records::OpenRecords;
 use crate::open_records::no_record;
 use crate::strings;
@@ -40,6 +41,7 @@ pub(crate) struct Batch {
     open_records: Option<Arc<OpenRecords>>,
     /// Empty if the records are not of a consumer group.
     topic_ids: Vec<TopicId>,
+    notice: Option<Box<OpenNotice>>,
 }
 
 // SAFETY: the views point into the other fields, which never change and are dropped together with
@@ -83,6 +85,7 @@ impl Batch {
             _texts: texts.texts,
             open_records: None,
             topic_ids: Vec::new(),
+            notice: None,
         }
     }
 
@@ -98,8 +101,18 @@ impl Batch {
         batch
     }
 
+    /// A batch of a consumer group that has a notice and no records.
+    pub(crate) fn with_notice(self, notice: OpenNotice) -> Self {
+        let notice = Some(Box::new(notice));
+        Self { notice, ..self }
+    }
+
+    pub(crate) fn notice(&self) -> Option<&OpenNotice> {
+        self.notice.as_deref()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.views.is_empty()
+        self.views.is_empty() && self.notice.is_none()
     }
 
     pub(crate) fn open_records(&self) -> Option<Arc<OpenRecords>> {

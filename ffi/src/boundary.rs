@@ -1,6 +1,6 @@
-//! The boundary that every call from C passes: it stops panics, refuses forked children and checks
-//! arguments.
+//! The boundary that every call from C passes: it stops panics and checks arguments.
 
+use std::borrow::Cow;
 use std::ffi::CStr;
 use std::ffi::c_char;
 use std::panic::AssertUnwindSafe;
@@ -12,15 +12,11 @@ use quorate::ErrorCode;
 use crate::abi::QUORATE_OK;
 use crate::abi::quorate_status_t;
 use crate::failure::Failure;
-use crate::fork;
 
 /// Runs the body of a call. A failure is stored as this thread's last error, and its status is
 /// returned.
 #[inline]
 pub(crate) fn guard<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, quorate_status_t> {
-    if fork::is_child() {
-        return Err(Failure::forked().note());
-    }
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(failure)) => Err(failure.note()),
@@ -99,6 +95,19 @@ pub(crate) unsafe fn text<'a>(pointer: *const c_char, what: &str) -> Result<&'a 
     let text = unsafe { CStr::from_ptr(pointer) };
     text.to_str()
         .map_err(|_| Failure::invalid(format!("{what} is not UTF-8")))
+}
+
+/// The reason of a failure. Bytes that are not UTF-8 are replaced, since the answer counts more than
+/// its text.
+///
+/// # Safety
+/// As for [`text`].
+pub(crate) unsafe fn reason<'a>(pointer: *const c_char) -> Result<Cow<'a, str>, Failure> {
+    if pointer.is_null() {
+        return Err(Failure::invalid("why is NULL"));
+    }
+    // SAFETY: it is not NULL; the caller promises the rest.
+    Ok(unsafe { CStr::from_ptr(pointer) }.to_string_lossy())
 }
 
 /// A pointer to which the call writes a result.
@@ -194,6 +203,7 @@ mod tests {
     fn messages_and_records_grow_only_at_their_end() {
         use std::mem::offset_of;
         assert_eq!(offset_of!(abi::quorate_message_t, expires_at_us), 80);
+        assert_eq!(offset_of!(abi::quorate_message_t, deliver_at_us), 88);
         assert_eq!(offset_of!(abi::quorate_record_t, flags), 112);
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 
 use quorate::ErrorCode;
-use quorate::GroupRecord;
 use quorate::Start;
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +26,8 @@ use crate::client::Client;
 use crate::event_fd::EventFd;
 use crate::failure::Failure;
 use crate::group_reader::GroupReader;
+use crate::group_reader::Taken;
+use crate::group_reader::Wanted;
 use crate::handle::Kind;
 use crate::handle::Table;
 use crate::message;
@@ -81,30 +82,42 @@ impl Consumer {
                 self.update_event_fd();
                 taken
             }
-            RecordSource::Group(member) => {
-                let records = self.next_of_group(member, max, wait)?;
-                let (closed, executor) = (self.closed.clone(), Arc::clone(&self.client.executor));
-                let records = OpenRecords::new(records, closed, executor);
-                member.note_returned(&records);
-                Ok(Batch::to_answer(records))
-            }
+            RecordSource::Group(_) => self.next_of_group(Wanted::Records(max), wait),
         }
     }
 
-    fn next_of_group(
-        &self,
-        member: &GroupReader,
-        max: usize,
-        wait: Wait,
-    ) -> Result<Vec<GroupRecord>, Failure> {
-        let event = self.event.get();
-        if let (Wait::Try, Some(event)) = (wait, event) {
-            let _timers = self.client.executor.enter();
-            return member.try_next(max, event);
+    pub(crate) fn member(&self) -> Result<&GroupReader, Failure> {
+        match &self.source {
+            RecordSource::Group(member) => Ok(member),
+            RecordSource::Topic(_) => Err(Failure::invalid(
+                "this consumer is a subscription, not a member of a group; \
+                 quorate_group_join() joins a group",
+            )),
         }
-        let taken = self.wait(wait, member.next(max));
-        self.update_event_fd();
-        taken
+    }
+
+    pub(crate) fn next_of_group(&self, wanted: Wanted, wait: Wait) -> Result<Batch, Failure> {
+        let (member, executor) = (self.member()?, &self.client.executor);
+        let taken = if let (Wait::Try, Some(event)) = (wait, self.event.get()) {
+            let _timers = executor.enter();
+            member.try_next(wanted, event)
+        } else {
+            let taken = self.wait(wait, member.next(wanted));
+            self.update_event_fd();
+            taken
+        };
+        let open = |records, turn| {
+            OpenRecords::new(records, turn, self.closed.clone(), Arc::clone(executor))
+        };
+        Ok(match taken? {
+            // A loop that acknowledges every batch needs no exception for a notice.
+            Taken::Notice(notice) => Batch::to_answer(open(Vec::new(), None)).with_notice(notice),
+            Taken::Records(records, turn) => {
+                let records = open(records, turn);
+                member.note_returned(wanted, &records);
+                Batch::to_answer(records)
+            }
+        })
     }
 
     fn wait<T, E: Into<Failure>>(
@@ -127,12 +140,7 @@ impl Consumer {
     }
 
     fn commit(&self, wait: Wait) -> Result<(), Failure> {
-        let RecordSource::Group(member) = &self.source else {
-            let text = "this consumer is a subscription, which has nothing to store; \
-                        quorate_group_join() joins a group";
-            return Err(Failure::invalid(text));
-        };
-        let stored = self.wait(wait, member.commit());
+        let stored = self.wait(wait, self.member()?.commit());
         stored.map_err(|failure| match failure.code() {
             ErrorCode::WAIT_TIMEOUT | ErrorCode::WOULD_BLOCK => {
                 failure.with_unknown_outcome("the acknowledgements are still being stored")
@@ -143,7 +151,7 @@ impl Consumer {
 
     /// Makes the descriptor readable if records are available. That of a group's member is readable
     /// until a call that does not wait finds none.
-    fn update_event_fd(&self) {
+    pub(crate) fn update_event_fd(&self) {
         if let Some(event) = self.event.get() {
             let _timers = self.client.executor.enter();
             match &self.source {
@@ -166,10 +174,10 @@ impl Consumer {
         Ok(number)
     }
 
-    fn close(&self, wait: Wait) {
+    pub(crate) fn close(&self, leave: bool, wait: Wait) {
         self.closed.cancel();
         if let RecordSource::Group(member) = &self.source {
-            member.close(wait, &self.client.executor);
+            member.close(leave, wait, &self.client.executor);
         }
     }
 }
@@ -218,7 +226,7 @@ pub unsafe extern "C" fn quorate_subscribe(
 /// Returns the next records: at least one and at most `max`, never more than 100,000. Free the
 /// batch with `quorate_batch_free`. A member of a consumer group answers the records first, with
 /// `quorate_batch_ack` for example. It gets no more records while "group.in_flight_max" have no
-/// answer.
+/// answer. After `quorate_consumer_enable_notices`, a batch may have a notice instead of records.
 /// Waits for the first record, with `timeout_ms` 0 not at all and with -1 without a limit. Call it
 /// from any thread; each record is returned to one caller.
 ///
@@ -362,9 +370,10 @@ pub unsafe extern "C" fn quorate_consumer_position(
 /// Closes a consumer and frees it. Records that were received but not taken are dropped. Batches
 /// stay valid until they are freed. Calls that are waiting in other threads return
 /// `QUORATE_E_CLOSED`. Does nothing if `consumer` is NULL.
-/// Closing a subscription does not block. A member of a group stores what was acknowledged and gives
-/// its partitions back, so that other members get them and the records without an answer. It waits
-/// for that at most `timeout_ms`, and never more than 5 s; then the member leaves in the background
+/// Closing a subscription does not block. A member of a group stores what was acknowledged, unless
+/// "group.commit" is "manual", and gives its partitions back, so that other members get them and the
+/// records without an answer; for a member with a name see `quorate_consumer_leave`. It waits for
+/// that at most `timeout_ms`, and never more than 10 s; then the member leaves in the background
 /// while the client is open. Call it from any thread; in a callback it does not wait.
 ///
 /// Errors: `QUORATE_E_CLOSED`: the consumer was closed before.
@@ -378,7 +387,7 @@ pub extern "C" fn quorate_consumer_close(
             return Ok(());
         }
         let wait = Wait::new(timeout_ms)?;
-        CONSUMERS.remove(consumer)?.close(wait);
+        CONSUMERS.remove(consumer)?.close(false, wait);
         Ok(())
     })
 }

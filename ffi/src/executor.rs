@@ -27,7 +27,6 @@ pub(crate) struct Executor {
 
 impl Executor {
     pub(crate) fn start() -> Result<Arc<Self>, Failure> {
-        fork::detect_forks();
         let failed = |error: std::io::Error| {
             let text = format!("cannot start the library's thread: {error}");
             Failure::new(ErrorCode::INTERNAL, text)
@@ -40,6 +39,7 @@ impl Executor {
         let thread = std::thread::Builder::new().name("quorate".to_owned());
         let thread = thread.spawn(move || runtime.block_on(stopped.cancelled()));
         let thread = thread.map_err(failed)?;
+        fork::add_thread(thread.thread().id(), handle.clone());
         Ok(Arc::new(Self {
             handle,
             stop,
@@ -66,6 +66,11 @@ impl Executor {
     /// Allows the current thread to use the library's timers.
     pub(crate) fn enter(&self) -> EnterGuard<'_> {
         self.handle.enter()
+    }
+
+    /// Runs `work` on the library's thread.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.handle.spawn(work);
     }
 
     /// Runs `work` on the current thread until it is done, `closed` is cancelled or `wait` is over.
@@ -120,6 +125,7 @@ fn poll_once<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Fai
 
 impl Drop for Executor {
     fn drop(&mut self) {
+        fork::remove_thread(self.id);
         self.stop.cancel();
         let thread = self.thread.lock().take();
         if let Some(thread) = thread.filter(|_| !self.is_library_thread()) {

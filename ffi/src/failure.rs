@@ -44,9 +44,10 @@ impl Failure {
         Self::new(ErrorCode::CLOSED, format!("the {what} was closed"))
     }
 
-    pub(crate) fn forked() -> Self {
-        let text =
-            "this process was forked after its parent had connected: fork first, then connect";
+    pub(crate) fn forked(what: &str) -> Self {
+        let text = format!(
+            "this {what} belongs to the process from which this one was forked; connect after the fork"
+        );
         Self::new(ErrorCode::FORKED, text)
     }
 

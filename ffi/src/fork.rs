@@ -1,31 +1,111 @@
-//! Detects forked child processes, in which the library's threads and locks do not work.
+//! Lets a forked child open clients of its own, and tells its objects from those of its parent.
+//!
+//! A child has a copy of every lock, but only the thread that called `fork`. So during a fork, the
+//! library's threads pause between two tasks, and no thread changes the tables of handles.
+//!
+//! Invariant: a child never uses or drops an object of its parent, whose sockets it shares.
+#![expect(
+    clippy::disallowed_types,
+    reason = "unlocking a lock of parking_lot in a child may hand it to a thread of the parent"
+)]
 
+use std::cell::Cell;
 use std::sync::Once;
-use std::sync::atomic::AtomicBool;
+use std::sync::PoisonError;
+use std::sync::RwLock;
+use std::sync::RwLockReadGuard;
+use std::sync::RwLockWriteGuard;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc;
+use std::thread::ThreadId;
+use std::time::Duration;
 
-static IS_CHILD: AtomicBool = AtomicBool::new(false);
+use tokio::runtime::Handle;
 
-/// Registers the fork handler. Must be called before the library starts its first thread.
-pub(crate) fn detect_forks() {
+/// How long a fork waits for a thread of the library, which may be in a callback that blocks.
+const PAUSE_WAIT_MAX: Duration = Duration::from_millis(250);
+
+type Threads = Vec<(ThreadId, Handle)>;
+
+static DEPTH: AtomicUsize = AtomicUsize::new(0);
+/// The library's threads in this process. Locked for writing during a fork.
+static THREADS: RwLock<Threads> = RwLock::new(Vec::new());
+
+/// What the thread that forks holds meanwhile.
+struct Forking {
+    threads: RwLockWriteGuard<'static, Threads>,
+    /// Dropping one lets a thread go on.
+    paused: Vec<mpsc::SyncSender<()>>,
+}
+
+thread_local! {
+    static FORKING: Cell<Option<Forking>> = const { Cell::new(None) };
+}
+
+/// Notes a thread of the library. The first call registers the fork handlers.
+pub(crate) fn add_thread(id: ThreadId, runtime: Handle) {
     static REGISTERED: Once = Once::new();
     REGISTERED.call_once(|| {
-        // SAFETY: the handler only stores to an atomic, and the library is never unloaded.
-        let failed = unsafe { libc::pthread_atfork(None, None, Some(mark_child)) };
+        // SAFETY: the handlers are safe functions, and the library is never unloaded.
+        let failed =
+            unsafe { libc::pthread_atfork(Some(prepare), Some(in_parent), Some(in_child)) };
         if failed != 0 {
             tracing::warn!(
-                "cannot register a fork handler; calls in forked children will not be refused"
+                "cannot register fork handlers; forked children must not use the library"
             );
         }
     });
+    lock_threads().push((id, runtime));
 }
 
-/// Whether this process was forked after the library had started a client.
+/// Forgets a thread that ends.
+pub(crate) fn remove_thread(id: ThreadId) {
+    lock_threads().retain(|(known, _)| *known != id);
+}
+
+/// How many forks lie between this process and the first one that had a client.
 #[inline]
-pub(crate) fn is_child() -> bool {
-    IS_CHILD.load(Ordering::Relaxed)
+pub(crate) fn depth() -> usize {
+    DEPTH.load(Ordering::Relaxed)
 }
 
-extern "C" fn mark_child() {
-    IS_CHILD.store(true, Ordering::Relaxed);
+/// Makes forks wait until the result is dropped. Must not be nested, or held while waiting.
+pub(crate) fn postpone() -> RwLockReadGuard<'static, Threads> {
+    THREADS.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn lock_threads() -> RwLockWriteGuard<'static, Threads> {
+    THREADS.write().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Blocks a thread of the library between two tasks, until the result is dropped.
+fn pause(runtime: &Handle) -> mpsc::SyncSender<()> {
+    let (resume, resumed) = mpsc::sync_channel(1);
+    let (arrive, arrived) = mpsc::sync_channel::<()>(1);
+    runtime.spawn(async move {
+        drop(arrive);
+        let _resumed = resumed.recv().is_err();
+    });
+    let _in_time = arrived.recv_timeout(PAUSE_WAIT_MAX) != Err(mpsc::RecvTimeoutError::Timeout);
+    resume
+}
+
+extern "C" fn prepare() {
+    let (threads, own) = (postpone().clone(), std::thread::current().id());
+    let others = threads.iter().filter(|(id, _)| *id != own);
+    let paused = others.map(|(_, runtime)| pause(runtime)).collect();
+    let threads = lock_threads();
+    FORKING.set(Some(Forking { threads, paused }));
+}
+
+extern "C" fn in_parent() {
+    drop(FORKING.take());
+}
+
+extern "C" fn in_child() {
+    DEPTH.fetch_add(1, Ordering::Relaxed);
+    if let Some(mut forking) = FORKING.take() {
+        std::mem::forget((std::mem::take(&mut *forking.threads), forking.paused));
+    }
 }

@@ -1,13 +1,16 @@
-//! Joins consumer groups.
+//! Members of consumer groups: joining, taking records for several threads, leaving.
 
 use std::ffi::c_char;
 
 use quorate::Commit;
 
+use crate::abi::quorate_batch_t;
 use crate::abi::quorate_client_t;
 use crate::abi::quorate_config_t;
 use crate::abi::quorate_consumer_t;
 use crate::abi::quorate_status_t;
+use crate::admin::lend_json;
+use crate::batch::BATCHES;
 use crate::boundary;
 use crate::boundary::Wait;
 use crate::client::CLIENTS;
@@ -16,6 +19,7 @@ use crate::consumer::Consumer;
 use crate::consumer::RecordSource;
 use crate::failure::Failure;
 use crate::group_reader::GroupReader;
+use crate::group_reader::Wanted;
 use crate::settings;
 
 /// The most topics of a member. A larger number is refused before the array is read.
@@ -93,6 +97,80 @@ pub unsafe extern "C" fn quorate_group_join(
         let joined = client.executor.wait(Wait::Ever, &closed, joining)?;
         let source = RecordSource::Group(Box::new(GroupReader::new(joined, acks_on_next)));
         out.set(CONSUMERS.insert(Consumer::new(source, closed, client))?);
+        Ok(())
+    })
+}
+
+/// As `quorate_consumer_next`, for a member whose threads handle records at the same time: returns
+/// a batch of one record, or a notice. Unless the group is a work queue, the next record of the same
+/// partition comes when this one is answered and freed. It never acknowledges earlier records,
+/// whatever "group.commit" is.
+/// Waits as `quorate_consumer_next` does. Call it from any thread.
+///
+/// Errors: those of `quorate_consumer_next`. `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a
+/// member of a group.
+///
+/// # Safety
+/// `out` is NULL or points to memory for a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_consumer_next_independent(
+    consumer: *mut quorate_consumer_t,
+    timeout_ms: i32,
+    out: *mut *mut quorate_batch_t,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        // SAFETY: as the caller promises.
+        let out = unsafe { boundary::out(out, "out") }?;
+        out.set(std::ptr::null_mut());
+        let wait = Wait::new(timeout_ms)?;
+        let consumer = CONSUMERS.get(consumer)?;
+        out.set(BATCHES.insert(consumer.next_of_group(Wanted::Independent, wait)?)?);
+        Ok(())
+    })
+}
+
+/// Returns in `*json` the order of a member's group and the partitions that the member owns, each
+/// with the offset of its first record that is not done:
+/// `{"order":"partition","partitions":[{"offset":42,"partition":0,"topic":"orders"}]}`. Free it with
+/// `quorate_string_free`.
+/// Does not block. Call it from any thread.
+///
+/// Errors, with `*json` NULL: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+///
+/// # Safety
+/// `json` is NULL or points to memory for a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_consumer_assignment(
+    consumer: *mut quorate_consumer_t,
+    json: *mut *mut c_char,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        // SAFETY: as the caller promises.
+        let out = unsafe { boundary::out(json, "json") }?;
+        out.set(std::ptr::null_mut());
+        out.set(lend_json(
+            &CONSUMERS.get(consumer)?.member()?.assignment()?,
+        )?);
+        Ok(())
+    })
+}
+
+/// As `quorate_consumer_close`. A member with a name ("group.member") gives its partitions back too,
+/// which it would otherwise keep for its session time.
+/// Waits as `quorate_consumer_close` does. Call it from any thread.
+///
+/// Errors: `QUORATE_E_CLOSED`: the consumer was closed before.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_consumer_leave(
+    consumer: *mut quorate_consumer_t,
+    timeout_ms: i32,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        if consumer.is_null() {
+            return Ok(());
+        }
+        let wait = Wait::new(timeout_ms)?;
+        CONSUMERS.remove(consumer)?.close(true, wait);
         Ok(())
     })
 }

@@ -11,13 +11,56 @@ use std::task::ready;
 use parking_lot::Mutex;
 use quorate::Group;
 use quorate::GroupRecord;
+use quorate::PartitionNotices;
+use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::boundary::Wait;
 use crate::event_fd::EventFd;
 use crate::executor::Executor;
 use crate::failure::Failure;
+use crate::notices::OpenNotice;
 use crate::open_records::OpenRecords;
+
+/// What a call asks a member for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    /// At least one record, and at most this many.
+    Records(usize),
+    /// One record that does not have to wait for a record that the program has.
+    Independent,
+}
+
+/// What a call gets from a member.
+pub(crate) enum Taken {
+    Records(Vec<GroupRecord>, Option<Turn>),
+    Notice(OpenNotice),
+}
+
+/// Belongs to a batch that holds back another one. Dropping it wakes the call that waits.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    turns: Arc<Mutex<TurnState>>,
+    of_notice: bool,
+}
+
+#[derive(Debug, Default)]
+struct TurnState {
+    waiting: Option<Waker>,
+    /// The program gets one notice at a time, so that its threads see them in order.
+    notice_is_open: bool,
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let mut turns = self.turns.lock();
+        turns.notice_is_open &= !self.of_notice;
+        if let Some(waiting) = turns.waiting.take() {
+            drop(turns);
+            waiting.wake();
+        }
+    }
+}
 
 /// A member that several threads may use.
 #[derive(Debug)]
@@ -34,6 +77,9 @@ pub(crate) struct GroupReader {
 struct MemberState {
     /// None once the consumer is closed.
     group: Option<Group>,
+    /// None unless the program has asked for them.
+    notices: Option<PartitionNotices>,
+    turns: Arc<Mutex<TurnState>>,
     /// An error that was found behind the records of a batch. Records are never taken ahead: one
     /// that fails has to hold back those after it.
     ahead: Option<Failure>,
@@ -44,14 +90,39 @@ struct MemberState {
 }
 
 impl MemberState {
-    fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<Result<GroupRecord, Failure>> {
+    fn turn(&self, of_notice: bool) -> Turn {
+        let turns = Arc::clone(&self.turns);
+        Turn { turns, of_notice }
+    }
+
+    fn take_notice(&mut self, context: &mut Context<'_>) -> Option<OpenNotice> {
+        let notices = self.notices.as_mut()?;
+        if self.turns.lock().notice_is_open {
+            return None;
+        }
+        let Poll::Ready(Some(notice)) = pin!(notices.next()).poll(context) else {
+            return None;
+        };
+        self.turns.lock().notice_is_open = true;
+        Some(OpenNotice::new(notice, self.turn(true)))
+    }
+
+    fn poll_item(
+        &mut self,
+        wanted: Wanted,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<GroupRecord, Failure>> {
         if let Some(failure) = self.ahead.take() {
             return Poll::Ready(Err(failure));
         }
         let Some(group) = &mut self.group else {
             return Poll::Ready(Err(Failure::closed("consumer")));
         };
-        Poll::Ready(match ready!(pin!(group.next()).poll(context)) {
+        let next = match wanted {
+            Wanted::Records(_) => pin!(group.next()).poll(context),
+            Wanted::Independent => pin!(group.next_independent()).poll(context),
+        };
+        Poll::Ready(match ready!(next) {
             Some(Ok(record)) => Ok(record),
             Some(Err(error)) => {
                 if error.gap().is_none() {
@@ -66,18 +137,21 @@ impl MemberState {
         })
     }
 
-    /// At least one and at most `max` records.
-    fn poll_records(
+    fn poll_batch(
         &mut self,
-        max: usize,
+        wanted: Wanted,
         context: &mut Context<'_>,
-    ) -> Poll<Result<Vec<GroupRecord>, Failure>> {
-        let mut records = match ready!(self.poll_item(context)) {
-            Ok(first) => vec![first],
-            Err(failure) => return Poll::Ready(Err(failure)),
+    ) -> Poll<Result<Taken, Failure>> {
+        self.turns.lock().waiting = Some(context.waker().clone());
+        if let Some(notice) = self.take_notice(context) {
+            return Poll::Ready(Ok(Taken::Notice(notice)));
+        }
+        let mut records = vec![ready!(self.poll_item(wanted, context))?];
+        let Wanted::Records(max) = wanted else {
+            return Poll::Ready(Ok(Taken::Records(records, Some(self.turn(false)))));
         };
         while records.len() < max {
-            match self.poll_item(context) {
+            match self.poll_item(wanted, context) {
                 Poll::Ready(Ok(record)) => records.push(record),
                 Poll::Ready(Err(failure)) => {
                     self.ahead = Some(failure);
@@ -86,7 +160,7 @@ impl MemberState {
                 Poll::Pending => break,
             }
         }
-        Poll::Ready(Ok(records))
+        Poll::Ready(Ok(Taken::Records(records, None)))
     }
 }
 
@@ -96,6 +170,8 @@ impl GroupReader {
             turn: tokio::sync::Mutex::new(()),
             state: Mutex::new(MemberState {
                 group: Some(group),
+                notices: None,
+                turns: Arc::default(),
                 ahead: None,
                 fatal_error: None,
                 returned: Vec::new(),
@@ -104,21 +180,17 @@ impl GroupReader {
         }
     }
 
-    /// At least one and at most `max` records. Cancel-safe.
-    pub(crate) async fn next(&self, max: usize) -> Result<Vec<GroupRecord>, Failure> {
-        self.ack_returned();
+    /// Waits for records or a notice. Cancel-safe.
+    pub(crate) async fn next(&self, wanted: Wanted) -> Result<Taken, Failure> {
+        self.ack_returned(wanted);
         let _turn = self.turn.lock().await;
-        poll_fn(|context| self.state.lock().poll_records(max, context)).await
+        poll_fn(|context| self.state.lock().poll_batch(wanted, context)).await
     }
 
     /// The records that are available now. If there are none, `event` is readable when this may have
     /// changed.
-    pub(crate) fn try_next(
-        &self,
-        max: usize,
-        event: &Arc<EventFd>,
-    ) -> Result<Vec<GroupRecord>, Failure> {
-        self.ack_returned();
+    pub(crate) fn try_next(&self, wanted: Wanted, event: &Arc<EventFd>) -> Result<Taken, Failure> {
+        self.ack_returned(wanted);
         let nothing = || Failure::would_block("no records are available");
         // Held until the turn is over, so that no other call like this one clears the descriptor
         // after a record has woken it.
@@ -128,7 +200,7 @@ impl GroupReader {
         let _turn = self.turn.try_lock().map_err(|_| nothing())?;
         let waker = Waker::from(Arc::clone(event));
         let mut context = Context::from_waker(&waker);
-        match state.poll_records(max, &mut context) {
+        match state.poll_batch(wanted, &mut context) {
             Poll::Ready(taken) => {
                 event.set();
                 taken
@@ -137,7 +209,10 @@ impl GroupReader {
         }
     }
 
-    fn ack_returned(&self) {
+    fn ack_returned(&self, wanted: Wanted) {
+        if wanted == Wanted::Independent {
+            return;
+        }
         let returned = std::mem::take(&mut self.state.lock().returned);
         for batch in returned {
             // A record of a lost partition is delivered to another member, as after any other
@@ -147,8 +222,8 @@ impl GroupReader {
     }
 
     /// Notes a batch that the program gets.
-    pub(crate) fn note_returned(&self, batch: &Arc<OpenRecords>) {
-        if self.acks_on_next {
+    pub(crate) fn note_returned(&self, wanted: Wanted, batch: &Arc<OpenRecords>) {
+        if self.acks_on_next && wanted != Wanted::Independent {
             self.state.lock().returned.push(Arc::clone(batch));
         }
     }
@@ -168,18 +243,48 @@ impl GroupReader {
         state.group.as_ref().map_or(0, Group::lag)
     }
 
-    /// Leaves the group. Stops waiting when `wait` is over; the member leaves in the background
-    /// then.
-    pub(crate) fn close(&self, wait: Wait, executor: &Executor) {
-        let Some(group) = self.state.lock().group.take() else {
+    pub(crate) fn enable_notices(&self) -> Result<(), Failure> {
+        let state = &mut *self.state.lock();
+        let group = state
+            .group
+            .as_mut()
+            .ok_or_else(|| Failure::closed("consumer"))?;
+        state.notices.get_or_insert_with(|| group.notices());
+        Ok(())
+    }
+
+    /// The group's order, and the partitions that this member owns.
+    pub(crate) fn assignment(&self) -> Result<serde_json::Value, Failure> {
+        let state = self.state.lock();
+        let group = state
+            .group
+            .as_ref()
+            .ok_or_else(|| Failure::closed("consumer"))?;
+        let owned = group.assignment().into_iter().map(|((topic, partition), offset)| {
+            json!({"topic": *topic, "partition": partition.get(), "offset": offset.get()})
+        });
+        let order = group.settings().order.to_string();
+        Ok(json!({"order": order, "partitions": owned.collect::<Vec<_>>()}))
+    }
+
+    /// Closes the member; with `leave`, one with a name gives its partitions back too. Stops waiting
+    /// when `wait` is over; the member leaves in the background then.
+    pub(crate) fn close(&self, leave: bool, wait: Wait, executor: &Executor) {
+        let mut state = self.state.lock();
+        state.notices = None;
+        let Some(group) = state.group.take() else {
             return;
         };
+        drop(state);
         let wait = match executor.is_library_thread() {
             true => Wait::Try,
             false => wait,
         };
         let closing = async {
-            group.close().await;
+            match leave {
+                true => group.leave().await,
+                false => group.close().await,
+            }
             Ok::<_, Failure>(())
         };
         let _in_time = executor

@@ -1,16 +1,20 @@
 //! Handles: numbers that C stores in pointer variables. They are looked up in a table, never
 //! dereferenced.
 //!
-//! Invariant: a handle names the same object until it is removed, and nothing afterwards.
+//! Invariant: a handle names the same object until it is removed, and nothing afterwards. In
+//! a forked child, the handles of its parent name nothing, except for sets of options.
 
 use std::sync::Arc;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use parking_lot::RwLock;
 use quorate::ErrorCode;
 
 use crate::failure::Failure;
+use crate::fork;
 
 /// The kind of object that a handle names. The values are odd, because aligned addresses are even.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,15 +25,17 @@ pub(crate) enum Kind {
     Producer = 5,
     Consumer = 7,
     Batch = 9,
+    Table = 11,
 }
 
 impl Kind {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Config,
         Self::Client,
         Self::Producer,
         Self::Consumer,
         Self::Batch,
+        Self::Table,
     ];
 
     fn name(self) -> &'static str {
@@ -39,6 +45,7 @@ impl Kind {
             Self::Producer => "producer",
             Self::Consumer => "consumer",
             Self::Batch => "batch",
+            Self::Table => "table",
         }
     }
 }
@@ -56,7 +63,12 @@ pub(crate) struct Table<C, T> {
     _c_type: std::marker::PhantomData<fn(C)>,
 }
 
-struct Slot<T>(RwLock<SlotState<T>>);
+struct Slot<T> {
+    state: RwLock<SlotState<T>>,
+    /// The process that has filled the slot. Outside the lock, which a thread of a parent may have
+    /// held during the fork.
+    fork_depth: AtomicUsize,
+}
 
 struct SlotState<T> {
     generation: usize,
@@ -84,6 +96,8 @@ impl<C, T> Table<C, T> {
 
     /// Stores an object and returns its handle.
     pub(crate) fn insert(&self, object: T) -> Result<*mut C, Failure> {
+        // Dropped before `object`, whose client may have to end its thread.
+        let _no_fork = fork::postpone();
         let index = self.free_index().ok_or_else(|| {
             let name = self.kind.name();
             let max = CHUNK * CHUNKS;
@@ -92,7 +106,8 @@ impl<C, T> Table<C, T> {
             Failure::new(ErrorCode::OVERLOADED, text)
         })?;
         let slot = self.slot(index).ok_or_else(|| self.unknown())?;
-        let mut entry = slot.0.write();
+        let mut entry = slot.state.write();
+        slot.fork_depth.store(fork::depth(), Ordering::Relaxed);
         entry.object = Some(Arc::new(object));
         let place = index << KIND_BITS | usize::from(self.kind as u8);
         let address = entry.generation << (INDEX_BITS + KIND_BITS) | place;
@@ -103,7 +118,8 @@ impl<C, T> Table<C, T> {
     #[inline]
     pub(crate) fn get(&self, handle: *const C) -> Result<Arc<T>, Failure> {
         let (slot, generation) = self.find(handle)?;
-        let entry = slot.0.read();
+        let _no_fork = (self.kind == Kind::Config).then(fork::postpone);
+        let entry = slot.state.read();
         match &entry.object {
             Some(object) if entry.generation == generation => Ok(Arc::clone(object)),
             _ => Err(Failure::closed(self.kind.name())),
@@ -113,7 +129,8 @@ impl<C, T> Table<C, T> {
     /// Removes a handle. Threads that are using the object keep it alive until they are done.
     pub(crate) fn remove(&self, handle: *const C) -> Result<Arc<T>, Failure> {
         let (slot, generation) = self.find(handle)?;
-        let mut entry = slot.0.write();
+        let _no_fork = fork::postpone();
+        let mut entry = slot.state.write();
         if entry.generation != generation {
             return Err(Failure::closed(self.kind.name()));
         }
@@ -134,6 +151,9 @@ impl<C, T> Table<C, T> {
         }
         let index = address >> KIND_BITS & ((1 << INDEX_BITS) - 1);
         let slot = self.known_slot(index).ok_or_else(|| self.unknown())?;
+        if slot.fork_depth.load(Ordering::Relaxed) != fork::depth() && self.kind != Kind::Config {
+            return Err(Failure::forked(self.kind.name()));
+        }
         Ok((slot, address >> (INDEX_BITS + KIND_BITS)))
     }
 
@@ -183,7 +203,10 @@ impl<C, T> Table<C, T> {
                 generation: 1,
                 object: None,
             };
-            Slot(RwLock::new(entry))
+            Slot {
+                state: RwLock::new(entry),
+                fork_depth: AtomicUsize::new(fork::depth()),
+            }
         };
         let chunk = self.chunks.get(index / CHUNK)?;
         let chunk = chunk.get_or_init(|| std::iter::repeat_with(empty).take(CHUNK).collect());

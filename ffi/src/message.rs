@@ -24,6 +24,10 @@ const HEADERS_INLINE: usize = 16;
 const STRUCT_BYTES_MAX: usize = 1024;
 /// The size of the structure in version 0.1.0.
 const FIRST_STRUCT_BYTES: usize = offset_of!(quorate_message_t, expires_at_us);
+/// The size of the structure in version 0.2.0.
+const SECOND_STRUCT_BYTES: usize = offset_of!(quorate_message_t, deliver_at_us);
+/// The header that `Message::deliver_at` sets.
+const DELIVER_AT_HEADER: &str = "quorate-deliver-at";
 /// The header that `Message::expires_at` sets.
 const EXPIRES_HEADER: &str = "quorate-expires";
 /// The most decimal digits of a `u64`.
@@ -62,7 +66,7 @@ pub(crate) unsafe fn read<T>(
         },
         timestamp_us: time(message.timestamp_us, "timestamp_us")?,
     };
-    if message.headers_len == 0 && message.expires_at_us == 0 {
+    if message.headers_len == 0 && message.expires_at_us | message.deliver_at_us == 0 {
         return use_it(&plain);
     }
     // SAFETY: as the caller promises.
@@ -142,12 +146,12 @@ pub(crate) fn owned(message: &MessageRef<'_>) -> Message {
 unsafe fn checked(message: *const quorate_message_t) -> Result<quorate_message_t, Failure> {
     // SAFETY: as the caller promises.
     let size = unsafe { struct_size(message) }?;
-    if size == FIRST_STRUCT_BYTES {
+    if size == FIRST_STRUCT_BYTES || size == SECOND_STRUCT_BYTES {
         // SAFETY: all fields are numbers or pointers, which may be 0.
         let mut copy: quorate_message_t = unsafe { std::mem::zeroed() };
         let (from, to) = (message.cast::<u8>(), (&raw mut copy).cast::<u8>());
         // SAFETY: both structures have at least this many bytes.
-        unsafe { from.copy_to_nonoverlapping(to, FIRST_STRUCT_BYTES) };
+        unsafe { from.copy_to_nonoverlapping(to, size) };
         return Ok(copy);
     }
     if size != size_of::<quorate_message_t>() {
@@ -278,10 +282,12 @@ unsafe fn with_headers<T>(
 ) -> Result<T, Failure> {
     // SAFETY: as the caller promises.
     let headers = unsafe { given_headers(message) }?;
-    let mut digits = [0; DIGITS_MAX];
-    let expires = time(message.expires_at_us, "expires_at_us")?;
-    let expires = expires.map(|micros| decimal(micros, &mut digits));
-    let len = headers.len() + usize::from(expires.is_some());
+    let (mut expires, mut due) = ([0; DIGITS_MAX], [0; DIGITS_MAX]);
+    let expires = time(message.expires_at_us, "expires_at_us")?.map(|at| decimal(at, &mut expires));
+    let due = time(message.deliver_at_us, "deliver_at_us")?.map(|at| decimal(at, &mut due));
+    let times = [(EXPIRES_HEADER, expires), (DELIVER_AT_HEADER, due)];
+    let times = || times.into_iter().filter(|(_, value)| value.is_some());
+    let len = headers.len() + times().count();
     let mut inline: [Header<'_>; HEADERS_INLINE] = [("", None); HEADERS_INLINE];
     let mut large = Vec::new();
     let slots = match inline.get_mut(..len) {
@@ -291,15 +297,23 @@ unsafe fn with_headers<T>(
             &mut large
         }
     };
-    for (slot, given) in slots.iter_mut().zip(headers) {
+    let mut free = slots.iter_mut();
+    for given in headers {
         // SAFETY: as the caller promises.
-        *slot = unsafe { header(given) }?;
+        let given = unsafe { header(given) }?;
+        // A field replaces its header, which a message may have from the record that it repeats.
+        if !times().any(|(name, _)| name == given.0)
+            && let Some(slot) = free.next()
+        {
+            *slot = given;
+        }
     }
-    if let Some(slot) = slots.get_mut(headers.len()) {
-        *slot = (EXPIRES_HEADER, expires);
+    for (time, slot) in times().zip(&mut free) {
+        *slot = time;
     }
+    let filled = len - free.len();
     use_it(&MessageRef {
-        headers: slots,
+        headers: slots.split_at(filled).0,
         ..*plain
     })
 }
@@ -338,6 +352,7 @@ mod tests {
             flags: 0,
             reserved: 0,
             expires_at_us: 0,
+            deliver_at_us: 0,
         }
     }
 
@@ -418,6 +433,10 @@ mod tests {
                 expires_at_us: -1,
                 ..empty()
             },
+            quorate_message_t {
+                deliver_at_us: -1,
+                ..empty()
+            },
         ] {
             assert_eq!(status(&message), QUORATE_E_INVALID_ARGUMENT);
         }
@@ -457,23 +476,36 @@ mod tests {
     }
 
     #[test]
-    fn expiry_is_read_only_if_the_structure_has_it() {
-        let expiry = |struct_size| {
+    fn times_are_read_only_if_the_structure_has_them() {
+        let earlier = quorate_header_t {
+            name: c"quorate-deliver-at".as_ptr(),
+            value: b"1".as_ptr().cast(),
+            value_len: 1,
+        };
+        let headers = |struct_size| {
             let message = quorate_message_t {
                 struct_size,
+                headers: &raw const earlier,
+                headers_len: 1,
                 expires_at_us: i64::MAX,
+                deliver_at_us: 7,
                 ..empty()
             };
-            let first = |read: &MessageRef<'_>| {
-                let header = read.headers.first();
-                Ok(header.map(|(_, value)| value.unwrap().to_vec()))
+            let text = |(name, value): &Header<'_>| {
+                format!("{name}={}", str::from_utf8(value.unwrap()).unwrap())
             };
-            // SAFETY: the structure is at least as large as it says, and has no pointers.
-            unsafe { read(&raw const message, first) }.unwrap()
+            let all = |read: &MessageRef<'_>| Ok(read.headers.iter().map(text).collect::<Vec<_>>());
+            // SAFETY: the structure is at least as large as it says, and its header is valid.
+            unsafe { read(&raw const message, all) }.unwrap()
         };
-        assert_eq!(expiry(FIRST_STRUCT_BYTES), None);
-        let digits = i64::MAX.to_string().into_bytes();
-        assert_eq!(expiry(size_of::<quorate_message_t>()), Some(digits));
+        let expires = &*format!("quorate-expires={}", i64::MAX);
+        assert_eq!(headers(FIRST_STRUCT_BYTES), ["quorate-deliver-at=1"]);
+        assert_eq!(
+            headers(SECOND_STRUCT_BYTES),
+            ["quorate-deliver-at=1", expires]
+        );
+        let size = size_of::<quorate_message_t>();
+        assert_eq!(headers(size), [expires, "quorate-deliver-at=7"]);
     }
 
     #[test]

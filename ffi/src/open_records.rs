@@ -2,6 +2,7 @@
 //!
 //! Invariant: each record gets one answer. One without an answer fails when this value is dropped.
 
+use std::fmt::Display;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Context;
@@ -18,12 +19,15 @@ use tokio_util::sync::CancellationToken;
 use crate::boundary::Wait;
 use crate::executor::Executor;
 use crate::failure::Failure;
+use crate::group_reader::Turn;
 
 /// The unanswered records of one batch, by their place in it. Fields are dropped in order, so the
 /// thread that serves them ends last.
 #[derive(Debug)]
 pub(crate) struct OpenRecords {
     records: Mutex<Vec<Option<GroupRecord>>>,
+    /// Dropped after the records.
+    _turn: Option<Turn>,
     /// Cancelled when the consumer or its client is closed.
     closed: CancellationToken,
     executor: Arc<Executor>,
@@ -32,11 +36,13 @@ pub(crate) struct OpenRecords {
 impl OpenRecords {
     pub(crate) fn new(
         records: Vec<GroupRecord>,
+        turn: Option<Turn>,
         closed: CancellationToken,
         executor: Arc<Executor>,
     ) -> Arc<Self> {
         Arc::new(Self {
             records: Mutex::new(records.into_iter().map(Some).collect()),
+            _turn: turn,
             closed,
             executor,
         })
@@ -70,6 +76,14 @@ impl OpenRecords {
         }
     }
 
+    /// Whether an answer for the record at `index` would count.
+    pub(crate) fn is_owned(&self, index: usize) -> Result<bool, Failure> {
+        self.refuse_if_closed()?;
+        let mut records = self.records.lock();
+        let record = open(&mut records, index)?.as_ref();
+        Ok(record.is_some_and(GroupRecord::is_owned))
+    }
+
     /// The program still works on the record at `index`.
     pub(crate) fn extend(&self, index: usize) -> Result<(), Failure> {
         self.refuse_if_closed()?;
@@ -85,21 +99,20 @@ impl OpenRecords {
         self.refuse_if_closed()?;
         let mut result = Ok(());
         for record in self.take_all() {
-            if record.is_owned() {
-                record.ack();
-            } else {
-                result = Err(lost(&record));
-            }
+            result = result.and(ack(record));
         }
         result
     }
 
-    /// Acknowledges all records without an answer, and waits until brokers have stored that.
-    pub(crate) fn ack_wait(&self, wait: Wait) -> Result<(), Failure> {
+    /// Acknowledges one record or all without an answer, and waits until brokers have stored that.
+    pub(crate) fn ack_wait(&self, index: Option<usize>, wait: Wait) -> Result<(), Failure> {
         self.refuse_if_closed()?;
         // Refused later, the call would drop the records without an answer.
         self.executor.refuse_in_callback()?;
-        let storing = ack_and_wait(self.take_all());
+        let storing = ack_and_wait(match index {
+            Some(index) => vec![self.take(index)?],
+            None => self.take_all(),
+        });
         let stored = self.executor.wait(wait, &self.closed, storing);
         stored.map_err(|failure| match failure.code() {
             ErrorCode::WAIT_TIMEOUT | ErrorCode::CLOSED => failure.with_unknown_outcome(
@@ -123,6 +136,15 @@ impl OpenRecords {
             }
             false => Ok(()),
         }
+    }
+}
+
+/// Fails if the acknowledgement comes too late to count.
+pub(crate) fn ack(record: GroupRecord) -> Result<(), Failure> {
+    let place = (Arc::clone(&record.topic), record.partition, record.offset);
+    match record.try_ack() {
+        true => Ok(()),
+        false => Err(lost(&format_args!("{}/{}@{}", place.0, place.1, place.2))),
     }
 }
 
@@ -166,9 +188,10 @@ pub(crate) fn no_record(index: usize, len: usize) -> Failure {
     Failure::invalid(format!("there is no record {index}; the batch has {len}"))
 }
 
-fn lost(record: &GroupRecord) -> Failure {
+fn lost(record: &impl Display) -> Failure {
     let text = format!(
-        "the partition of {record} was assigned to another member, which gets the record again"
+        "{record} is delivered again: its partition was assigned to another member, or \
+         group.handle_timeout_ms has passed"
     );
     Failure::new(ErrorCode::STALE_GENERATION, text)
 }

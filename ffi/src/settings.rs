@@ -85,7 +85,7 @@ pub(crate) fn acks_on_next(options: &[(String, String)]) -> Option<bool> {
 }
 
 /// Creates an empty set of options. Free it with `quorate_config_free`. Returns NULL only if 65,536
-/// sets are in use, or in a forked child.
+/// sets are in use.
 /// Does not block. Call it from any thread.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_config_new() -> *mut quorate_config_t {

@@ -124,7 +124,7 @@ pub const QUORATE_E_WOULD_BLOCK: quorate_status_t = -0x0804;
 pub const QUORATE_E_CLOSED: quorate_status_t = -0x0805;
 /// The call was cancelled.
 pub const QUORATE_E_CANCELLED: quorate_status_t = -0x0806;
-/// The process is a forked child.
+/// The handle belongs to the process from which this one was forked.
 pub const QUORATE_E_FORKED: quorate_status_t = -0x0807;
 /// The header and the library do not match.
 pub const QUORATE_E_ABI_MISMATCH: quorate_status_t = -0x0808;

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use crate::boundary::guard;
 use crate::failure::Failure;
+use crate::fork;
 
 static LENT: Mutex<BTreeMap<usize, CString>> = Mutex::new(BTreeMap::new());
 
@@ -18,6 +19,7 @@ pub(crate) fn lend(text: String) -> Result<*mut c_char, Failure> {
     let text = CString::new(text);
     let text = text.map_err(|_| Failure::invalid("the result contains a NUL character"))?;
     let pointer = text.as_ptr().cast_mut();
+    let _no_fork = fork::postpone();
     LENT.lock().insert(pointer.addr(), text);
     Ok(pointer)
 }
@@ -28,6 +30,7 @@ pub(crate) fn lend(text: String) -> Result<*mut c_char, Failure> {
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_string_free(text: *mut c_char) {
     let _freed = guard(|| {
+        let _no_fork = fork::postpone();
         LENT.lock().remove(&text.addr());
         Ok(())
     })

@@ -11,7 +11,7 @@ use crate::compilers::compilers;
 use crate::support;
 
 /// The source files, in the order of the header.
-const SOURCES: [&str; 16] = [
+const SOURCES: [&str; 18] = [
     "abi.rs",
     "status.rs",
     "failure.rs",
@@ -25,6 +25,8 @@ const SOURCES: [&str; 16] = [
     "group.rs",
     "batch.rs",
     "answers.rs",
+    "notices.rs",
+    "table.rs",
     "admin.rs",
     "group_admin.rs",
     "strings.rs",

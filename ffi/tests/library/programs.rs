@@ -44,6 +44,18 @@ fn group_gets_each_answer_of_its_members() {
 }
 
 #[test]
+fn jobs_have_reasons_delays_notices_and_tables() {
+    run_program("jobs", &SANITIZED);
+}
+
+#[test]
+fn cpp_group_answers_for_its_handler() {
+    let (broker, dir) = (TestBroker::new(), support::scratch());
+    let source = support::workspace().join("ffi/tests/library/programs/classes.cpp");
+    run(&mut broker.command(&compiler(Language::Cpp).build(&source, &SANITIZED, dir.path())));
+}
+
+#[test]
 fn patterns_expiry_deletion_and_positions_work() {
     run_program("topics", &SANITIZED);
 }
@@ -59,7 +71,7 @@ fn close_ends_calls_of_other_threads() {
 }
 
 #[test]
-fn calls_fail_in_forked_child_and_work_in_parent() {
+fn forked_child_connects_but_cannot_use_parents_handles() {
     run_program("forking", &[]);
 }
 

@@ -10,12 +10,18 @@ use library::group_admin::quorate_group_aside;
 use library::answers::quorate_batch_ack;
 use library::answers::quorate_batch_ack_at;
 use library::answers::quorate_batch_ack_wait;
+use library::answers::quorate_batch_ack_wait_at;
 use library::answers::quorate_batch_extend_at;
+use library::answers::quorate_batch_is_owned_at;
+use library::answers::quorate_batch_nack_because_at;
 use library::answers::quorate_batch_nack_at;
 use library::answers::quorate_batch_reject_at;
 use library::batch::quorate_batch_derived_id_at;
 use library::consumer::quorate_consumer_commit;
+use library::group::quorate_consumer_assignment;
 use library::group::quorate_group_join;
+use library::notices::quorate_batch_notice;
+use library::notices::quorate_consumer_enable_notices;
 use library::group_admin::quorate_group_delete;
 use library::group_admin::quorate_group_describe;
 use library::group_admin::quorate_group_list;
@@ -25,6 +31,7 @@ use library::group_admin::quorate_group_reset;
 use crate::TOPIC;
 use crate::admin::call_for_text;
 use crate::answers::is_ok;
+use crate::answers::text;
 use crate::given::Given;
 use crate::given::TextArgument;
 use crate::handles::HandleKind;
@@ -69,11 +76,25 @@ pub fn commit(given: &mut Given<'_>) {
     is_ok(quorate_consumer_commit(consumer, given.timeout()));
 }
 
+pub fn assignment(given: &mut Given<'_>) {
+    let consumer = choose(given, HandleKind::Consumer);
+    is_ok(quorate_consumer_enable_notices(consumer));
+    let mut json = null_mut();
+    // SAFETY: `json` is writable.
+    if is_ok(unsafe { quorate_consumer_assignment(consumer, &raw mut json) }) {
+        text(json);
+    }
+    handles().add(HandleKind::Text, json);
+}
+
 /// Answers all records of a batch, or one.
 pub fn answer(given: &mut Given<'_>) {
     let batch = choose(given, HandleKind::Batch);
     let index = given.one_of(&[0, 1, 2, usize::MAX]);
-    is_ok(match given.byte() % 7 {
+    assert!(quorate_batch_is_owned_at(batch, index) <= 1);
+    // Another thread may free the batch, so the notice is not read.
+    quorate_batch_notice(batch);
+    is_ok(match given.byte() % 9 {
         0 => quorate_batch_ack(batch),
         1 => quorate_batch_ack_at(batch, index),
         2 => quorate_batch_nack_at(batch, index, given.one_of(&[0, -1, 1, -2, i64::MAX])),
@@ -85,6 +106,12 @@ pub fn answer(given: &mut Given<'_>) {
             is_ok(unsafe { quorate_batch_topic_id_at(batch, index, id.as_mut_ptr()) });
             // SAFETY: as above.
             unsafe { quorate_batch_derived_id_at(batch, index, 1, id.as_mut_ptr()) }
+        }
+        7 => quorate_batch_ack_wait_at(batch, index, given.timeout()),
+        8 => {
+            let (why, delay) = (given.text(), given.one_of(&[0, -1, 1, -2, i64::MAX]));
+            // SAFETY: the text is NULL or NUL-terminated.
+            unsafe { quorate_batch_nack_because_at(batch, index, why.pointer(), delay) }
         }
         _ => {
             let why = given.text();

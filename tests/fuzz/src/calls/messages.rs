@@ -8,8 +8,8 @@ use library::abi::quorate_message_t;
 use crate::given::Given;
 
 const SIZE: usize = size_of::<quorate_message_t>();
-/// The size in version 0.1.0, without `expires_at_us`.
-const FIRST_SIZE: usize = SIZE - 8;
+/// The size in version 0.1.0, without `expires_at_us` and `deliver_at_us`.
+const FIRST_SIZE: usize = SIZE - 16;
 const WORD: usize = size_of::<usize>();
 /// The largest size that the library accepts for a message of a later version.
 const SIZE_MAX: usize = 1024;
@@ -45,6 +45,7 @@ impl Messages {
             SIZE_MAX,
             SIZE_MAX + 8,
             usize::MAX,
+            FIRST_SIZE + 8,
         ];
         let stride = given.one_of(&sizes);
         for at in 0..count {
@@ -90,6 +91,7 @@ impl Messages {
         let partition = given.one_of(&[0, 1, u32::MAX]);
         let flags = given.one_of(&[0, 1, 2, u32::MAX]);
         let expires_at_us = given.one_of(&[0, 1, usize::MAX, isize::MAX as usize]);
+        let deliver_at_us = given.one_of(&[0, 1, usize::MAX, isize::MAX as usize]);
         let pair = |low: u32, high: u32| low as usize | (high as usize) << 32;
         let message: [usize; SIZE / WORD] = [
             size,
@@ -103,6 +105,7 @@ impl Messages {
             pair(headers_len, partition),
             pair(flags, 0),
             expires_at_us,
+            deliver_at_us,
         ];
         self.words.extend(message);
     }

@@ -19,7 +19,16 @@ use library::consumer::quorate_consumer_seek;
 use library::consumer::quorate_get;
 use library::consumer::quorate_read;
 use library::consumer::quorate_subscribe;
+use library::group::quorate_consumer_leave;
+use library::group::quorate_consumer_next_independent;
 use library::strings::quorate_string_free;
+use library::table::quorate_table_changed;
+use library::table::quorate_table_close;
+use library::table::quorate_table_event_fd;
+use library::table::quorate_table_get;
+use library::table::quorate_table_len;
+use library::table::quorate_table_open;
+use library::table::quorate_table_records;
 use quorate_protocol::crc32c;
 
 use crate::Call;
@@ -34,7 +43,7 @@ use crate::handles::choose_answering;
 use crate::handles::handles;
 use crate::handles::limit;
 
-pub const CALLS: [Call; 16] = [
+pub const CALLS: [Call; 18] = [
     get,
     position,
     next,
@@ -51,6 +60,8 @@ pub const CALLS: [Call; 16] = [
     groups::join,
     groups::commit,
     advance,
+    groups::assignment,
+    table,
 ];
 
 fn subscribe(given: &mut Given<'_>) {
@@ -80,10 +91,39 @@ fn next(given: &mut Given<'_>) {
         0xFF => null_mut(),
         _ => &raw mut batch,
     };
-    // SAFETY: `out` is NULL or writable.
-    let taken = is_ok(unsafe { quorate_consumer_next(consumer, max, timeout, out) });
+    let taken = is_ok(match max == 1 && given.byte() % 2 == 1 {
+        // SAFETY: `out` is NULL or writable.
+        true => unsafe { quorate_consumer_next_independent(consumer, timeout, out) },
+        // SAFETY: as above.
+        false => unsafe { quorate_consumer_next(consumer, max, timeout, out) },
+    });
     assert_eq!(taken, !batch.is_null());
     keep(batch, max);
+}
+
+/// Opens a table, and uses it before and after it is closed. Without a table, any handle is used.
+fn table(given: &mut Given<'_>) {
+    let (client, topic, key) = (choose_answering(given), given.topic(), given.text());
+    let mut table = null_mut();
+    // SAFETY: the topic is NULL or NUL-terminated, `table` is writable.
+    if !is_ok(unsafe { quorate_table_open(client, topic.pointer(), 1000, &raw mut table) }) {
+        // Not a number of the input, which might be the table of the other thread.
+        table = client.cast();
+    }
+    for _ in 0..2 {
+        let (mut one, mut all) = (null_mut(), null_mut());
+        let len = key.bytes().len();
+        // SAFETY: the key is NULL or has this length, `one` is writable.
+        is_ok(unsafe { quorate_table_get(table, key.pointer().cast(), len, &raw mut one) });
+        keep(one, 1);
+        // SAFETY: `all` is writable.
+        is_ok(unsafe { quorate_table_records(table, &raw mut all) });
+        keep(all, usize::MAX);
+        quorate_table_len(table);
+        assert!(quorate_table_event_fd(table) >= -1);
+        is_ok(quorate_table_changed(table, given.one_of(&[0, 1, -2])));
+        is_ok(quorate_table_close(table));
+    }
 }
 
 /// Checks every record of a batch, then makes its handle available to later calls.
@@ -178,7 +218,11 @@ fn advance(given: &mut Given<'_>) {
 fn close(given: &mut Given<'_>) {
     let consumer = choose(given, HandleKind::Consumer);
     let timeout = limit(given, HandleKind::Consumer, consumer);
-    if is_ok(quorate_consumer_close(consumer, timeout)) {
+    let closed = match given.one_of(&[false, true]) {
+        true => quorate_consumer_leave(consumer, timeout),
+        false => quorate_consumer_close(consumer, timeout),
+    };
+    if is_ok(closed) {
         handles().note_closed(consumer);
     }
 }

@@ -1,0 +1,81 @@
+//! Notices about the partitions that a member of a consumer group gets and loses.
+
+use std::ffi::CString;
+use std::ptr::null;
+
+use quorate::PartitionChange;
+use quorate::PartitionNotice;
+
+use crate::abi::QUORATE_PARTITION_ASSIGNED;
+use crate::abi::QUORATE_PARTITION_LOST;
+use crate::abi::QUORATE_PARTITION_REVOKED;
+use crate::abi::quorate_batch_t;
+use crate::abi::quorate_consumer_t;
+use crate::abi::quorate_notice_t;
+use crate::abi::quorate_status_t;
+use crate::batch::BATCHES;
+use crate::boundary;
+use crate::consumer::CONSUMERS;
+use crate::group_reader::Turn;
+
+/// A notice that the program has. Dropping it confirms it, and then lets the next one come.
+pub(crate) struct OpenNotice {
+    view: quorate_notice_t,
+    _topic: CString,
+    _notice: PartitionNotice,
+    _turn: Turn,
+}
+
+impl OpenNotice {
+    pub(crate) fn new(notice: PartitionNotice, turn: Turn) -> Self {
+        // The name of a topic has no NUL.
+        let topic = CString::new(notice.topic.as_bytes()).unwrap_or_default();
+        let view = quorate_notice_t {
+            topic: topic.as_ptr(),
+            partition: notice.partition.get(),
+            change: match notice.change {
+                PartitionChange::Assigned => QUORATE_PARTITION_ASSIGNED,
+                PartitionChange::Revoked => QUORATE_PARTITION_REVOKED,
+                _ => QUORATE_PARTITION_LOST,
+            },
+        };
+        Self {
+            view,
+            _topic: topic,
+            _notice: notice,
+            _turn: turn,
+        }
+    }
+}
+
+/// Lets a member of a consumer group tell the program which partitions it gets and loses: besides
+/// records, `quorate_consumer_next` then returns batches that have no records but a notice; see
+/// `quorate_batch_notice`. Call it before the first records are taken. A work queue has no notices.
+/// Does not block. Call it from any thread.
+///
+/// Errors: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_consumer_enable_notices(
+    consumer: *mut quorate_consumer_t,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        let consumer = CONSUMERS.get(consumer)?;
+        consumer.member()?.enable_notices()?;
+        consumer.update_event_fd();
+        Ok(())
+    })
+}
+
+/// Returns the notice of a batch, or NULL if it has none. It is valid until `quorate_batch_free`,
+/// which confirms it. Until then, no record of an assigned partition is delivered, so the program
+/// can load its state; a revoked partition is not given back, so the program can commit; and no
+/// other notice comes. The group waits for that at most "group.session_timeout_ms".
+/// Does not block. Use a batch from one thread at a time.
+#[unsafe(no_mangle)]
+pub extern "C" fn quorate_batch_notice(batch: *const quorate_batch_t) -> *const quorate_notice_t {
+    let found = boundary::guard(|| {
+        let batch = BATCHES.get(batch)?;
+        Ok(batch.notice().map(|notice| &raw const notice.view))
+    });
+    found.ok().flatten().unwrap_or(null())
+}
