@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import signal
 import subprocess
 import sys
@@ -40,6 +41,51 @@ def test_script_publishes_and_reads(topic: str) -> None:
     producer.close()
     with pytest.raises(quorate.ClosedError):
         client.publish(topic, "a")
+
+
+@pytest.mark.parametrize(
+    "name", ["Client", "Producer", "Subscription", "Group", "GroupRecord", "Table", "Admin"]
+)
+def test_both_faces_have_the_same_methods(name: str) -> None:
+    def described(kind: type) -> dict[str, object]:
+        return {
+            name: [(one.name, one.kind, one.default) for one in parameters(member)]
+            for name, member in inspect.getmembers(kind)
+            if not name.startswith("_")
+        }
+
+    def parameters(member: object) -> list[inspect.Parameter]:
+        found = inspect.signature(member).parameters if inspect.isfunction(member) else {}
+        return [one for one in found.values() if one.name != "self"]
+
+    asynchronous = getattr(quorate._admin if name == "Admin" else quorate, name)
+    ours, theirs = described(getattr(blocking, name)), described(asynchronous)
+    # The asynchronous objects get these when they are created.
+    for attribute in {"topic", "topics", "name"} & ours.keys() - theirs.keys():
+        del ours[attribute]
+    assert ours == theirs
+
+
+def test_lag_flush_batches_and_timeouts(topic: str) -> None:
+    with blocking.Client() as client, client.producer(topic) as producer:
+        subscription = client.subscribe(topic)
+        for timeout in (0, 0.01, -1):
+            with pytest.raises(quorate.TimeoutError):
+                subscription.next(timeout=timeout)
+        producer.send_many(list("abcdef"))
+        producer.drain()
+        producer.flush()
+        assert (producer.topic, producer.in_flight) == (topic, 0)
+        assert next(subscription).text() == "a"
+        assert subscription.lag == 5
+        assert [record.text() for record in next(subscription.batches(2))] == ["b", "c"]
+        subscription.close()
+        with client.group(topic, [topic]) as group:
+            jobs = next(batches := group.batches(4))
+            assert [job.ack() for job in jobs] == [True] * 4
+            assert (group.lag, group.assignment) == (2, {(topic, 0): 4})
+            group.stop()
+            assert (group.next(), list(batches)) == (None, [])
 
 
 def test_generator_may_use_the_client(topic: str) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import multiprocessing
 import os
 import pickle
 import signal
@@ -11,7 +10,6 @@ import socket
 import subprocess
 import sys
 import time
-from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
@@ -188,38 +186,6 @@ asyncio.run(main())
 """
     ended = _run(program)
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "0\n", "")
-
-
-def _use_in_child(client: quorate.Client, topic: str, answers: Connection) -> None:
-    for call in (client.publish(topic, "a"), _publish_with_own_client(topic)):
-        try:
-            asyncio.run(call)
-        except quorate.ForkedError as error:
-            answers.send(str(error))
-
-
-async def _publish_with_own_client(topic: str) -> None:
-    async with quorate.Client() as client:
-        await client.publish(topic, "a")
-
-
-def test_forked_child_is_told_to_connect_after_the_fork(topic: str) -> None:
-    async def main() -> list[str]:
-        async with quorate.Client() as client:
-            ours, theirs = multiprocessing.Pipe()
-            context = multiprocessing.get_context("fork")
-            child = context.Process(target=_use_in_child, args=(client, topic, theirs))
-            child.start()
-            theirs.close()
-            texts = [ours.recv(), ours.recv()]
-            child.join()
-            assert child.exitcode == 0
-            # The parent is not affected.
-            assert (await client.publish(topic, "a")).offset == 0
-            return texts
-
-    for text in asyncio.run(main()):
-        assert "connect after the fork" in text
 
 
 def test_cancelled_connect_leaves_nothing_open(cluster: Cluster) -> None:

@@ -97,7 +97,7 @@ def test_each_seat_is_reserved_once(topic: str) -> None:
 def test_program_continues_where_it_stopped(topic: str, tmp_path: Path) -> None:
     position = str(tmp_path / "position")
     with quorate.blocking.Client() as client:
-        client.producer(topic).send_many("ab")
+        client.producer(topic).send_many(["a", "b"])
         assert _run("resume.py", topic, position) == ["0: a", "1: b"]
         assert _run("resume.py", topic, position) == []
         client.publish(topic, "c")

@@ -127,9 +127,8 @@ def test_run_keeps_the_order_of_each_partition(
             async with client.group(topic, [topic], retry_backoff_ms=10) as group:
                 working = asyncio.ensure_future(group.run(handle, parallel=4))
                 published = 0
-                # The members share the partitions about a second after they have joined.
                 async with client.producer(topic) as producer:
-                    while not all_at_once:
+                    while not all_at_once or published < 3:
                         await producer.send_many(
                             quorate.Message(b"", partition=partition) for partition in range(4)
                         )
@@ -182,8 +181,7 @@ def test_work_queue_runs_handlers_at_once(
                 if len(handled) == 11:
                     group.stop()
 
-            options = {"order": order, "retry_backoff_ms": "10"}
-            async with client.group(topic, [topic], **options) as group:
+            async with client.group(topic, [topic], order=order, retry_backoff_ms=10) as group:
                 await asyncio.wait_for(group.run(handle, parallel=3), 30)
             assert sorted(map(int, handled)) == [0, 1, 2, 4, 5, 6, 7, 8, 9, 10, 11]
             (partition,) = (await client.admin.describe_group(topic))["partitions"]
@@ -249,13 +247,12 @@ def test_deleted_group_ends_its_members(topic: str) -> None:
     asyncio.run(main())
 
 
-def test_stop_ends_members_that_are_joining(topic: str) -> None:
+def test_stop_ends_idle_handlers(topic: str) -> None:
     async def main() -> None:
         async with quorate.Client() as client:
             await _publish(client, topic, 0)
             async with client.group(topic, [topic]) as group:
                 running = asyncio.ensure_future(group.run(print, parallel=3))
-                # After this answer, `run` lets the other members join.
                 await client.admin.describe_group(topic)
                 group.stop()
                 await asyncio.wait_for(running, 20)

@@ -74,6 +74,7 @@ def test_functions_have_the_types_of_the_header() -> None:
         ("message", _abi.Message),
         ("delivery", _abi.Delivery),
         ("record", _abi.Record),
+        ("notice", _abi.Notice),
     ],
 )
 def test_structures_have_the_fields_of_the_header(

@@ -28,18 +28,22 @@ from quorate._errors import (
     UnknownGroupError,
     UnknownTopicError,
 )
-from quorate._group import Group, GroupRecord, Reject
+from quorate._group import Group
+from quorate._group_record import GroupRecord, PartitionNotice
+from quorate._handlers import Reject
 from quorate._library import version
 from quorate._message import Message, message_id
 from quorate._position import SubscriptionPosition
 from quorate._producer import CloseReport, Producer
 from quorate._records import Receipt, Record
 from quorate._subscription import Page, Read, Subscription
+from quorate._table import Table
 
 __version__ = version()
 
 # Messages and tracebacks show the names that programs use.
-for _public in (Error, *Error.__subclasses__(), Client, Group, GroupRecord, Producer, Subscription):
+_CLASSES = (Client, Group, GroupRecord, Producer, Subscription, Table)
+for _public in (Error, *Error.__subclasses__(), *_CLASSES):
     _public.__module__ = __name__
 
 __all__ = [
@@ -60,6 +64,7 @@ __all__ = [
     "MessageTooLargeError",
     "OffsetOutOfRangeError",
     "Page",
+    "PartitionNotice",
     "PreconditionFailedError",
     "Producer",
     "Read",
@@ -68,6 +73,7 @@ __all__ = [
     "Reject",
     "Subscription",
     "SubscriptionPosition",
+    "Table",
     "TimeoutError",
     "UnknownGroupError",
     "UnknownTopicError",

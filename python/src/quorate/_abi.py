@@ -25,6 +25,7 @@ ABI_VERSION = 0
 OK = 0
 END = 1
 E_INVALID_ARGUMENT = -0x0408
+E_WAIT_TIMEOUT = -0x0809
 E_WOULD_BLOCK = -0x0804
 E_CLOSED = -0x0805
 E_FORKED = -0x0807
@@ -44,6 +45,10 @@ NO_MESSAGE = 2**64 - 1
 NO_OFFSET = 2
 MSG_HAS_PARTITION = 1
 RECORD_LATE = 1
+
+PARTITION_ASSIGNED = 1
+PARTITION_REVOKED = 2
+PARTITION_LOST = 3
 
 
 class Header(ctypes.Structure):
@@ -69,6 +74,7 @@ class Message(ctypes.Structure):
         ("flags", c_uint32),
         ("reserved", c_uint32),
         ("expires_at_us", c_int64),
+        ("deliver_at_us", c_int64),
     ]
 
 
@@ -113,6 +119,12 @@ class Record(ctypes.Structure):
     ]
 
 
+class Notice(ctypes.Structure):
+    """`quorate_notice_t`"""
+
+    _fields_ = [("topic", c_char_p), ("partition", c_uint32), ("change", c_uint32)]
+
+
 # The same structures for the module `struct`, which decodes arrays faster.
 DELIVERY_FORMAT = "=QQqQiIBBB5x"
 RECORD_FORMAT = "=12QqIII4x"
@@ -147,15 +159,25 @@ QUICK: dict[str, Signature] = {
     "quorate_producer_flush": (c_int32, [HANDLE, c_int32]),
     "quorate_producer_event_fd": (c_int32, [HANDLE]),
     "quorate_consumer_next": (c_int32, [HANDLE, c_size_t, c_int32, _OUT]),
+    "quorate_consumer_next_independent": (c_int32, [HANDLE, c_int32, _OUT]),
+    "quorate_consumer_enable_notices": (c_int32, [HANDLE]),
+    "quorate_consumer_assignment": (c_int32, [HANDLE, _TEXT_OUT]),
     "quorate_consumer_event_fd": (c_int32, [HANDLE]),
     "quorate_consumer_lag": (c_uint64, [HANDLE]),
     "quorate_batch_len": (c_size_t, [HANDLE]),
     "quorate_batch_at": (c_void_p, [HANDLE, c_size_t]),
     "quorate_batch_free": (None, [HANDLE]),
-    "quorate_batch_ack": (c_int32, [HANDLE]),
+    "quorate_batch_notice": (c_void_p, [HANDLE]),
+    "quorate_batch_is_owned_at": (c_uint8, [HANDLE, c_size_t]),
+    "quorate_batch_ack_at": (c_int32, [HANDLE, c_size_t]),
+    "quorate_batch_nack_because_at": (c_int32, [HANDLE, c_size_t, c_char_p, c_int64]),
     "quorate_batch_extend_at": (c_int32, [HANDLE, c_size_t]),
     "quorate_batch_nack_at": (c_int32, [HANDLE, c_size_t, c_int64]),
     "quorate_batch_reject_at": (c_int32, [HANDLE, c_size_t, c_char_p]),
+    "quorate_table_get": (c_int32, [HANDLE, c_void_p, c_size_t, _OUT]),
+    "quorate_table_len": (c_size_t, [HANDLE]),
+    "quorate_table_changed": (c_int32, [HANDLE, c_int32]),
+    "quorate_table_event_fd": (c_int32, [HANDLE]),
     "quorate_string_free": (None, [c_void_p]),
 }
 
@@ -186,7 +208,11 @@ WAITING: dict[str, Signature] = {
         c_int32,
         [HANDLE, c_char_p, POINTER(c_char_p), c_size_t, HANDLE, _OUT],
     ),
-    "quorate_batch_ack_wait": (c_int32, [HANDLE, c_int32]),
+    "quorate_batch_ack_wait_at": (c_int32, [HANDLE, c_size_t, c_int32]),
+    "quorate_consumer_leave": (c_int32, [HANDLE, c_int32]),
+    "quorate_table_open": (c_int32, [HANDLE, c_char_p, c_int32, _OUT]),
+    "quorate_table_records": (c_int32, [HANDLE, _OUT]),
+    "quorate_table_close": (c_int32, [HANDLE]),
     "quorate_topic_create": (c_int32, [HANDLE, c_char_p, HANDLE, c_int32]),
     "quorate_topic_alter": (c_int32, [HANDLE, c_char_p, HANDLE, c_int32, c_int32, _TEXT_OUT]),
     "quorate_topic_delete": (c_int32, [HANDLE, c_char_p, c_int32]),

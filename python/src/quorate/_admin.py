@@ -6,7 +6,8 @@ import ctypes
 import json
 from typing import TYPE_CHECKING, Any, Callable, TypeVar
 
-from quorate import _errors, _options
+from quorate import _arguments, _errors, _options
+from quorate._arguments import flag, optional_text, text
 from quorate._library import quick, waiting
 
 if TYPE_CHECKING:
@@ -43,7 +44,9 @@ class Admin:
 
         def create(client: int) -> bool:
             with _options.config(named) as config:
-                status = waiting.quorate_topic_create(client, topic.encode(), config.handle, -1)
+                status = waiting.quorate_topic_create(
+                    client, text(topic, "topic"), config.handle, -1
+                )
                 try:
                     _errors.check(status)
                 except _errors.AlreadyExistsError:
@@ -70,15 +73,17 @@ class Admin:
 
         def alter(client: int) -> Json:
             with _options.config(named) as config:
-                function, name = waiting.quorate_topic_alter, topic.encode()
-                return described(function, client, name, config.handle, int(dry_run))
+                function, name = waiting.quorate_topic_alter, text(topic, "topic")
+                return described(function, client, name, config.handle, flag(dry_run, "dry_run"))
 
         return await self._run(alter)
 
     async def delete_topic(self, topic: str) -> None:
         """Deletes a topic with all its records."""
         await self._run(
-            lambda client: _errors.check(waiting.quorate_topic_delete(client, topic.encode(), -1))
+            lambda client: _errors.check(
+                waiting.quorate_topic_delete(client, text(topic, "topic"), -1)
+            )
         )
 
     async def delete_records(
@@ -97,10 +102,14 @@ class Admin:
             partition: only this one.
             dry_run: only return what would be deleted.
         """
-        start = _options.position(before).encode()
-        place = -1 if partition is None else partition
+        start = text(_options.position(before), "before")
+        place = -1
+        if partition is not None:
+            place = _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
         function = waiting.quorate_topic_delete_records
-        return await self._json(function, topic.encode(), start, place, int(dry_run))
+        return await self._json(
+            function, text(topic, "topic"), start, place, flag(dry_run, "dry_run")
+        )
 
     async def list_topics(self) -> list[Json]:
         """All topics."""
@@ -108,7 +117,7 @@ class Admin:
 
     async def describe_topic(self, topic: str) -> Json:
         """A topic, its settings and its partitions."""
-        return await self._json(waiting.quorate_topic_describe, topic.encode())
+        return await self._json(waiting.quorate_topic_describe, text(topic, "topic"))
 
     async def cluster_status(self) -> Json:
         """The brokers and their health."""
@@ -129,8 +138,8 @@ class Admin:
 
     async def list_aside(self, group: str, *, topic: str | None = None) -> Json:
         """Where the records are that a consumer group has set aside: the first 1,024."""
-        only = None if topic is None else topic.encode()
-        return await self._json(waiting.quorate_group_aside, group.encode(), only)
+        only = optional_text(topic, "topic")
+        return await self._json(waiting.quorate_group_aside, text(group, "group"), only)
 
     async def list_groups(self) -> list[Json]:
         """All consumer groups."""
@@ -138,7 +147,7 @@ class Admin:
 
     async def describe_group(self, group: str) -> Json:
         """The members of a consumer group, and its position in each partition."""
-        return await self._json(waiting.quorate_group_describe, group.encode())
+        return await self._json(waiting.quorate_group_describe, text(group, "group"))
 
     async def reset_group(
         self,
@@ -156,23 +165,28 @@ class Admin:
             topic: move the positions of this topic only.
             dry_run: change nothing.
         """
-        only = None if topic is None else topic.encode()
-        start = _options.position(to).encode()
+        only = optional_text(topic, "topic")
+        start = text(_options.position(to), "to")
         return await self._json(
-            waiting.quorate_group_reset, group.encode(), only, start, int(dry_run)
+            waiting.quorate_group_reset, text(group, "group"), only, start, flag(dry_run, "dry_run")
         )
 
     async def redrive_group(
         self, group: str, *, topic: str | None = None, dry_run: bool = False
     ) -> int:
         """Delivers the records again that a consumer group has set aside. Returns their number."""
-        only = None if topic is None else topic.encode()
+        only = optional_text(topic, "topic")
 
         def redrive(client: int) -> int:
             count = ctypes.c_uint64()
             _errors.check(
                 waiting.quorate_group_redrive(
-                    client, group.encode(), only, int(dry_run), -1, ctypes.byref(count)
+                    client,
+                    text(group, "group"),
+                    only,
+                    flag(dry_run, "dry_run"),
+                    -1,
+                    ctypes.byref(count),
                 )
             )
             return count.value
@@ -182,7 +196,9 @@ class Admin:
     async def delete_group(self, group: str) -> None:
         """Deletes a consumer group and its positions. Its members end."""
         await self._run(
-            lambda client: _errors.check(waiting.quorate_group_delete(client, group.encode(), -1))
+            lambda client: _errors.check(
+                waiting.quorate_group_delete(client, text(group, "group"), -1)
+            )
         )
 
     async def _configure_group(
@@ -192,7 +208,7 @@ class Admin:
 
         def configure(client: int) -> Json:
             with _options.config(named) as config:
-                return described(function, client, group.encode(), config.handle)
+                return described(function, client, text(group, "group"), config.handle)
 
         return await self._run(configure)
 
@@ -206,11 +222,16 @@ class Admin:
 
 
 def described(function: Any, *arguments: object) -> Json:
-    """Calls a function of the library that returns JSON."""
-    text = ctypes.c_void_p()
-    _errors.check(function(*arguments, -1, ctypes.byref(text)))
+    """Calls a function of the library that waits for a broker and returns JSON."""
+    return taken_json(function, *arguments, -1)
+
+
+def taken_json(function: Any, *arguments: object) -> Json:
+    """Calls a function of the library that returns JSON in its last argument."""
+    lent = ctypes.c_void_p()
+    _errors.check(function(*arguments, ctypes.byref(lent)))
     try:
-        described: Json = json.loads(ctypes.string_at(text))
+        described: Json = json.loads(ctypes.string_at(lent))
         return described
     finally:
-        quick.quorate_string_free(text)
+        quick.quorate_string_free(lent)

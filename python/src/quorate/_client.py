@@ -4,25 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import warnings
 import weakref
 from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
-from typing import Literal
+from typing import Any, Literal
 
-from quorate import _abi, _errors, _options
+from quorate import _abi, _arguments, _errors, _options
 from quorate._admin import Admin, Json, described
-from quorate._group import Group
-from quorate._library import quick, waiting
-from quorate._message import Columns, Data, Headers, Id, Message, Packed, encode
-from quorate._opened import CLOSE_SECONDS, INTERRUPTED_SECONDS, Opened, release, warn_unclosed
+from quorate._arguments import Duration
+from quorate._group import Group, Listener
+from quorate._library import waiting
+from quorate._message import Columns, Data, Headers, Id, Message, Packed, as_bytes, encode
+from quorate._opened import CLOSE_SECONDS, INTERRUPTED_SECONDS, Opened
 from quorate._options import Position, Value
 from quorate._producer import Producer
-from quorate._records import Receipt, Record, decode, receipt
+from quorate._records import Receipt, Record, receipt, taken_records
 from quorate._subscription import Read, Subscription
+from quorate._table import Table
 from quorate._workers import Workers
 
 _IDENTITY = ("servers", "ca_file", "cert_file", "key_file")
+# The default of `expect_newest`, which tells a caller's None from no argument.
+_NO_CONDITION: Any = ...
 
 
 class Client(Opened):
@@ -104,34 +109,31 @@ class Client(Opened):
         partition: int | None = None,
         timestamp: datetime | None = None,
         expires_at: datetime | None = None,
+        delay: Duration | None = None,
+        deliver_at: datetime | None = None,
         expect_end: int | None = None,
-        expect_newest: int | Literal["none"] | None = None,
+        expect_newest: int | Literal["none"] | None = _NO_CONDITION,
     ) -> Receipt:
         """Publishes one message and waits for its receipt. For many, a producer is much faster.
 
         The arguments are those of `Producer.send`. With `expect_end`, the message is stored at that
         offset or not at all: then it raises `PreconditionFailedError`. With `expect_newest`, it is
         stored only if the newest message of its key has that offset, or if the key has none:
-        `"none"`.
+        `"none"`. Unlike in Rust, None is no condition, and gives a warning.
         """
+        name = _arguments.text(topic, "topic")
+        function, condition = _condition(expect_end, expect_newest)
+        times = timestamp, expires_at, delay, deliver_at
         columns = Columns([], [], [])
-        columns.add(encode(Message(value, key, headers, id, partition, timestamp, expires_at)))
+        columns.add(encode(Message(value, key, headers, id, partition, *times)))
         message = Packed(columns)
         await self._ensure_open()
         client = self._check()
 
         def publish() -> Receipt:
             report = _abi.Delivery()
-            place = client, topic.encode(), message.address(0)
             out = ctypes.byref(report)
-            if expect_newest is not None:
-                newest = _abi.NO_MESSAGE if expect_newest == "none" else expect_newest
-                status = waiting.quorate_publish_after(*place, newest, -1, out)
-            elif expect_end is None:
-                status = waiting.quorate_publish(*place, -1, out)
-            else:
-                status = waiting.quorate_publish_at(*place, expect_end, -1, out)
-            _errors.check(status)
+            _errors.check(function(client, name, message.address(0), *condition, -1, out))
             return receipt(
                 topic,
                 report.partition,
@@ -149,21 +151,20 @@ class Client(Opened):
 
         Takes into account everything that was acknowledged before the call.
         """
+        name, wanted = _arguments.text(topic, "topic"), as_bytes(key, "key")
         await self._ensure_open()
-        client, name = self._check(), topic.encode()
-        wanted = key.encode() if isinstance(key, str) else bytes(key)
+        client = self._check()
+        found = await self._workers.run(
+            lambda: taken_records(waiting.quorate_get, client, name, wanted, len(wanted), -1)
+        )
+        return found[0] if found else None
 
-        def get() -> Record | None:
-            batch = ctypes.c_void_p()
-            out = ctypes.byref(batch)
-            _errors.check(waiting.quorate_get(client, name, wanted, len(wanted), -1, out))
-            try:
-                records = decode(batch.value or 0)
-            finally:
-                quick.quorate_batch_free(batch)
-            return records[0] if records else None
+    def table(self, topic: str) -> Table:
+        """The newest record of every key of a compacted topic: `await client.table("prices")`.
 
-        return await self._workers.run(get)
+        The memory grows with the number of keys.
+        """
+        return Table(self, topic)
 
     def subscribe(
         self,
@@ -211,17 +212,27 @@ class Client(Opened):
         options = {"partition": partition, "limit": limit, "cursor": cursor}
         return Read(self, topic, _range("read", start, until, options))
 
-    def group(self, name: str, topics: Sequence[str], **options: Value | None) -> Group:
+    def group(
+        self,
+        name: str,
+        topics: Sequence[str],
+        *,
+        on_assigned: Listener | None = None,
+        on_revoked: Listener | None = None,
+        **options: Value | None,
+    ) -> Group:
         """A member of a consumer group: `async with client.group("billing", ["orders"]) as group`.
 
         Args:
             name: the group. The first member creates it.
             topics: their names; `*` stands for any characters.
+            on_assigned: called with a `PartitionNotice` before the first record of a partition.
+            on_revoked: called before a partition goes to another member, or after it was lost.
+                Both are called while the program asks for records, and never in a work queue.
             options: those of the section `group`, such as `order="none"` for a work queue.
         """
-        if isinstance(topics, str):
-            raise TypeError("topics must be a list of names, not str")
-        return Group(self, name, topics, _options.of_section("group", options))
+        named = _options.of_section("group", options)
+        return Group(self, name, topics, named, (on_assigned, on_revoked))
 
     async def events(self) -> AsyncIterator[Json]:
         """What the client did or noticed by itself, for logs: `async for event in client.events()`.
@@ -244,6 +255,10 @@ class Client(Opened):
                 return
             yield event
 
+    def _blame(self, error: BaseException) -> None:
+        for child in list(self._children):
+            child._blame(error)
+
     async def _leave(self, *, interrupted: bool) -> None:
         await self.close(INTERRUPTED_SECONDS if interrupted else CLOSE_SECONDS)
 
@@ -253,7 +268,8 @@ class Client(Opened):
         Waits at most `timeout` seconds for the receipts of messages that were sent. Closing again
         does nothing.
         """
-        if self._handle is None:
+        _arguments.time_limit(timeout)
+        if self._handle is None or self._is_inherited():
             self._closed = True
             return
         handle = self._check()
@@ -270,10 +286,30 @@ class Client(Opened):
         await asyncio.shield(self._workers.run(lambda: _close(handle), urgent=True))
 
     def __del__(self) -> None:
-        handle = getattr(self, "_handle", None)
-        if handle is not None:
-            warn_unclosed(self)
-            release(lambda: _close(handle))
+        self._release_unclosed(_close)
+
+
+def _condition(end: int | None, newest: int | str | None) -> tuple[Any, tuple[int, ...]]:
+    """The library's function for a publish, and its argument for the condition."""
+    if newest is None and end is None:
+        warnings.warn(
+            'expect_newest=None stores the message whatever its key has; write "none" for a key '
+            "without a message, or leave the argument out",
+            stacklevel=3,
+        )
+    if newest is None or newest is _NO_CONDITION:
+        if end is None:
+            return waiting.quorate_publish, ()
+        end = _arguments.integer(end, "expect_end", 0, _arguments.OFFSET_MAX)
+        return waiting.quorate_publish_at, (end,)
+    if end is not None:
+        raise ValueError("a message has expect_end or expect_newest, not both")
+    if not isinstance(newest, str):
+        newest = _arguments.integer(newest, "expect_newest", 0, _arguments.OFFSET_MAX)
+        return waiting.quorate_publish_after, (newest,)
+    if newest != "none":
+        raise ValueError(f'expect_newest is {newest!r}; it must be an offset or "none"')
+    return waiting.quorate_publish_after, (_abi.NO_MESSAGE,)
 
 
 def _range(

@@ -57,11 +57,11 @@ class ConnectError(Error, ConnectionError):
 
 
 class ClosedError(Error):
-    """The client, producer, subscription or group is closed."""
+    """The client, producer, subscription, group or table is closed."""
 
 
 class ForkedError(Error):
-    """The process was forked after the client had connected. Connect after the fork."""
+    """A forked child has used something that its parent had opened. Open a new client there."""
 
 
 class BufferFullError(Error):
@@ -186,7 +186,6 @@ def forked() -> Error:
     """The error of a forked child that uses what its parent has opened."""
     return error(
         _abi.E_FORKED,
-        "this process was forked after the client had connected",
-        help="connect after the fork, in a process whose parent has not connected, "
-        "or start processes with multiprocessing.get_context('spawn')",
+        "this was opened by the process from which this one was forked",
+        help="connect after the fork: each process needs a client of its own",
     )

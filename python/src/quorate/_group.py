@@ -4,154 +4,42 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import logging
-from collections.abc import Awaitable, Sequence
-from inspect import isawaitable
-from typing import TYPE_CHECKING, Callable, Union
+import sys
+import weakref
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Callable, Union
 
-from quorate import _abi, _errors, _options
+from quorate import _arguments, _errors, _handlers, _options
+from quorate._admin import Json, taken_json
+from quorate._arguments import Duration
 from quorate._consumer import Reader
+from quorate._group_record import GroupRecord, OpenBatch, PartitionNotice
+from quorate._handlers import logger
 from quorate._library import quick, waiting
-from quorate._opened import Opened, release, warn_unclosed
-from quorate._records import Record, decode
-from quorate._workers import Workers
+from quorate._opened import Opened
+from quorate._unanswered import give_back_if_skipped, record_of_failure
 
 if TYPE_CHECKING:
     from quorate._client import Client
 
-logger = logging.getLogger("quorate")
+Handler = Callable[[GroupRecord], Union[Awaitable[object], object]]
+Listener = Callable[[PartitionNotice], Union[Awaitable[object], object]]
 
-Handler = Callable[["GroupRecord"], Union[Awaitable[object], object]]
-
+# How many records `batches` takes at once, unless the program says otherwise.
+BATCH_RECORDS = 100
 # The library leaves a group within this time, or goes on in the background.
 _CLOSE_MS = 5000
 # After this many records without a pause, other tasks have their turn.
 _RECORDS_PER_TURN = 50
 
 
-class Reject(Exception):
-    """Raised by a handler of `Group.run`: the record can never be handled and is set aside."""
-
-
-class OpenRecord:
-    """The library's part of a record without an answer. Copies of the record share it."""
-
-    __slots__ = ("_batch",)
-
-    def __init__(self, batch: int) -> None:
-        self._batch: int | None = batch
-
-    @property
-    def is_answered(self) -> bool:
-        """Whether `take` was called."""
-        return self._batch is None
-
-    @property
-    def batch(self) -> int | None:
-        """The batch, unless `take` was called."""
-        return self._batch
-
-    def take(self) -> int | None:
-        """The batch, for the one answer. The caller frees it."""
-        batch, self._batch = self._batch, None
-        return batch
-
-    def give_back(self) -> None:
-        """Lets the group deliver the record again, if it has no answer."""
-        batch = self.take()
-        if batch is not None:
-            quick.quorate_batch_free(batch)
-
-    def __del__(self) -> None:
-        self.give_back()
-
-
-class GroupRecord(Record):
-    """A record of a consumer group, which the program has to answer.
-
-    Without an answer, the group delivers it again once the program has dropped it.
-    """
-
-    _open_record: OpenRecord
-    _workers: Workers
-
-    def ack(self) -> bool:
-        """The record is done.
-
-        Returns False if its partition was assigned to another member, which gets the record again.
-        """
-        return self._answer(lambda batch: quick.quorate_batch_ack(batch))
-
-    def nack(self, delay: float | None = None) -> bool:
-        """The record failed: the group delivers it again after `delay` seconds.
-
-        None: after the group's back-off. Later records of the partition wait, except in a work
-        queue. Returns as `ack` does.
-        """
-        milliseconds = -1 if delay is None else round(delay * 1000)
-        return self._answer(lambda batch: quick.quorate_batch_nack_at(batch, 0, milliseconds))
-
-    def reject(self, why: str = "") -> bool:
-        """The record can never be handled: the group sets it aside and goes on without it.
-
-        The broker logs `why`. Returns as `ack` does.
-        """
-        reason = why.replace("\0", " ").encode()
-        return self._answer(lambda batch: quick.quorate_batch_reject_at(batch, 0, reason))
-
-    def extend(self) -> bool:
-        """The program still works on the record: `group.handle_timeout_ms` begins anew.
-
-        Returns False if the record was answered, or another member gets it.
-        """
-        batch = self._open_record.batch
-        return batch is not None and quick.quorate_batch_extend_at(batch, 0) == 0
-
-    async def ack_wait(self) -> None:
-        """As `ack`, and waits until a majority of the brokers has stored it."""
-        batch = self._take()
-
-        def ack() -> None:
-            try:
-                _errors.check(waiting.quorate_batch_ack_wait(batch, -1))
-            finally:
-                quick.quorate_batch_free(batch)
-
-        await self._workers.run(ack)
-
-    @property
-    def is_answered(self) -> bool:
-        """Whether `ack`, `nack` or `reject` was called."""
-        return self._open_record.is_answered
-
-    def _take(self) -> int:
-        batch = self._open_record.take()
-        if batch is None:
-            raise _errors.error(
-                _abi.E_INVALID_ARGUMENT, f"the record {self.place} was answered before"
-            )
-        return batch
-
-    def _answer(self, answer: Callable[[int], int]) -> bool:
-        batch = self._take()
-        try:
-            status = answer(batch)
-            if status == _abi.E_STALE_GENERATION:
-                return False
-            _errors.check(status)
-            return True
-        finally:
-            quick.quorate_batch_free(batch)
-
-    def _share(self, other: GroupRecord) -> None:
-        """Makes this a copy of `other`, which is answered together with it."""
-        self._open_record, self._workers = other._open_record, other._workers
-
-
 class Group(Opened):
     """A member of a consumer group. `Client.group` creates it.
 
-    Iterate it with `async for` and answer each record, or pass a handler to `run`.
+    Iterate it with `async for` and answer each record, or pass a handler to `run`. An exception
+    that leaves `async with` counts as a failed attempt of the record that was being handled.
     """
 
     _what = "group"
@@ -162,110 +50,245 @@ class Group(Opened):
         name: str,
         topics: Sequence[str],
         options: dict[str, _options.Value],
+        listeners: tuple[Listener | None, Listener | None],
     ) -> None:
         super().__init__()
+        if isinstance(topics, (str, bytes)):
+            raise _arguments.wrong_type("topics", "a list of names", topics)
         self.name = name
         self.topics = tuple(topics)
         self._client = client
         self._options = options
+        self._on_assigned, self._on_revoked = listeners
+        self._check_listeners(awaited=True)
         self._reader: Reader | None = None
         self._taken = 0
         self._stopped = False
-        # The members that `run` has added.
-        self._others: list[Group] = []
+        # The batch that the program got last, until it asks for the next one.
+        self._latest: Callable[[], OpenBatch | None] | None = None
+        # A notice whose callback has not returned, for the next call that asks for records.
+        self._unfinished: OpenBatch | None = None
+        self._topic_check: asyncio.Future[None] | None = None
 
     def _name(self) -> str:
         return repr(self.name)
 
+    def _check_listeners(self, *, awaited: bool) -> None:
+        for what, listener in ("on_assigned", self._on_assigned), ("on_revoked", self._on_revoked):
+            if listener is not None:
+                _handlers.check(listener, what, awaited=awaited)
+
     async def _open(self) -> int:
+        name = _arguments.text(self.name, "name")
+        topics = [_arguments.text(topic, "a topic") for topic in self.topics]
         await self._client._ensure_open()
         client = self._client._check()
-        names = (ctypes.c_char_p * len(self.topics))(*(topic.encode() for topic in self.topics))
 
         def join() -> int:
-            handle = ctypes.c_void_p()
+            handle, names = ctypes.c_void_p(), (ctypes.c_char_p * len(topics))(*topics)
             with _options.config(self._options) as config:
                 _errors.check(
                     waiting.quorate_group_join(
-                        client,
-                        self.name.encode(),
-                        names,
-                        len(names),
-                        config.handle,
-                        ctypes.byref(handle),
+                        client, name, names, len(names), config.handle, ctypes.byref(handle)
                     )
                 )
+            if self._on_assigned is not None or self._on_revoked is not None:
+                _errors.check(quick.quorate_consumer_enable_notices(handle))
             return handle.value or 0
 
         handle = await self._client._workers.run(join, dispose=_close)
-        self._reader = Reader(handle)
+        self._reader = Reader(quick.quorate_consumer_event_fd(handle))
         if self._stopped:
             self._reader.close()
         self._client._children.add(self)
+        self._topic_check = asyncio.ensure_future(
+            _check_topics(self._client, self.name, self.topics)
+        )
         return handle
 
-    def __aiter__(self) -> Group:
-        return self
+    # Taking records
+
+    def __aiter__(self) -> AsyncIterator[GroupRecord]:
+        return _Iteration(self)
 
     async def __anext__(self) -> GroupRecord:
-        """The next record of any partition that this member owns.
+        record = await self.next()
+        if record is None:
+            raise StopAsyncIteration
+        return record
 
-        Ends after `stop` and `close`. Raises `GapError` where records are missing; iterate again to
-        go on.
+    async def next(self, timeout: Duration | None = None) -> GroupRecord | None:
+        """The next record of any partition that this member owns; None after `stop` and `close`.
+
+        Raises `TimeoutError` if none arrives within `timeout` seconds. Raises `GapError` where
+        records are missing; call it again to go on.
         """
+        # One at a time: after a failure, the later records of its partition have to wait.
+        batch = await self._records(1, _arguments.time_limit(timeout))
+        return None if batch is None else batch.records(GroupRecord)[0]
+
+    async def batches(self, max: int = BATCH_RECORDS) -> AsyncIterator[list[GroupRecord]]:
+        """Iterates lists of up to `max` records that have arrived.
+
+        Answer them before the loop goes on: one without an answer counts as failed then. A list
+        may have later records of a partition behind one that fails.
+        """
+        count = _arguments.count(max, "max")
+        while (batch := await self._records(count, None)) is not None:
+            yield batch.records(GroupRecord)
+            batch.free()
+
+    async def _records(self, count: int, timeout: float | None) -> OpenBatch | None:
+        """The next batch with records. Calls the callbacks for the notices before it."""
+        while (batch := await self._take(count, timeout)) is not None:
+            if batch.unanswered:
+                return batch
+            await self._notify(batch)
+        return None
+
+    async def _take(self, count: int | None, timeout: float | None) -> OpenBatch | None:
+        """Records or a notice. Without a count, one record that depends on no unanswered one."""
+        self._refuse_if_inherited()
+        self._latest = None
         if self._reader is None:
             await self._ensure_open()
             assert self._reader is not None
         self._taken += 1
         if self._taken % _RECORDS_PER_TURN == 0:
             await asyncio.sleep(0)
-        # One at a time: after a failure, the later records of its partition have to wait.
-        batch = await self._reader.next(1)
-        if batch is None:
-            raise StopAsyncIteration
-        record: GroupRecord = tuple.__new__(GroupRecord, decode(batch)[0])
-        record._open_record, record._workers = OpenRecord(batch), self._client._workers
-        return record
+        if self._reader.closed:
+            return None
+        if self._unfinished is not None:
+            batch, self._unfinished = self._unfinished, None
+            return batch
+        consumer = self._check()
+        if count is None:
+            taken = ctypes.c_void_p()
+            take = quick.quorate_consumer_next_independent
+            await self._reader.call(lambda: take(consumer, 0, ctypes.byref(taken)), timeout)
+            return None if taken.value is None else OpenBatch(self, taken.value)
+        handle = await self._reader.batch(consumer, count, timeout)
+        if handle is None:
+            return None
+        batch = OpenBatch(self, handle)
+        self._latest = weakref.ref(batch)
+        return batch
+
+    def _call_listener(self, batch: OpenBatch) -> object:
+        notice = batch.notice()
+        assert notice is not None
+        listener = self._on_assigned if notice.change == "assigned" else self._on_revoked
+        return None if listener is None else listener(notice)
+
+    async def _notify(self, batch: OpenBatch) -> None:
+        with self._confirming(batch):
+            result = await _handlers.awaited(self._call_listener(batch))
+            _handlers.check_result(result, "the callback")
+
+    @contextmanager
+    def _confirming(self, batch: OpenBatch) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self._unfinished = batch
+            raise
+        batch.free()
+
+    # Running a handler
 
     async def run(self, handler: Handler, *, parallel: int = 1) -> None:
         """Calls `handler` for each record until `stop` is called, `parallel` records at a time.
 
         A record is done when the handler returns, unless it has answered the record itself. If the
-        handler raises an exception, the record is delivered again after the group's back-off; after
-        `Reject`, it is set aside.
+        handler raises an exception, that is the reason of a failed attempt, and the record is
+        delivered again after the group's back-off; after `Reject`, it is set aside.
 
-        The records of a partition are handled one after the other: this process joins with
-        `parallel` members, which share its partitions. In a work queue, one member gets all.
-
-        If the task is cancelled, so are the handlers, and their records are delivered again.
+        Unless the group is a work queue, the records of a partition are handled one after the
+        other. If the task is cancelled, so are the handlers, and their records are delivered again.
         """
-        if parallel < 1:
-            raise ValueError(f"parallel is {parallel}; it must be at least 1")
+        _handlers.check(handler, "the handler", awaited=True)
+        ending = asyncio.Event()
+
+        async def handle(record: GroupRecord) -> None:
+            try:
+                result = await _handlers.awaited(handler(record))
+            except asyncio.CancelledError as error:
+                if ending.is_set():
+                    raise
+                # The handler has waited for a task of its own that was cancelled.
+                _handlers.fail(record, error)
+            except Exception as error:
+                _handlers.fail(record, error)
+            except SystemExit as error:
+                _handlers.fail(record, error)
+                raise
+            else:
+                _handlers.succeed(record, result)
+
+        parallel = _arguments.count(parallel, "parallel")
+        await self._run(GroupRecord, handle, self._notify, parallel, ending)
+
+    async def _run(
+        self,
+        kind: type[GroupRecord],
+        handle: Callable[[Any], Awaitable[None]],
+        notify: Callable[[OpenBatch], Awaitable[None]],
+        parallel: int,
+        ending: asyncio.Event,
+    ) -> None:
+        """An exception of `handle` or `notify` stops the member, and is raised after the others."""
         await self._ensure_open()
-        described = await self._client.admin.describe_group(self.name)
-        if described["settings"]["order"] != "partition":
-            members = [self] * parallel
-        else:
-            members = [self, *(self._another(number) for number in range(2, parallel + 1))]
-        if self._stopped:
-            return
-        self._others = [member for member in members if member is not self]
-        tasks = [asyncio.ensure_future(member._handle_all(handler)) for member in members]
+        ordered = self._described()["order"] == "partition"
+        # A handler may go on after its answer, when the library has the next record already.
+        turns: defaultdict[tuple[str, int], asyncio.Lock] = defaultdict(asyncio.Lock)
+
+        async def work_on(batch: OpenBatch) -> None:
+            if not batch.unanswered:
+                return await notify(batch)
+            (record,) = batch.records(kind)
+            try:
+                if not ordered:
+                    return await handle(record)
+                async with turns[record.topic, record.partition]:
+                    return await handle(record)
+            finally:
+                # A traceback may keep the record for a long time.
+                if not record.is_answered:
+                    batch.free()
+
+        async def work() -> None:
+            while True:
+                try:
+                    while (batch := await self._take(None, None)) is not None:
+                        await work_on(batch)
+                    return
+                except _errors.GapError as gap:
+                    # Missing records count as done.
+                    logger.warning("group %s: %s", self.name, gap)
+                except Exception:
+                    self.stop()
+                    raise
+
+        tasks = [asyncio.ensure_future(work()) for _ in range(parallel)]
         try:
-            await asyncio.gather(*tasks)
+            await asyncio.wait(tasks)
         finally:
+            ending.set()
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-            await asyncio.gather(*(member.close() for member in self._others))
+        for task in tasks:
+            task.result()
 
     def stop(self) -> None:
-        """Ends the iteration, and `run` after the handlers that have begun."""
-        for member in (self, *self._others):
-            # A member may be about to join.
-            member._stopped = True
-            if member._reader is not None:
-                member._reader.close()
+        """Ends the iteration, and `run` after the handlers that have begun. For any thread."""
+        self._refuse_if_inherited()
+        # The member may be about to join.
+        self._stopped = True
+        if self._reader is not None:
+            self._reader.close_from_any_thread()
+
+    # The member's state
 
     async def commit(self) -> None:
         """Waits until a majority of the brokers has stored which records were acknowledged.
@@ -281,64 +304,93 @@ class Group(Opened):
     @property
     def lag(self) -> int:
         """How many committed records of its partitions this member has not taken yet."""
-        lag: int = quick.quorate_consumer_lag(self._check())
+        lag: int = quick.quorate_consumer_lag(self._open_handle())
         return lag
+
+    @property
+    def assignment(self) -> dict[tuple[str, int], int]:
+        """Topic and number of each partition that this member owns, with the offset of its first
+        record that is not done."""
+        owned = self._described()["partitions"]
+        return {(one["topic"], one["partition"]): one["offset"] for one in owned}
+
+    def _described(self) -> Json:
+        return taken_json(quick.quorate_consumer_assignment, self._open_handle())
+
+    # Closing
+
+    def _blame(self, error: BaseException) -> None:
+        # An interrupt and a cancellation are no fault of a record.
+        if self._handle is None or not isinstance(error, (Exception, SystemExit)):
+            return
+        latest = None if self._latest is None else self._latest()
+        self._latest = None
+        record = record_of_failure(error, self)
+        # The member may have ended, and then its records are delivered again anyway.
+        with suppress(_errors.ClosedError):
+            if record is not None:
+                record.nack(why=error)
+            elif latest is not None and latest.unanswered:
+                latest.fail(min(latest.unanswered), error)
 
     async def close(self) -> None:
         """Stores what was acknowledged and leaves the group; other members get its partitions.
 
-        Takes at most 5 seconds. Records without an answer are delivered again.
+        With `commit="manual"` it stores nothing. A member with a name keeps its partitions for its
+        session time. Takes at most 5 seconds. Records without an answer are delivered again.
         """
-        handle, self._handle = self._handle, None
-        self._closed = True
+        await self._end(_close)
+
+    async def leave(self) -> None:
+        """As `close`; a member with a name gives its partitions back too."""
+        await self._end(lambda handle: waiting.quorate_consumer_leave(handle, _CLOSE_MS))
+
+    async def _end(self, end: Callable[[int], object]) -> None:
+        handle = self._give_up_handle()
         if handle is not None and self._reader is not None:
             self._reader.close()
             self._client._children.discard(self)
-            await asyncio.shield(self._client._workers.run(lambda: _close(handle), urgent=True))
+            if self._topic_check is not None:
+                self._topic_check.cancel()
+            try:
+                await asyncio.shield(self._client._workers.run(lambda: end(handle), urgent=True))
+            finally:
+                self._unfinished = None
 
     def __del__(self) -> None:
-        handle = getattr(self, "_handle", None)
-        if handle is not None:
-            warn_unclosed(self)
-            release(lambda: _close(handle))
-
-    def _another(self, number: int) -> Group:
-        """Another member of this process."""
-        options = dict(self._options)
-        if "group.member" in options:
-            options["group.member"] = f"{options['group.member']}-{number}"
-        return Group(self._client, self.name, self.topics, options)
-
-    async def _handle_all(self, handler: Handler) -> None:
-        while True:
-            try:
-                async for record in self:
-                    await _handle(record, handler)
-                return
-            except _errors.GapError as gap:
-                # Missing records count as done.
-                logger.warning("group %s: %s", self.name, gap)
+        self._release_unclosed(_close)
 
 
-async def _handle(record: GroupRecord, handler: Handler) -> None:
-    try:
-        result = handler(record)
-        if isawaitable(result):
-            await result
-    except Reject as why:
-        if not record.is_answered:
-            record.reject(str(why))
-    except Exception:
-        logger.exception("%s failed at attempt %d", record.place, record.attempt)
-        if not record.is_answered:
-            record.nack()
-    except BaseException:
-        # A traceback may keep the record for a long time.
-        record._open_record.give_back()
-        raise
-    else:
-        if not record.is_answered:
-            record.ack()
+class _Iteration:
+    """One `async for` over a group."""
+
+    def __init__(self, group: Group) -> None:
+        self._group = group
+        self._latest: list[GroupRecord] = []
+
+    def __aiter__(self) -> _Iteration:
+        return self
+
+    def __anext__(self) -> Coroutine[Any, Any, GroupRecord]:
+        give_back_if_skipped(self._latest, sys._getframe(1))
+        return self._next()
+
+    async def _next(self) -> GroupRecord:
+        record = await self._group.__anext__()
+        self._latest = [record]
+        return record
+
+
+async def _check_topics(client: Client, group: str, topics: Sequence[str]) -> None:
+    """Warns of topics that do not exist, since the member waits for them."""
+    for topic in topics:
+        try:
+            if "*" not in topic:
+                await client.admin.describe_topic(topic)
+        except _errors.UnknownTopicError:
+            logger.warning("group %s: the topic %s does not exist; waiting for it", group, topic)
+        except _errors.Error as error:
+            logger.debug("group %s: could not look up the topic %s: %s", group, topic, error)
 
 
 def _close(handle: int) -> None:

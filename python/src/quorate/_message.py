@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ctypes
 import hashlib
+import re
+import time
 import uuid
 from array import array
 from collections.abc import Iterable, Mapping
@@ -11,13 +13,17 @@ from datetime import datetime, timedelta, timezone
 from itertools import accumulate
 from typing import NamedTuple, Optional, Union
 
-from quorate import _abi
+from quorate import _abi, _arguments
+from quorate._arguments import Duration
 from quorate._library import address
 
 Data = Union[bytes, bytearray, memoryview, str]
 Headers = Union[Mapping[str, Data], Iterable["tuple[str, Data]"]]
-Id = Union[uuid.UUID, bytes, str]
+Id = Union[uuid.UUID, bytes, str, int]
 
+_UUID = re.compile(rb"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
+# Headers whose value is Unix time in microseconds, and the arguments that set them.
+_TIME_HEADERS = {"quorate-deliver-at": "deliver_at", "quorate-expires": "expires_at"}
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _SIZE = ctypes.sizeof(_abi.Message)
 _WORDS = _SIZE // 8
@@ -38,6 +44,8 @@ class Message(NamedTuple):
     partition: int | None = None
     timestamp: datetime | None = None
     expires_at: datetime | None = None
+    delay: Duration | None = None
+    deliver_at: datetime | None = None
 
 
 class Details(NamedTuple):
@@ -48,6 +56,7 @@ class Details(NamedTuple):
     partition: int | None
     timestamp_us: int
     expires_at_us: int
+    deliver_at_us: int
 
 
 # Value, key and details. Everything is immutable, because the message is copied later.
@@ -68,53 +77,76 @@ def as_bytes(part: Data, what: str) -> bytes:
 def message_id(id: Id) -> uuid.UUID:
     """The id that the clients of all languages compute from a name, such as an order number.
 
-    It is the UUIDv5 of the name in the namespace for object identifiers. A UUID stays as it is.
+    It is the UUIDv5 of the name in the namespace for object identifiers; the name of a number is
+    its decimal digits. A UUID stays as it is, also as text in groups of 8-4-4-4-12 digits.
     """
     if isinstance(id, uuid.UUID):
         return id
-    name = as_bytes(id, "id")
+    name = b"%d" % id if isinstance(id, int) and not isinstance(id, bool) else as_bytes(id, "id")  # type: ignore[arg-type]
+    if _UUID.fullmatch(name):
+        return uuid.UUID(name.decode())
     digest = hashlib.sha1(uuid.NAMESPACE_OID.bytes + name, usedforsecurity=False).digest()
     return uuid.UUID(bytes=digest[:16], version=5)
 
 
-def _micros(time: datetime) -> int:
-    if time.tzinfo is None:
-        raise ValueError(f"{time} has no time zone; use datetime.now(timezone.utc), for example")
-    micros = (time - _EPOCH) // timedelta(microseconds=1)
+def _micros(moment: datetime | None, what: str) -> int:
+    if moment is None:
+        return 0
+    if not isinstance(moment, datetime):
+        raise _arguments.wrong_type(what, "a datetime", moment)
+    if moment.tzinfo is None:
+        raise ValueError(f"{moment} has no time zone; use datetime.now(timezone.utc), for example")
+    micros = (moment - _EPOCH) // timedelta(microseconds=1)
     if micros <= 0:
-        raise ValueError(f"{time} is not after 1970")
+        raise ValueError(f"{moment} is not after 1970")
     return micros
+
+
+def _due(delay: Duration | None, deliver_at: datetime | None) -> int:
+    if delay is None:
+        return _micros(deliver_at, "deliver_at")
+    if deliver_at is not None:
+        raise ValueError("a message has delay or deliver_at, not both")
+    return time.time_ns() // 1000 + round(_arguments.seconds(delay, "delay") * 1e6)
 
 
 def encode(message: Message) -> Encoded:
     """Checks the types of a message and copies what the caller could change."""
-    value, key, headers, id, partition, timestamp, expires_at = message
+    value, key, headers, id, partition, timestamp, expires_at, delay, deliver_at = message
     if value is not None:
         value = as_bytes(value, "value")
     if key is not None:
         key = as_bytes(key, "key")
-    no_times = timestamp is None and expires_at is None
+    no_times = timestamp is None and expires_at is None and delay is None and deliver_at is None
     if headers is None and id is None and partition is None and no_times:
         return value, key, None
-    if partition is not None and not 0 <= partition < 2**32:
-        raise ValueError(f"partition is {partition}; partitions are numbered from 0")
+    if partition is not None:
+        partition = _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
     named = headers.items() if isinstance(headers, Mapping) else headers or ()
     details = Details(
-        [(_name(name), as_bytes(text, f"header {name}")) for name, text in named],
+        list(map(_header, named)),
         None if id is None else message_id(id).bytes,
         partition,
-        0 if timestamp is None else _micros(timestamp),
-        0 if expires_at is None else _micros(expires_at),
+        _micros(timestamp, "timestamp"),
+        _micros(expires_at, "expires_at"),
+        _due(delay, deliver_at),
     )
     return value, key, details
 
 
-def _name(name: str) -> bytes:
-    if not isinstance(name, str):
-        raise TypeError(f"the name of a header must be str, not {type(name).__name__}")
-    if "\0" in name:
-        raise ValueError("the name of a header has a NUL character")
-    return name.encode()
+def _header(pair: tuple[str, Data]) -> tuple[bytes, bytes]:
+    # A text of two letters would be a name and a value.
+    if isinstance(pair, (str, bytes)):
+        raise _arguments.wrong_type("a header", "a pair of a name and a value", pair)
+    name, given = pair
+    encoded = _arguments.text(name, "the name of a header")
+    value = as_bytes(given, f"header {name}")
+    if name in _TIME_HEADERS and not (value.isdigit() and int(value) < 2**64):
+        raise ValueError(
+            f"the header {name} is {given!r}, not whole microseconds since 1970; "
+            f"the argument {_TIME_HEADERS[name]} takes a datetime"
+        )
+    return encoded, value
 
 
 class Columns(NamedTuple):
@@ -123,13 +155,6 @@ class Columns(NamedTuple):
     values: list[bytes | None]
     keys: list[bytes | None]
     details: list[Details | None]
-
-    def extend(self, values: list[bytes]) -> None:
-        """Adds messages that have nothing but a value."""
-        nothing = [None] * len(values)
-        self.values.extend(values)
-        self.keys.extend(nothing)
-        self.details.extend(nothing)
 
     def add(self, message: Encoded) -> None:
         """Adds a message."""
@@ -190,6 +215,7 @@ class Packed:
         message = _abi.Message.from_buffer(self._messages, index * _SIZE)
         message.timestamp_us = details.timestamp_us
         message.expires_at_us = details.expires_at_us
+        message.deliver_at_us = details.deliver_at_us
         if details.partition is not None:
             message.partition = details.partition
             message.flags = _abi.MSG_HAS_PARTITION

@@ -8,6 +8,7 @@ import sys
 import threading
 import warnings
 from collections.abc import Generator
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, Callable, TypeVar
 
@@ -40,6 +41,7 @@ class Opened:
         raise NotImplementedError
 
     async def _ensure_open(self) -> None:
+        self._refuse_if_inherited()
         if self._handle is not None or self._closed:
             self._check()
             return
@@ -51,10 +53,17 @@ class Opened:
             if self._handle is None and not self._closed:
                 self._handle = await self._open()
 
-    def _check(self) -> int:
-        """The handle. Raises if this process, loop or state does not allow its use."""
-        if self._process and self._process != os.getpid():
+    def _is_inherited(self) -> bool:
+        """Whether this process was forked from the one that has opened it."""
+        return self._process not in (0, os.getpid())
+
+    def _refuse_if_inherited(self) -> None:
+        if self._is_inherited():
             raise _errors.forked()
+
+    def _open_handle(self) -> int:
+        """The handle, for any thread. Raises if this process or state does not allow its use."""
+        self._refuse_if_inherited()
         if self._closed:
             raise _errors.closed(self._what)
         if self._handle is None:
@@ -62,11 +71,22 @@ class Opened:
                 f"the {self._what} is not open; write `async with {self._what}` "
                 f"or `await {self._what}`"
             )
+        return self._handle
+
+    def _check(self) -> int:
+        """The handle, for the event loop that has opened it."""
+        handle = self._open_handle()
         if asyncio.get_running_loop() is not self._loop:
             raise RuntimeError(
                 f"the {self._what} belongs to another event loop; open one in each loop"
             )
-        return self._handle
+        return handle
+
+    def _give_up_handle(self) -> int | None:
+        """Marks this as closed. Returns the handle if this process has to close one."""
+        handle, self._handle = self._handle, None
+        self._closed = True
+        return None if self._is_inherited() else handle
 
     def __await__(self: Self) -> Generator[Any, None, Self]:
         yield from self._ensure_open().__await__()
@@ -82,15 +102,19 @@ class Opened:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        interrupted = kind is not None and not issubclass(kind, Exception)
-        await self._leave(interrupted=interrupted)
+        if error is not None and not self._is_inherited():
+            self._blame(error)
+        await self._leave(interrupted=kind is not None and not issubclass(kind, Exception))
+
+    def _blame(self, error: BaseException) -> None:
+        """Notes the exception that leaves `async with`."""
 
     async def _leave(self, *, interrupted: bool) -> None:
         """Closes at the end of `async with`; soon, if the program was interrupted or cancelled."""
         await self.close()
 
     async def close(self) -> object:
-        """Frees everything. Closing again does nothing."""
+        """Frees everything. Closing again does nothing, and neither does it in a forked child."""
         raise NotImplementedError
 
     def __repr__(self) -> str:
@@ -101,18 +125,15 @@ class Opened:
     def _name(self) -> str:
         return ""
 
-
-def warn_unclosed(unclosed: Opened) -> None:
-    """Reports a forgotten `close`, as Python does for files and sockets."""
-    warnings.warn(f"unclosed {unclosed!r}", ResourceWarning, stacklevel=2, source=unclosed)
-
-
-def release(close: Callable[[], object]) -> None:
-    """Frees a handle in the background, because a destructor must not wait."""
-    if sys.is_finalizing():
-        return
-    try:
-        threading.Thread(target=close, name="quorate", daemon=True).start()
-    except RuntimeError:
-        # The interpreter is shutting down, which frees everything.
-        return
+    def _release_unclosed(self, close: Callable[[int], object]) -> None:
+        """For a destructor: reports a forgotten `close`, as Python does for files and sockets."""
+        handle = getattr(self, "_handle", None)
+        if handle is None or self._is_inherited():
+            return
+        warnings.warn(f"unclosed {self!r}", ResourceWarning, stacklevel=2, source=self)
+        if sys.is_finalizing():
+            return
+        # A destructor must not wait. An interpreter that is shutting down starts no thread, and
+        # frees everything.
+        with suppress(RuntimeError):
+            threading.Thread(target=close, args=(handle,), name="quorate", daemon=True).start()

@@ -5,16 +5,23 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timezone
 from typing import Union
 
-from quorate import _errors
+from quorate import _arguments, _errors
 from quorate._library import quick
 from quorate._position import SubscriptionPosition
 
 # A value: lists are joined with commas, times are written as the library expects them.
 Value = Union[
-    str, int, float, bool, "os.PathLike[str]", SubscriptionPosition, Iterable[Union[str, int]]
+    str,
+    bytes,
+    int,
+    float,
+    bool,
+    "os.PathLike[str]",
+    SubscriptionPosition,
+    Iterable[Union[str, int]],
 ]
 # A position: `earliest`, `latest`, `tail`, `offset:N`, `time:T`, `last:N`, or a time.
 Position = Union[str, datetime]
@@ -29,16 +36,26 @@ def as_text(value: Value) -> str:
     if isinstance(value, (int, float, SubscriptionPosition)):
         return str(value)
     if isinstance(value, os.PathLike):
-        return os.fspath(value)
-    if isinstance(value, Iterable):
-        return ",".join(str(part) for part in value)
-    raise TypeError(f"an option is text, a number or a list, not {type(value).__name__}")
+        return os.fsdecode(value)
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value).decode()
+    # Iterating a mapping would leave out its values.
+    if isinstance(value, Iterable) and not isinstance(value, Mapping):
+        return ",".join(map(_part, value))
+    raise _arguments.wrong_type("an option", "text, a number or a list", value)
+
+
+def _part(part: str | int) -> str:
+    # The integers of other packages, such as NumPy, are no `int`.
+    return as_text(part) if isinstance(part, Iterable) or part is None else str(part)
 
 
 def position(value: Position) -> str:
     """A start or an end as text. A time needs a time zone."""
-    if not isinstance(value, datetime):
+    if isinstance(value, str):
         return value
+    if not isinstance(value, datetime):
+        raise _arguments.wrong_type("a position", "a datetime or text such as 'offset:10'", value)
     if value.tzinfo is None:
         raise ValueError(f"{value} has no time zone; use datetime.now(timezone.utc), for example")
     moment = value.astimezone(timezone.utc).replace(tzinfo=None)
@@ -50,14 +67,6 @@ def of_section(section: str, options: Mapping[str, Value | None]) -> dict[str, V
     return {f"{section}.{key}": value for key, value in options.items() if value is not None}
 
 
-def milliseconds(seconds: float | None) -> int:
-    """A time limit for the library. None: that of the options."""
-    if seconds is None:
-        return -1
-    # 0 would mean not to wait at all.
-    return max(1, min(int(timedelta(seconds=seconds) / timedelta(milliseconds=1)), 2**31 - 1))
-
-
 class Config:
     """A set of options in the library."""
 
@@ -66,14 +75,15 @@ class Config:
 
     def load(self, context: str | None) -> None:
         """Adds the options of a context and then those of the environment."""
-        named = None if context is None else context.encode()
+        named = _arguments.optional_text(context, "context")
         _errors.check(quick.quorate_config_load(self.handle, named))
 
     def set(self, options: Mapping[str, Value]) -> None:
         """Sets options. Raises the library's error for the first wrong name or value."""
         for key, value in options.items():
-            text = as_text(value).encode()
-            _errors.check(quick.quorate_config_set(self.handle, key.encode(), text))
+            name = _arguments.text(key, "the name of an option")
+            text = _arguments.text(as_text(value), key)
+            _errors.check(quick.quorate_config_set(self.handle, name, text))
 
 
 @contextmanager

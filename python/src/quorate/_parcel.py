@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from itertools import islice
 from typing import Callable, NamedTuple, Union
 
 from quorate._errors import Error
-from quorate._message import Columns, Data, Encoded, Message, Packed, encode
+from quorate._message import Columns, Encoded, Packed
 from quorate._records import Receipt
 
 Result = Union[Receipt, Error]
@@ -16,10 +14,8 @@ Result = Union[Receipt, Error]
 # How many messages and bytes the library gets at once. Copying more would delay the event loop.
 MESSAGES_MAX = 1024
 BYTES_MAX = 1 << 20
-# How many messages are taken from an iterable before their size is checked.
-_STEP = 32
 # What Python needs for a message and its future.
-_OVERHEAD_BYTES = 256
+OVERHEAD_BYTES = 256
 
 
 def _size(message: Encoded) -> int:
@@ -31,28 +27,6 @@ class Some(NamedTuple):
 
     messages: Columns
     bytes: int
-
-
-def take_some(source: Iterator[Message | Data]) -> Some:
-    """The next messages of an iterable; none at the end."""
-    some = Columns([], [], [])
-    size = 0
-    while len(some.values) < MESSAGES_MAX and size < BYTES_MAX:
-        step = list(islice(source, _STEP))
-        if not step:
-            break
-        kinds = set(map(type, step))
-        if kinds == {str}:
-            step, kinds = list(map(str.encode, step)), {bytes}  # type: ignore[arg-type]
-        if kinds == {bytes}:
-            some.extend(step)  # type: ignore[arg-type]
-            size += sum(map(len, step))
-            continue
-        for one in step:
-            message = encode(one if isinstance(one, Message) else Message(one))
-            some.add(message)
-            size += _size(message)
-    return Some(some, size + _OVERHEAD_BYTES * len(some.values))
 
 
 class Parcel:
@@ -135,7 +109,7 @@ class Singles(Parcel):
     def add(self, message: Encoded, future: asyncio.Future[Receipt]) -> int:
         """Adds a message at the end. Returns how many there are."""
         self._messages.add(message)
-        self.bytes += _size(message) + _OVERHEAD_BYTES
+        self.bytes += _size(message) + OVERHEAD_BYTES
         self.futures.append(future)
         self.left += 1
         return self.left

@@ -6,7 +6,8 @@ import asyncio
 import os
 import threading
 from collections.abc import Coroutine
-from concurrent.futures import Future
+from concurrent.futures import CancelledError, Future
+from contextlib import suppress
 from typing import Any, Callable, TypeVar
 
 from quorate import _errors
@@ -41,27 +42,44 @@ class Portal:
         """Waits for a coroutine. An interrupt of the program cancels it."""
         running = self.start(work)
         try:
-            return running.result()
+            return result(running)
         except BaseException:
             running.cancel()
             raise
 
     def soon(self, call: Callable[[], object]) -> None:
-        """Calls a function in the loop, without waiting."""
-        self.loop.call_soon_threadsafe(call)
+        """Calls a function in the loop, without waiting. Does nothing if the loop has ended."""
+        if self._process == os.getpid():
+            with suppress(RuntimeError):
+                self.loop.call_soon_threadsafe(call)
 
     def stop(self) -> None:
         """Ends the loop. Does nothing if it has ended."""
-        if self._process == os.getpid() and not self.loop.is_closed():
-            self.loop.call_soon_threadsafe(self.loop.stop)
+        self.soon(self.loop.stop)
 
     def join(self) -> None:
         """Waits for the end of the loop."""
         self._thread.join()
 
 
+def result(running: Future[T]) -> T:
+    """Waits for a coroutine that was started."""
+    try:
+        return running.result()
+    except CancelledError:
+        raise _errors.closed("client") from None
+
+
 def _run(loop: asyncio.AbstractEventLoop) -> None:
     try:
+        loop.run_forever()
+        # Other threads may still wait for tasks.
+        while tasks := asyncio.all_tasks(loop):
+            for task in tasks:
+                task.cancel()
+            loop.call_soon(loop.stop)
+            loop.run_forever()
+        loop.call_soon(loop.stop)
         loop.run_forever()
     finally:
         loop.close()

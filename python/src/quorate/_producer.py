@@ -5,18 +5,21 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import struct
+import threading
 from array import array
 from collections import deque
 from collections.abc import Iterable
 from datetime import datetime
 from typing import TYPE_CHECKING, Callable, Literal, NamedTuple, overload
 
-from quorate import _abi, _errors, _options
+from quorate import _abi, _arguments, _errors, _options
+from quorate._arguments import Duration
 from quorate._errors import Error, Outcome
+from quorate._intake import Intake
 from quorate._library import quick, waiting
 from quorate._message import Data, Encoded, Headers, Id, Message, as_bytes, encode
-from quorate._opened import CLOSE_SECONDS, INTERRUPTED_SECONDS, Opened, release, warn_unclosed
-from quorate._parcel import MESSAGES_MAX, Bulk, Parcel, Result, Singles, Some, take_some
+from quorate._opened import CLOSE_SECONDS, INTERRUPTED_SECONDS, Opened
+from quorate._parcel import MESSAGES_MAX, Bulk, Parcel, Result, Singles
 from quorate._records import LEVELS, Receipt, receipt
 
 if TYPE_CHECKING:
@@ -70,13 +73,15 @@ class Producer(Opened):
         self._reports = ctypes.create_string_buffer(_REPORTS_MAX * _REPORT.size)
         self._reports_at = ctypes.addressof(self._reports)
         self._event_fd = -1
+        # Held by `send`, and by the thread that sends while an iterable blocks the event loop.
+        self._sending = threading.RLock()
 
     def _name(self) -> str:
         return repr(self.topic)
 
     async def _open(self) -> int:
         await self._client._ensure_open()
-        client, topic = self._client._check(), self.topic.encode()
+        client, topic = self._client._check(), _arguments.text(self.topic, "topic")
 
         def open() -> int:
             handle = ctypes.c_void_p()
@@ -105,6 +110,8 @@ class Producer(Opened):
         partition: int | None = None,
         timestamp: datetime | None = None,
         expires_at: datetime | None = None,
+        delay: Duration | None = None,
+        deliver_at: datetime | None = None,
     ) -> asyncio.Future[Receipt]:
         """Sends a message, whose place in the order is fixed when this returns.
 
@@ -116,20 +123,34 @@ class Producer(Opened):
             key: messages with the same key go to the same partition, in order.
             headers: names and values; pairs if a name occurs several times.
             id: detects duplicates: a second message with the same id is not stored, and its receipt
-                names the first. A name such as an order number is hashed to a UUID.
+                names the first. A name or a number is hashed to a UUID.
             partition: the partition, whatever the key is.
             timestamp: the application's time; without it, the time of sending.
             expires_at: subscriptions, groups and `get` do not return the message after this time.
+            delay: work queues deliver the message after so many seconds. Subscriptions, and groups
+                that keep the order of partitions, take no notice.
+            deliver_at: the same as a time.
 
         Raises:
             BufferFullError: too many messages wait for space; `drain` waits for it.
         """
         plain = headers is None and id is None and partition is None and timestamp is None
-        if plain and expires_at is None and type(value) is bytes:
+        if (
+            plain
+            and expires_at is None
+            and delay is None
+            and deliver_at is None
+            and type(value) is bytes
+        ):
             message: Encoded = (value, key if key is None else as_bytes(key, "key"), None)
         else:
-            message = encode(Message(value, key, headers, id, partition, timestamp, expires_at))
+            times = timestamp, expires_at, delay, deliver_at
+            message = encode(Message(value, key, headers, id, partition, *times))
         self._check()
+        with self._sending:
+            return self._send(message)
+
+    def _send(self, message: Encoded) -> asyncio.Future[Receipt]:
         if len(self._queue) > 1:
             self._refuse_if_full()
         loop = self._loop
@@ -165,27 +186,45 @@ class Producer(Opened):
 
         Takes messages from the iterable only while the buffers have space, so a generator may
         return any number of them. If the task is cancelled, messages that it took are still sent.
+        So are they while a generator pauses, but that blocks the event loop.
 
         Args:
             messages: values, or a `Message` for each that has more than that.
             return_exceptions: as for `asyncio.gather`: puts errors in the places of their receipts,
                 instead of raising the first one after all messages have a result.
         """
-        source = iter(messages)
-        parcels: list[Bulk] = []
-        while (some := take_some(source)).messages.values:
-            parcels.append(await self._send_some(some))
-        results = await self._results(parcels)
+        intake = Intake(messages)
+        self._check()
+
+        def send_for_blocked_loop() -> None:
+            with self._sending:
+                self._singles = None
+                self._enqueue_taken(intake)
+                # The loop deals with full buffers and refused messages when it goes on.
+                while self._queue and self._offer() == _abi.OK:
+                    pass
+
+        with intake.watched(self._client._workers, send_for_blocked_loop):
+            more = True
+            while more:
+                try:
+                    more = intake.fill()
+                finally:
+                    self._send_taken(intake)
+                await self.drain()
+        results = await self._results(intake.parcels)
         return results if return_exceptions else receipts(results)
 
-    async def _send_some(self, some: Some) -> Bulk:
-        """Waits until the library has accepted the messages."""
+    def _send_taken(self, intake: Intake) -> None:
         self._check()
-        parcel = Bulk(asyncio.get_running_loop(), some)
-        self._enqueue(parcel)
+        self._enqueue_taken(intake)
         self._hand_over()
-        await self.drain()
-        return parcel
+
+    def _enqueue_taken(self, intake: Intake) -> None:
+        assert self._loop is not None
+        if (some := intake.take()) is not None:
+            intake.parcels.append(Bulk(self._loop, some))
+            self._enqueue(intake.parcels[-1])
 
     async def _results(self, parcels: Iterable[Bulk]) -> list[Receipt | Error]:
         results: list[Receipt | Error] = []
@@ -199,6 +238,7 @@ class Producer(Opened):
 
         Call it between messages when sending more than memory should hold.
         """
+        self._refuse_if_inherited()
         if self._retry is not None:
             await self._wait_for_space()
         elif self._since_pause >= MESSAGES_MAX:
@@ -232,7 +272,8 @@ class Producer(Opened):
     @property
     def in_flight(self) -> int:
         """How many messages have no result yet."""
-        return sum(parcel.left for parcel in self._parcels.values())
+        self._refuse_if_inherited()
+        return sum(parcel.left for parcel in list(self._parcels.values()))
 
     # Between the queue and the library
 
@@ -263,38 +304,37 @@ class Producer(Opened):
         if self._retry is not None:
             self._retry.cancel()
             self._retry = None
-        accepted = ctypes.c_size_t()
         while self._queue and self._handle is not None:
-            number, parcel = self._queue[0]
-            address, count = parcel.packed()
-            first = (number << _INDEX_BITS) + parcel.accepted
-            tags = array("Q", range(first, first + count))
-            status = quick.quorate_producer_send_batch(
-                self._handle,
-                address,
-                count,
-                tags.buffer_info()[0],
-                ctypes.byref(accepted),
-                0,
-            )
-            complete = parcel.advance(accepted.value)
-            self._since_pause += accepted.value
+            status = self._offer()
             if status == _abi.E_WOULD_BLOCK:
                 assert self._loop is not None
                 self._retry = self._loop.call_later(_SPACE_RETRY_SECONDS, self._hand_over)
                 return
             if status < 0:
                 # The message was refused; those behind it may be accepted.
-                refused = parcel.accepted
-                complete = parcel.advance(1)
-                error = _errors.last_error()
+                number, parcel = self._queue[0]
+                refused, error = parcel.accepted, _errors.last_error()
+                if parcel.advance(1):
+                    self._queue.popleft()
                 self._failure = self._failure or error
                 self._settle(number, refused, [error])
-            if complete:
-                self._queue.popleft()
         if self._space is not None and not self._space.done():
             self._space.set_result(None)
         self._space = None
+
+    def _offer(self) -> int:
+        """Passes the first messages of the queue to the library, and returns its status."""
+        number, parcel = self._queue[0]
+        address, count = parcel.packed()
+        first = (number << _INDEX_BITS) + parcel.accepted
+        tags, accepted = array("Q", range(first, first + count)), ctypes.c_size_t()
+        status: int = quick.quorate_producer_send_batch(
+            self._handle, address, count, tags.buffer_info()[0], ctypes.byref(accepted), 0
+        )
+        self._since_pause += accepted.value
+        if parcel.advance(accepted.value):
+            self._queue.popleft()
+        return status
 
     def _settle(self, number: int, index: int, results: list[Result]) -> None:
         parcel = self._parcels[number]
@@ -365,7 +405,8 @@ class Producer(Opened):
 
         Messages without a result fail with the outcome `unknown`. Closing again does nothing.
         """
-        if self._closed or self._handle is None:
+        limit = _arguments.time_limit(timeout)
+        if self._closed or self._handle is None or self._is_inherited():
             self._closed = True
             return CloseReport(0, 0)
         handle = self._check()
@@ -378,7 +419,7 @@ class Producer(Opened):
             if waiting_for:
                 self._hand_over()
                 quick.quorate_producer_flush(handle, 0)
-                await asyncio.wait(waiting_for, timeout=timeout)
+                await asyncio.wait(waiting_for, timeout=limit)
         finally:
             abandoned = self.in_flight
             self._stop(lambda outcome: _errors.closed(self._what).copy(outcome))
@@ -403,10 +444,7 @@ class Producer(Opened):
             self._space.set_result(None)
 
     def __del__(self) -> None:
-        handle = getattr(self, "_handle", None)
-        if handle is not None:
-            warn_unclosed(self)
-            release(lambda: _close(handle))
+        self._release_unclosed(_close)
 
 
 def receipts(results: list[Result]) -> list[Receipt]:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import ctypes
 import struct
 from datetime import datetime, timedelta, timezone
-from typing import Literal, NamedTuple, Optional
+from typing import Callable, Literal, NamedTuple, Optional
 from uuid import UUID
 
-from quorate import _abi
+from quorate import _abi, _arguments, _errors
 from quorate._library import memory, quick
 from quorate._message import message_id
 
@@ -99,6 +99,7 @@ class Record(NamedTuple):
         then a record that is delivered again changes nothing. `number` tells apart the messages
         about one record.
         """
+        number = _arguments.integer(number, "number", 0, 2**32 - 1)
         place = (self.topic, self.partition, self.offset, self.hlc, number)
         return message_id("\n".join(map(str, place)))
 
@@ -126,6 +127,16 @@ def _headers(address: int, count: int) -> tuple[tuple[str, bytes | None], ...]:
         (ctypes.string_at(name).decode(), memory[value : value + size] if value else None)
         for name, value, size in _HEADER.iter_unpack(raw)
     )
+
+
+def taken_records(function: Callable[..., int], *arguments: object) -> list[Record]:
+    """Calls a function of the library that returns a batch in its last argument."""
+    batch = ctypes.c_void_p()
+    _errors.check(function(*arguments, ctypes.byref(batch)))
+    try:
+        return decode(batch.value or 0)
+    finally:
+        quick.quorate_batch_free(batch)
 
 
 def decode(batch: int) -> list[Record]:

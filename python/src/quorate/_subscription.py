@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import ctypes
 from collections.abc import AsyncIterator, Generator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from quorate import _errors, _options
+from quorate import _arguments, _errors, _options
+from quorate._arguments import Duration
 from quorate._consumer import Reader
 from quorate._library import quick, waiting
 from quorate._opened import Opened
@@ -44,7 +46,7 @@ class Subscription(Opened):
 
     async def _open(self) -> int:
         await self._client._ensure_open()
-        client, topic = self._client._check(), self.topic.encode()
+        client, topic = self._client._check(), _arguments.text(self.topic, "topic")
 
         def subscribe() -> int:
             handle = ctypes.c_void_p()
@@ -55,7 +57,7 @@ class Subscription(Opened):
             return handle.value or 0
 
         handle = await self._client._workers.run(subscribe, dispose=_close)
-        self._reader = Reader(handle)
+        self._reader = Reader(quick.quorate_consumer_event_fd(handle))
         self._client._children.add(self)
         return handle
 
@@ -63,31 +65,40 @@ class Subscription(Opened):
         return self
 
     async def __anext__(self) -> Record:
-        """The next record. Raises `GapError` where records are missing; iterate again to go on."""
+        record = self._ahead.pop() if self._ahead else await self.next()
+        if record is None:
+            raise StopAsyncIteration
+        return record
+
+    async def next(self, timeout: Duration | None = None) -> Record | None:
+        """The next record; None at the end and after `close`.
+
+        Raises `TimeoutError` if none arrives within `timeout` seconds. Raises `GapError` where
+        records are missing; call it again to go on.
+        """
+        limit = _arguments.time_limit(timeout)
         if not self._ahead:
-            self._ahead = await self._take(RECORDS_MAX)
-            if not self._ahead:
-                raise StopAsyncIteration
-            self._ahead.reverse()
-        return self._ahead.pop()
+            records = await self._take(RECORDS_MAX, limit)
+            # Another task may have taken records meanwhile, which are before these.
+            self._ahead[:0] = records[::-1]
+        return self._ahead.pop() if self._ahead else None
 
     async def batches(self, max: int = RECORDS_MAX) -> AsyncIterator[list[Record]]:
         """Iterates lists of up to `max` records. Faster than one record at a time."""
-        if self._ahead:
-            ahead, self._ahead = self._ahead, []
-            yield ahead[::-1]
-        while records := await self._take(max):
+        count = _arguments.count(max, "max")
+        while records := pop_some(self._ahead, count) or await self._take(count, None):
             yield records
 
-    async def _take(self, max: int) -> list[Record]:
+    async def _take(self, max: int, timeout: float | None) -> list[Record]:
         """At least one record; none at the end and after `close`."""
+        self._refuse_if_inherited()
         if self._closed:
             return []
         await self._ensure_open()
         # Lets other tasks run although records are always available.
         await asyncio.sleep(0)
         assert self._reader is not None
-        batch = await self._reader.next(max)
+        batch = await self._reader.batch(self._handle or 0, max, timeout)
         if batch is None:
             return []
         try:
@@ -99,7 +110,7 @@ class Subscription(Opened):
         """Continues at another position in every partition: `earliest`, `latest`, `offset:N`,
         `time:T`, `last:N` or a time."""
         await self._ensure_open()
-        handle, text = self._check(), _options.position(start).encode()
+        handle, text = self._check(), _arguments.text(_options.position(start), "start")
 
         def seek() -> None:
             _errors.check(waiting.quorate_consumer_seek(handle, text))
@@ -131,13 +142,12 @@ class Subscription(Opened):
     @property
     def lag(self) -> int:
         """How many committed records the program has not taken yet, as far as the client knows."""
-        lag: int = quick.quorate_consumer_lag(self._check())
+        lag: int = quick.quorate_consumer_lag(self._open_handle())
         return lag + len(self._ahead)
 
     async def close(self) -> None:
         """Ends the subscription, and the loops that iterate it."""
-        handle, self._handle = self._handle, None
-        self._closed = True
+        handle = self._give_up_handle()
         self._ahead.clear()
         if handle is not None and self._reader is not None:
             self._reader.close()
@@ -149,6 +159,15 @@ class Subscription(Opened):
         handle = getattr(self, "_handle", None)
         if handle is not None:
             _close(handle)
+
+
+def pop_some(ahead: list[Record], count: int) -> list[Record]:
+    """Removes up to `count` records from the end of a list, which threads may share."""
+    records = []
+    with suppress(IndexError):
+        for _ in range(count):
+            records.append(ahead.pop())
+    return records
 
 
 def _close(handle: int) -> None:
@@ -193,7 +212,7 @@ class Read:
 
     async def _page(self, options: dict[str, _options.Value]) -> Page:
         await self._client._ensure_open()
-        client, topic = self._client._check(), self._topic.encode()
+        client, topic = self._client._check(), _arguments.text(self._topic, "topic")
 
         def read() -> Page:
             batch, cursor = ctypes.c_void_p(), ctypes.c_void_p()

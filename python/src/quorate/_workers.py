@@ -63,18 +63,19 @@ class Workers:
             with suppress(RuntimeError):
                 loop.call_soon_threadsafe(_settle, done, failure)
 
-        self._start(job, urgent=urgent)
+        self.start(job, urgent=urgent)
         try:
             await done
         except asyncio.CancelledError:
             with self._lock:
                 abandoned = True
             if results and dispose is not None:
-                self._start(partial(dispose, results[0]), urgent=True)
+                self.start(partial(dispose, results[0]), urgent=True)
             raise
         return results[0]
 
-    def _start(self, job: Callable[[], object], *, urgent: bool) -> None:
+    def start(self, job: Callable[[], object], *, urgent: bool) -> None:
+        """Runs `job` in a thread, without waiting for it."""
         with self._lock:
             needs_thread = self._jobs.qsize() >= self._idle
             if needs_thread and (urgent or self._threads < _THREADS_MAX):

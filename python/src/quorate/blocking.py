@@ -12,6 +12,7 @@ may be used from several threads at once. Ctrl-C ends a call that waits.
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
@@ -19,16 +20,29 @@ from functools import wraps
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
 
-from quorate import _admin, _client, _group, _producer, _subscription
+from quorate import (
+    _admin,
+    _arguments,
+    _client,
+    _group,
+    _group_record,
+    _handlers,
+    _producer,
+    _subscription,
+    _table,
+)
+from quorate._arguments import Duration
 from quorate._errors import Error
+from quorate._group_record import OpenBatch, PartitionNotice
+from quorate._intake import Intake
 from quorate._message import Data, Headers, Id, Message
 from quorate._opened import CLOSE_SECONDS, Opened
 from quorate._options import Position, Value
-from quorate._parcel import take_some
-from quorate._portal import Portal
+from quorate._portal import Portal, result
 from quorate._position import SubscriptionPosition
 from quorate._records import Receipt, Record
 from quorate._subscription import Page
+from quorate._unanswered import give_back_if_skipped
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec
@@ -46,10 +60,15 @@ def _waiting(
 
     @wraps(method)
     def wait(self: Any, /, *arguments: P.args, **options: P.kwargs) -> T:
-        result: T = self._call(method(self._inner, *arguments, **options))
-        return result
+        returned: T = self._call(method(self._inner, *arguments, **options))
+        return returned
 
     return wait
+
+
+def _attribute(name: str) -> Any:
+    """An attribute of the asynchronous object that any thread may read."""
+    return property(lambda self: getattr(self._inner, name))
 
 
 class _Opened:
@@ -63,9 +82,12 @@ class _Opened:
     def _call(self, work: Coroutine[Any, Any, T]) -> T:
         return self._portal.call(work)
 
+    def _needs_close(self) -> bool:
+        return not (self._inner._closed or self._inner._is_inherited())
+
     def close(self) -> object:
-        """Frees everything. Closing again does nothing."""
-        return None if self._inner._closed else self._call(self._inner.close())
+        """Frees everything. Closing again does nothing, and neither does it in a forked child."""
+        return self._call(self._inner.close()) if self._needs_close() else None
 
     def __enter__(self: Self) -> Self:
         return self
@@ -76,7 +98,11 @@ class _Opened:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        self.close()
+        if self._needs_close():
+            self._close_with(self._inner.__aexit__(kind, error, trace))
+
+    def _close_with(self, closing: Coroutine[Any, Any, None]) -> None:
+        self._call(closing)
 
     def __repr__(self) -> str:
         return repr(self._inner).replace("quorate.", "quorate.blocking.", 1)
@@ -113,7 +139,11 @@ class Client(_Opened):
         except BaseException:
             portal.stop()
             raise
-        self.admin = Admin(portal, client.admin)
+
+    @property
+    def admin(self) -> Admin:
+        """Topics, consumer groups and the state of the cluster."""
+        return Admin(self._portal, self._inner.admin)
 
     def producer(self, topic: str, **options: Value | None) -> Producer:
         """A producer for a topic; see `quorate.Client.producer`."""
@@ -150,9 +180,28 @@ class Client(_Opened):
         )
         return self._call(read.page())
 
-    def group(self, name: str, topics: Sequence[str], **options: Value | None) -> Group:
-        """A member of a consumer group; see `quorate.Client.group`."""
-        return Group(self._portal, self._inner.group(name, topics, **options))
+    def group(
+        self,
+        name: str,
+        topics: Sequence[str],
+        *,
+        on_assigned: Callable[[PartitionNotice], object] | None = None,
+        on_revoked: Callable[[PartitionNotice], object] | None = None,
+        **options: Value | None,
+    ) -> Group:
+        """A member of a consumer group; see `quorate.Client.group`.
+
+        The callbacks run in the thread that asks for records, or in a thread of `Group.run`.
+        """
+        inner = self._inner.group(
+            name, topics, on_assigned=on_assigned, on_revoked=on_revoked, **options
+        )
+        inner._check_listeners(awaited=False)
+        return Group(self._portal, inner)
+
+    def table(self, topic: str) -> Table:
+        """The newest record of every key of a compacted topic; see `quorate.Client.table`."""
+        return Table(self._portal, self._inner.table(topic))
 
     def events(self) -> Iterator[_admin.Json]:
         """What the client did or noticed by itself; see `quorate.Client.events`."""
@@ -168,10 +217,13 @@ class Client(_Opened):
 
     def close(self, timeout: float = CLOSE_SECONDS) -> None:
         """Closes everything that is open; see `quorate.Client.close`."""
-        if not self._inner._closed:
-            self._call(self._inner.close(timeout))
-            self._portal.stop()
-            self._portal.join()
+        if self._needs_close():
+            self._close_with(self._inner.close(timeout))
+
+    def _close_with(self, closing: Coroutine[Any, Any, None]) -> None:
+        self._call(closing)
+        self._portal.stop()
+        self._portal.join()
 
     def __del__(self) -> None:
         if hasattr(self, "_portal"):
@@ -182,6 +234,11 @@ class Producer(_Opened):
     """Publishes to one topic, in order; see `quorate.Producer`."""
 
     _inner: _producer.Producer
+    topic: str = _attribute("topic")
+    in_flight: int = _attribute("in_flight")
+
+    drain = _waiting(_producer.Producer.drain)
+    flush = _waiting(_producer.Producer.flush)
 
     def send(
         self,
@@ -193,6 +250,8 @@ class Producer(_Opened):
         partition: int | None = None,
         timestamp: datetime | None = None,
         expires_at: datetime | None = None,
+        delay: Duration | None = None,
+        deliver_at: datetime | None = None,
     ) -> Receipt:
         """Sends a message and waits for its receipt. `send_many` is much faster for many."""
 
@@ -205,6 +264,8 @@ class Producer(_Opened):
                 partition=partition,
                 timestamp=timestamp,
                 expires_at=expires_at,
+                delay=delay,
+                deliver_at=deliver_at,
             )
 
         return self._call(send())
@@ -226,17 +287,33 @@ class Producer(_Opened):
         self, messages: Iterable[Message | Data], *, return_exceptions: bool = False
     ) -> list[Receipt] | list[Receipt | Error]:
         """Sends messages in order and waits for receipts; see `quorate.Producer.send_many`."""
-        # The iterable may wait for something, so it is not used in the loop.
-        source = iter(messages)
-        parcels = []
-        while (some := take_some(source)).messages.values:
-            parcels.append(self._call(self._inner._send_some(some)))
-        results = self._call(self._inner._results(parcels))
+        inner, intake = self._inner, Intake(messages)
+        inner._open_handle()
+
+        async def send() -> None:
+            inner._send_taken(intake)
+            await inner.drain()
+
+        def send_meanwhile() -> None:
+            if not inner._closed:
+                inner._send_taken(intake)
+
+        with intake.watched(inner._client._workers, lambda: self._portal.soon(send_meanwhile)):
+            more = True
+            while more:
+                try:
+                    # The iterable may wait for something, so it is not used in the loop.
+                    more = intake.fill()
+                except BaseException:
+                    self._portal.soon(send_meanwhile)
+                    raise
+                self._call(send())
+        results = self._call(inner._results(intake.parcels))
         return results if return_exceptions else _producer.receipts(results)
 
     def close(self, timeout: float = CLOSE_SECONDS) -> _producer.CloseReport:
         """Waits for receipts and frees the producer; see `quorate.Producer.close`."""
-        if self._inner._closed:
+        if not self._needs_close():
             return _producer.CloseReport(0, 0)
         return self._call(self._inner.close(timeout))
 
@@ -245,6 +322,7 @@ class Subscription(_Opened):
     """The records of a topic; see `quorate.Subscription`."""
 
     _inner: _subscription.Subscription
+    topic: str = _attribute("topic")
 
     def __init__(self, portal: Portal, inner: _subscription.Subscription) -> None:
         super().__init__(portal, inner)
@@ -255,16 +333,38 @@ class Subscription(_Opened):
         return self
 
     def __next__(self) -> Record:
-        """The next record. Raises `GapError` where records are missing; iterate again to go on."""
+        record = self.next()
+        if record is None:
+            raise StopIteration
+        return record
+
+    def next(self, timeout: Duration | None = None) -> Record | None:
+        """The next record, or None at the end; see `quorate.Subscription.next`."""
+        limit = None if timeout is None else _arguments.time_limit(timeout)
+        self._inner._refuse_if_inherited()
         while True:
             try:
                 return self._ahead.pop()
             except IndexError:
-                records = self._call(self._inner._take(_subscription.RECORDS_MAX))
+                records = self._call(self._inner._take(_subscription.RECORDS_MAX, limit))
                 if not records:
-                    raise StopIteration from None
+                    return None
                 # Another thread may have taken records meanwhile, which are before these.
-                self._ahead = records[::-1] + self._ahead
+                self._ahead[:0] = records[::-1]
+
+    def batches(self, max: int = _subscription.RECORDS_MAX) -> Iterator[list[Record]]:
+        """Iterates lists of up to `max` records. Faster than one record at a time."""
+        count = _arguments.count(max, "max")
+        self._inner._refuse_if_inherited()
+        while records := _subscription.pop_some(self._ahead, count) or self._call(
+            self._inner._take(count, None)
+        ):
+            yield records
+
+    @property
+    def lag(self) -> int:
+        """How many committed records the program has not taken yet, as far as the client knows."""
+        return self._inner.lag + len(self._ahead)
 
     def position(self) -> SubscriptionPosition:
         """The position after the records that were taken; see `quorate.Subscription.position`."""
@@ -276,14 +376,37 @@ class Subscription(_Opened):
         self._ahead.clear()
 
 
-class GroupRecord(_group.GroupRecord):
-    """A record of a consumer group, which the program has to answer."""
+class Table(_Opened):
+    """The newest record of every key of a compacted topic; see `quorate.Table`."""
 
-    _portal: Portal
+    _inner: _table.Table
+    topic: str = _attribute("topic")
+
+    def get(self, key: Data) -> Record | None:
+        """The newest record of a key. None if it has none, is deleted or has expired."""
+        return self._inner.get(key)
+
+    def records(self) -> list[Record]:
+        """All records, in the order of their keys."""
+        return self._inner.records()
+
+    def __contains__(self, key: Data) -> bool:
+        return key in self._inner
+
+    def __len__(self) -> int:
+        return len(self._inner)
+
+    changed = _waiting(_table.Table.changed)
+
+
+class GroupRecord(_group_record.GroupRecord):
+    """A record of a consumer group, which the program has to answer."""
 
     def ack_wait(self) -> None:  # type: ignore[override]
         """The record is done. Waits until a majority of the brokers has stored that."""
         self._portal.call(super().ack_wait())
+
+    _portal: Portal
 
 
 Handler = Callable[[GroupRecord], object]
@@ -293,54 +416,134 @@ class Group(_Opened):
     """A member of a consumer group; see `quorate.Group`."""
 
     _inner: _group.Group
+    name: str = _attribute("name")
+    topics: tuple[str, ...] = _attribute("topics")
+    lag: int = _attribute("lag")
+    assignment: dict[tuple[str, int], int] = _attribute("assignment")
 
     def __iter__(self) -> Iterator[GroupRecord]:
-        return self
+        return _Iteration(self)
 
     def __next__(self) -> GroupRecord:
-        """The next record of any partition that this member owns."""
-
-        async def next() -> _group.GroupRecord | None:
-            try:
-                return await self._inner.__anext__()
-            except StopAsyncIteration:
-                return None
-
-        record = self._call(next())
+        record = self.next()
         if record is None:
             raise StopIteration
-        return self._own(record)
+        return record
+
+    def next(self, timeout: Duration | None = None) -> GroupRecord | None:
+        """The next record, or None after `stop` and `close`; see `quorate.Group.next`."""
+        batch = self._records(1, _arguments.time_limit(timeout))
+        return None if batch is None else self._own(batch)[0]
+
+    def batches(self, max: int = _group.BATCH_RECORDS) -> Iterator[list[GroupRecord]]:
+        """Iterates lists of up to `max` records; see `quorate.Group.batches`."""
+        count = _arguments.count(max, "max")
+        while (batch := self._records(count, None)) is not None:
+            yield self._own(batch)
+            batch.free()
+
+    def _records(self, count: int, timeout: float | None) -> OpenBatch | None:
+        while (batch := self._take(count, timeout)) is not None:
+            if batch.unanswered:
+                return batch
+            self._notify(batch)
+        return None
+
+    def _take(self, count: int, timeout: float | None) -> OpenBatch | None:
+        # The loop's task may outlive this call, and must not keep the records then.
+        taken: list[OpenBatch | None] = []
+
+        async def take() -> None:
+            taken.append(await self._inner._take(count, timeout))
+
+        self._call(take())
+        return taken.pop()
+
+    def _notify(self, batch: OpenBatch) -> None:
+        with self._inner._confirming(batch):
+            _handlers.check_result(self._inner._call_listener(batch), "the callback")
+
+    def _own(self, batch: OpenBatch) -> list[GroupRecord]:
+        records = batch.records(GroupRecord)
+        for record in records:
+            record._portal = self._portal
+        return records
 
     def run(self, handler: Handler, *, parallel: int = 1) -> None:
         """Calls `handler` for each record until `stop` is called, in `parallel` threads.
 
-        Otherwise as `quorate.Group.run`. Ctrl-C is raised after the handlers that have begun.
+        Otherwise as `quorate.Group.run`. Ctrl-C, and `sys.exit` in a handler, are raised after the
+        handlers that have begun.
         """
-        with ThreadPoolExecutor(parallel, thread_name_prefix="quorate-handler") as threads:
+        _handlers.check(handler, "the handler", awaited=False)
+        parallel = _arguments.count(parallel, "parallel")
+        # What ends the run. A future of asyncio cannot carry every exception.
+        failures: list[BaseException] = []
 
-            async def handle(record: _group.GroupRecord) -> None:
-                loop = asyncio.get_running_loop()
-                await loop.run_in_executor(threads, handler, self._own(record))
-
-            running = self._portal.start(self._inner.run(handle, parallel=parallel))
+        def handle(record: GroupRecord) -> None:
+            record._portal = self._portal
             try:
-                running.result()
-            except KeyboardInterrupt:
+                returned = handler(record)
+            except BaseException as error:
+                _handlers.fail(record, error)
+                if not isinstance(error, (Exception, asyncio.CancelledError)):
+                    raise
+            else:
+                _handlers.succeed(record, returned)
+
+        def in_thread(function: Callable[[T], None]) -> Callable[[T], asyncio.Future[None]]:
+            def call(argument: T) -> None:
+                try:
+                    function(argument)
+                except BaseException as error:
+                    failures.append(error)
+                    self.stop()
+
+            return lambda argument: self._portal.loop.run_in_executor(threads, call, argument)
+
+        async def run() -> None:
+            handling, notifying = in_thread(handle), in_thread(self._notify)
+            await self._inner._run(GroupRecord, handling, notifying, parallel, asyncio.Event())
+
+        with ThreadPoolExecutor(parallel, thread_name_prefix="quorate-handler") as threads:
+            running = self._portal.start(run())
+            try:
+                result(running)
+            except BaseException:
+                # Ctrl-C, or an exception of a signal handler.
                 self.stop()
-                running.result()
+                result(running)
                 raise
+        if failures:
+            raise failures[0]
 
     def stop(self) -> None:
         """Ends the iteration, and `run` after the handlers that have begun. Does not wait."""
-        self._portal.soon(self._inner.stop)
+        self._inner.stop()
 
     commit = _waiting(_group.Group.commit)
 
-    def _own(self, record: _group.GroupRecord) -> GroupRecord:
-        own: GroupRecord = tuple.__new__(GroupRecord, record)
-        own._portal = self._portal
-        own._share(record)
-        return own
+    def leave(self) -> None:
+        """As `close`; a member with a name gives its partitions back too."""
+        if self._needs_close():
+            self._call(self._inner.leave())
+
+
+class _Iteration:
+    """One `for` over a group."""
+
+    def __init__(self, group: Group) -> None:
+        self._group = group
+        self._latest: list[_group_record.GroupRecord] = []
+
+    def __iter__(self) -> _Iteration:
+        return self
+
+    def __next__(self) -> GroupRecord:
+        give_back_if_skipped(self._latest, sys._getframe(1))
+        record = next(self._group)
+        self._latest = [record]
+        return record
 
 
 class Admin:

@@ -1,0 +1,198 @@
+"""Records of a consumer group, and the program's answers to them."""
+
+from __future__ import annotations
+
+import ctypes
+import math
+from typing import TYPE_CHECKING, Any, Callable, Literal, NamedTuple, TypeVar
+
+from quorate import _abi, _arguments, _errors
+from quorate._arguments import Duration
+from quorate._library import quick, waiting
+from quorate._records import Record, decode
+
+if TYPE_CHECKING:
+    from quorate._group import Group
+
+R = TypeVar("R", bound="GroupRecord")
+
+Change = Literal["assigned", "revoked", "lost"]
+
+_CHANGES: dict[int, Change] = {
+    _abi.PARTITION_ASSIGNED: "assigned",
+    _abi.PARTITION_REVOKED: "revoked",
+    _abi.PARTITION_LOST: "lost",
+}
+
+
+class PartitionNotice(NamedTuple):
+    """A partition that this member gets or loses."""
+
+    change: Change
+    """`revoked`: the member owns the partition until the callback returns. `lost`: another member
+    may own it already."""
+    topic: str
+    partition: int
+
+
+class OpenBatch:
+    """A batch of the library: a notice, or records of which some have no answer.
+
+    Freeing it confirms the notice, and counts a failed attempt for each record without an answer.
+    """
+
+    __slots__ = ("__weakref__", "group", "handle", "unanswered")
+
+    def __init__(self, group: Group, handle: int) -> None:
+        self.group = group
+        self.handle: int | None = handle
+        self.unanswered = set(range(quick.quorate_batch_len(handle)))
+
+    def records(self, kind: type[R]) -> list[R]:
+        """The records, which keep this batch."""
+        records = [tuple.__new__(kind, record) for record in decode(self.handle or 0)]
+        for index, record in enumerate(records):
+            record._batch, record._index = self, index
+        return records
+
+    def notice(self) -> PartitionNotice | None:
+        """None if the batch has records."""
+        if self.unanswered:
+            return None
+        raw = _abi.Notice.from_address(quick.quorate_batch_notice(self.handle))
+        return PartitionNotice(
+            _CHANGES[raw.change], ctypes.string_at(raw.topic).decode(), raw.partition
+        )
+
+    def fail(self, index: int, why: str | BaseException, delay_ms: int = -1) -> bool:
+        """Counts a failed attempt. Returns whether the answer came in time."""
+        reason = _reason(why)
+        return self.answer(index, quick.quorate_batch_nack_because_at, reason, delay_ms)
+
+    def answer(self, index: int, function: Callable[..., int], *arguments: object) -> bool:
+        """Answers a record with a function of the library. Returns whether that was in time."""
+        handle = self.handle
+        status = _abi.E_STALE_GENERATION if handle is None else function(handle, index, *arguments)
+        try:
+            return status != _abi.E_STALE_GENERATION and _errors.check(status) == _abi.OK
+        finally:
+            self.note_answer(index)
+
+    def note_answer(self, index: int) -> None:
+        """Frees the batch after its last answer."""
+        self.unanswered.discard(index)
+        if not self.unanswered:
+            self.free()
+
+    def free(self) -> None:
+        """Does nothing the second time."""
+        handle, self.handle = self.handle, None
+        if handle is not None:
+            quick.quorate_batch_free(handle)
+
+    __del__ = free
+
+
+def _reason(why: str | BaseException) -> bytes:
+    if isinstance(why, BaseException):
+        try:
+            text = str(why)
+        except Exception:
+            text = "(its text cannot be made)"
+        why = f"{type(why).__name__}: {text}" if text else type(why).__name__
+    elif not isinstance(why, str):
+        raise _arguments.wrong_type("why", "str or an exception", why)
+    return why.replace("\0", " ").encode(errors="backslashreplace")
+
+
+class GroupRecord(Record):
+    """A record of a consumer group, which the program has to answer.
+
+    Without an answer, the group delivers it again once the program has dropped it. Its answers
+    may come from any thread. Pickling makes a `Record` of it, since only this process can answer.
+    """
+
+    _batch: OpenBatch
+    _index: int
+    _is_acking = False
+    _has_copies = False
+
+    def ack(self) -> bool:
+        """The record is done.
+
+        Returns False if that came too late, so that the record is delivered again: its partition
+        was assigned to another member, or `group.handle_timeout_ms` has passed.
+        """
+        return self._open().answer(self._index, quick.quorate_batch_ack_at)
+
+    def nack(
+        self, delay: Duration | None = None, *, why: str | BaseException | None = None
+    ) -> bool:
+        """The record failed: the group delivers it again after `delay` seconds.
+
+        None: after the group's back-off. Later records of the partition wait, except in a work
+        queue. `why` is the reason, which a dead letter carries. Returns as `ack` does.
+        """
+        delay_ms = -1 if delay is None else math.ceil(_arguments.seconds(delay, "delay") * 1000)
+        if why is None:
+            return self._open().answer(self._index, quick.quorate_batch_nack_at, delay_ms)
+        return self._open().fail(self._index, why, delay_ms)
+
+    def reject(self, why: str | BaseException = "") -> bool:
+        """The record can never be handled: the group sets it aside and goes on without it.
+
+        `why` is the reason, which a dead letter carries. Returns as `ack` does.
+        """
+        return self._open().answer(self._index, quick.quorate_batch_reject_at, _reason(why))
+
+    def extend(self) -> bool:
+        """The program still works on the record: `group.handle_timeout_ms` begins anew.
+
+        Returns False if the record was answered, or another member gets it.
+        """
+        self._batch.group._refuse_if_inherited()
+        status: int = quick.quorate_batch_extend_at(self._batch.handle, self._index)
+        return status == _abi.OK
+
+    async def ack_wait(self) -> None:
+        """As `ack`, and waits until a majority of the brokers has stored it.
+
+        Raises an error where `ack` returns False.
+        """
+        batch = self._open()
+
+        def ack() -> None:
+            if not batch.answer(self._index, waiting.quorate_batch_ack_wait_at, -1):
+                message = f"the answer came too late; {self.place} is delivered again"
+                raise _errors.error(_abi.E_STALE_GENERATION, message)
+
+        # `run` must not answer it meanwhile.
+        self._is_acking = True
+        await batch.group._client._workers.run(ack)
+
+    @property
+    def is_answered(self) -> bool:
+        """Whether `ack`, `nack` or `reject` was called."""
+        return self._index not in self._batch.unanswered or self._is_acking
+
+    @property
+    def is_owned(self) -> bool:
+        """Whether an answer would still count. If not, a long handler may give up."""
+        self._batch.group._refuse_if_inherited()
+        return bool(quick.quorate_batch_is_owned_at(self._batch.handle, self._index))
+
+    def _open(self) -> OpenBatch:
+        if self.is_answered:
+            raise _errors.error(
+                _abi.E_INVALID_ARGUMENT, f"the record {self.place} was answered before"
+            )
+        return self._batch
+
+    def __copy__(self: R) -> R:
+        self._has_copies = True
+        copy = tuple.__new__(type(self), self)
+        copy.__dict__ = self.__dict__
+        return copy
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Record, tuple(self)

@@ -1,0 +1,100 @@
+"""The newest record of every key of a compacted topic, in memory."""
+
+from __future__ import annotations
+
+import ctypes
+from typing import TYPE_CHECKING
+
+from quorate import _arguments, _errors
+from quorate._arguments import Duration
+from quorate._consumer import Reader
+from quorate._library import quick, waiting
+from quorate._message import Data, as_bytes
+from quorate._opened import Opened
+from quorate._records import Record, taken_records
+
+if TYPE_CHECKING:
+    from quorate._client import Client
+
+
+class Table(Opened):
+    """The newest record of every key of a compacted topic. `Client.table` creates it.
+
+    When it is open, it has everything that was acknowledged before. The library's thread keeps it
+    up to date. Looking at it waits for no broker, and works from any thread.
+    """
+
+    _what = "table"
+
+    def __init__(self, client: Client, topic: str) -> None:
+        super().__init__()
+        self.topic = topic
+        self._client = client
+        self._reader: Reader | None = None
+
+    def _name(self) -> str:
+        return repr(self.topic)
+
+    async def _open(self) -> int:
+        topic = _arguments.text(self.topic, "topic")
+        await self._client._ensure_open()
+        client = self._client._check()
+
+        def open() -> int:
+            handle = ctypes.c_void_p()
+            _errors.check(waiting.quorate_table_open(client, topic, -1, ctypes.byref(handle)))
+            return handle.value or 0
+
+        handle = await self._client._workers.run(open, dispose=_close)
+        self._reader = Reader(quick.quorate_table_event_fd(handle))
+        self._client._children.add(self)
+        return handle
+
+    def get(self, key: Data) -> Record | None:
+        """The newest record of a key. None if it has none, is deleted or has expired."""
+        wanted = as_bytes(key, "key")
+        found = taken_records(quick.quorate_table_get, self._open_handle(), wanted, len(wanted))
+        return found[0] if found else None
+
+    def records(self) -> list[Record]:
+        """All records, in the order of their keys."""
+        return taken_records(waiting.quorate_table_records, self._open_handle())
+
+    def __contains__(self, key: Data) -> bool:
+        return self.get(key) is not None
+
+    def __len__(self) -> int:
+        """The number of keys, with those that have expired."""
+        keys: int = quick.quorate_table_len(self._open_handle())
+        return keys
+
+    async def changed(self, timeout: Duration | None = None) -> None:
+        """Waits until the table has changed since the last call. Several changes may be one.
+
+        Raises `TimeoutError` after `timeout` seconds. Any other error means that the table does not
+        follow the topic any more, for example because the topic was deleted.
+        """
+        limit = _arguments.time_limit(timeout)
+        await self._ensure_open()
+        handle = self._check()
+        assert self._reader is not None
+        if not await self._reader.call(lambda: quick.quorate_table_changed(handle, 0), limit):
+            raise _errors.closed(self._what)
+
+    async def close(self) -> None:
+        """Frees the records."""
+        handle = self._give_up_handle()
+        if handle is not None and self._reader is not None:
+            self._reader.close()
+            self._client._children.discard(self)
+            _close(handle)
+
+    def __del__(self) -> None:
+        # As for a subscription, nothing is lost without a close.
+        handle = getattr(self, "_handle", None)
+        if handle is not None:
+            _close(handle)
+
+
+def _close(handle: int) -> None:
+    waiting.quorate_table_close(handle)
