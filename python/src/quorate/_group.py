@@ -213,6 +213,8 @@ class Group(Opened):
             try:
                 result = await _handlers.awaited(handler(record))
             except asyncio.CancelledError as error:
+                # If all tasks were cancelled at once, that of `run` has its turn now.
+                await asyncio.sleep(0)
                 if ending.is_set():
                     raise
                 # The handler has waited for a task of its own that was cancelled.

@@ -18,21 +18,22 @@ def give_back_if_skipped(latest: list[GroupRecord], caller: FrameType) -> None:
     After `continue`, the loop variable keeps a record until the next one arrives, which may be
     never, or out of order. A record that the program keeps anywhere else stays with the program.
     """
-    if not latest:
-        return
-    record = latest.pop()
-    if record.is_answered or record._has_copies:
-        return
+    if latest and _is_skipped(latest, caller):
+        latest[0]._batch.free()
+    latest.clear()
+
+
+def _is_skipped(latest: list[GroupRecord], caller: FrameType) -> bool:
+    if latest[0].is_answered or latest[0]._has_copies:
+        return False
     if caller.f_code.co_code[caller.f_lasti] not in _LOOP_STEPS:
-        return
+        return False
     # How references are counted depends on the interpreter's version, so the count is compared
-    # with that of an object that has one reference besides a variable of this function.
-    holder = [object()]
-    sample = holder[0]
-    if sys.getrefcount(record) == sys.getrefcount(sample) and any(
-        value is record for value in list(caller.f_locals.values())
-    ):
-        record._batch.free()
+    # with that of an object that has exactly two.
+    sample = [object()] * 2
+    if sys.getrefcount(latest[0]) != sys.getrefcount(sample[0]):
+        return False
+    return any(value is latest[0] for value in list(caller.f_locals.values()))
 
 
 def record_of_failure(error: BaseException, group: object) -> GroupRecord | None:
@@ -50,6 +51,7 @@ def record_of_failure(error: BaseException, group: object) -> GroupRecord | None
             for value in list(frame.f_locals.values())
             if issubclass(type(value), GroupRecord)
             and value._batch.group is group
+            and value._batch.handle is not None
             and not value.is_answered
         }
         if found:
