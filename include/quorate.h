@@ -11,8 +11,9 @@
  * - Handles are not pointers to memory. A handle that is NULL, of another type, closed or freed is
  *   an error, never undefined behaviour. Functions that free or close accept NULL.
  * - Each field except struct_size may be left 0 to get its default.
- * - Each client has one library thread, which also runs its callbacks. In a forked child, calls
- *   return QUORATE_E_FORKED at once: connect after forking.
+ * - Each client has one library thread, which also runs its callbacks.
+ * - A forked child connects by itself. It may use the sets of options of its parent; with other
+ *   handles of the parent, calls return QUORATE_E_FORKED at once.
  */
 
 
@@ -24,7 +25,7 @@
 
 /** Initializes an empty message: `quorate_message_t m = QUORATE_MESSAGE_INIT;` */
 #define QUORATE_MESSAGE_INIT \
-  { sizeof(quorate_message_t), NULL, 0, NULL, 0, NULL, NULL, 0, 0, 0, 0, 0, 0 }
+  { sizeof(quorate_message_t), NULL, 0, NULL, 0, NULL, NULL, 0, 0, 0, 0, 0, 0, 0 }
 
 
 /** The request did not take effect and will not. */
@@ -65,6 +66,17 @@
  * partition was returned before this one.
  */
 #define QUORATE_RECORD_LATE 1
+
+/** `quorate_notice_t.change`: the member has got the partition. */
+#define QUORATE_PARTITION_ASSIGNED 1
+
+/** `quorate_notice_t.change`: the partition goes to another member when the notice is freed. */
+#define QUORATE_PARTITION_REVOKED 2
+
+/**
+ * `quorate_notice_t.change`: another member may own the partition already; a commit is too late.
+ */
+#define QUORATE_PARTITION_LOST 3
 
 /** Only errors. */
 #define QUORATE_LOG_ERROR 1
@@ -113,6 +125,9 @@ typedef struct quorate_consumer_t quorate_consumer_t;
 
 /** Publishes messages to one topic, in order. Thread-safe. */
 typedef struct quorate_producer_t quorate_producer_t;
+
+/** The newest record of every key of a compacted topic, in memory. Thread-safe. */
+typedef struct quorate_table_t quorate_table_t;
 
 /**
  * `QUORATE_OK`, `QUORATE_END`, or a negative `QUORATE_E_...`. A negative status is minus the error
@@ -175,6 +190,12 @@ typedef struct quorate_message_t {
    * in microseconds since 1970; 0: it does not expire. Stored as the header `quorate-expires`.
    */
   int64_t expires_at_us;
+  /**
+   * Work queues deliver the message at this time or soon after it, in microseconds since 1970;
+   * 0: at once. Subscriptions, and groups that keep the order of partitions, take no notice.
+   * Stored as the header `quorate-deliver-at`.
+   */
+  int64_t deliver_at_us;
 } quorate_message_t;
 
 /** The report of one message: its receipt or its error. */
@@ -241,6 +262,16 @@ typedef struct quorate_record_t {
   /** Always 0. */
   uint32_t reserved;
 } quorate_record_t;
+
+/** A partition that a member of a consumer group gets or loses. */
+typedef struct quorate_notice_t {
+  /** The topic's name. */
+  const char *topic;
+  /** The partition. */
+  uint32_t partition;
+  /** `QUORATE_PARTITION_...`. */
+  uint32_t change;
+} quorate_notice_t;
 
 /** The call succeeded. */
 #define QUORATE_OK 0
@@ -413,7 +444,7 @@ typedef struct quorate_record_t {
 /** The call was cancelled. */
 #define QUORATE_E_CANCELLED (-0x0806)
 
-/** The process is a forked child. */
+/** The handle belongs to the process from which this one was forked. */
 #define QUORATE_E_FORKED (-0x0807)
 
 /** The header and the library do not match. */
@@ -511,7 +542,7 @@ quorate_status_t quorate_set_log(void (*function)(int32_t level,
 
 /**
  * Creates an empty set of options. Free it with `quorate_config_free`. Returns NULL only if 65,536
- * sets are in use, or in a forked child.
+ * sets are in use.
  * Does not block. Call it from any thread.
  */
 struct quorate_config_t *quorate_config_new(void);
@@ -840,7 +871,7 @@ quorate_status_t quorate_subscribe(struct quorate_client_t *client,
  * Returns the next records: at least one and at most `max`, never more than 100,000. Free the
  * batch with `quorate_batch_free`. A member of a consumer group answers the records first, with
  * `quorate_batch_ack` for example. It gets no more records while "group.in_flight_max" have no
- * answer.
+ * answer. After `quorate_consumer_enable_notices`, a batch may have a notice instead of records.
  * Waits for the first record, with `timeout_ms` 0 not at all and with -1 without a limit. Call it
  * from any thread; each record is returned to one caller.
  *
@@ -925,9 +956,10 @@ quorate_status_t quorate_consumer_position(struct quorate_consumer_t *consumer,
  * Closes a consumer and frees it. Records that were received but not taken are dropped. Batches
  * stay valid until they are freed. Calls that are waiting in other threads return
  * `QUORATE_E_CLOSED`. Does nothing if `consumer` is NULL.
- * Closing a subscription does not block. A member of a group stores what was acknowledged and gives
- * its partitions back, so that other members get them and the records without an answer. It waits
- * for that at most `timeout_ms`, and never more than 5 s; then the member leaves in the background
+ * Closing a subscription does not block. A member of a group stores what was acknowledged, unless
+ * "group.commit" is "manual", and gives its partitions back, so that other members get them and the
+ * records without an answer; for a member with a name see `quorate_consumer_leave`. It waits for
+ * that at most `timeout_ms`, and never more than 10 s; then the member leaves in the background
  * while the client is open. Call it from any thread; in a callback it does not wait.
  *
  * Errors: `QUORATE_E_CLOSED`: the consumer was closed before.
@@ -1001,6 +1033,46 @@ quorate_status_t quorate_group_join(struct quorate_client_t *client,
                                     size_t count,
                                     const struct quorate_config_t *config,
                                     struct quorate_consumer_t **out);
+
+/**
+ * As `quorate_consumer_next`, for a member whose threads handle records at the same time: returns
+ * a batch of one record, or a notice. Unless the group is a work queue, the next record of the same
+ * partition comes when this one is answered and freed. It never acknowledges earlier records,
+ * whatever "group.commit" is.
+ * Waits as `quorate_consumer_next` does. Call it from any thread.
+ *
+ * Errors: those of `quorate_consumer_next`. `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a
+ * member of a group.
+ *
+ * The caller promises:
+ * `out` is NULL or points to memory for a handle.
+ */
+quorate_status_t quorate_consumer_next_independent(struct quorate_consumer_t *consumer,
+                                                   int32_t timeout_ms,
+                                                   struct quorate_batch_t **out);
+
+/**
+ * Returns in `*json` the order of a member's group and the partitions that the member owns, each
+ * with the offset of its first record that is not done:
+ * `{"order":"partition","partitions":[{"offset":42,"partition":0,"topic":"orders"}]}`. Free it with
+ * `quorate_string_free`.
+ * Does not block. Call it from any thread.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+ *
+ * The caller promises:
+ * `json` is NULL or points to memory for a string.
+ */
+quorate_status_t quorate_consumer_assignment(struct quorate_consumer_t *consumer, char **json);
+
+/**
+ * As `quorate_consumer_close`. A member with a name ("group.member") gives its partitions back too,
+ * which it would otherwise keep for its session time.
+ * Waits as `quorate_consumer_close` does. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_CLOSED`: the consumer was closed before.
+ */
+quorate_status_t quorate_consumer_leave(struct quorate_consumer_t *consumer, int32_t timeout_ms);
 
 /**
  * Returns the number of records, or 0 if the handle is invalid.
@@ -1079,9 +1151,10 @@ void quorate_batch_free(struct quorate_batch_t *batch);
  * stored; until then, the records may be delivered again if the process ends.
  * Does not block. Use a batch from one thread at a time.
  *
- * Errors: `QUORATE_E_STALE_GENERATION`: some records were not acknowledged, because their
- * partition was assigned to another member, which gets them again. `QUORATE_E_CLOSED`: the
- * consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not of a consumer group.
+ * Errors: `QUORATE_E_STALE_GENERATION`: some records were not acknowledged, and are delivered
+ * again: their partition was assigned to another member, or "group.handle_timeout_ms" has passed.
+ * `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not of a
+ * consumer group.
  */
 quorate_status_t quorate_batch_ack(struct quorate_batch_t *batch);
 
@@ -1097,14 +1170,23 @@ quorate_status_t quorate_batch_ack(struct quorate_batch_t *batch);
 quorate_status_t quorate_batch_ack_wait(struct quorate_batch_t *batch, int32_t timeout_ms);
 
 /**
- * Acknowledges the record at `index`, counted from 0, as `quorate_batch_ack` does. To wait until
- * it is stored, call `quorate_consumer_commit`.
+ * Acknowledges the record at `index`, counted from 0, as `quorate_batch_ack` does.
  * Does not block. Use a batch from one thread at a time.
  *
  * Errors: those of `quorate_batch_ack`. `QUORATE_E_INVALID_ARGUMENT`: there is no such record, or
  * it was answered before.
  */
 quorate_status_t quorate_batch_ack_at(struct quorate_batch_t *batch, size_t index);
+
+/**
+ * Acknowledges the record at `index`, and waits as `quorate_batch_ack_wait` does. Use a batch from
+ * one thread at a time, and not from a callback.
+ *
+ * Errors: those of `quorate_batch_ack_at` and `quorate_batch_ack_wait`.
+ */
+quorate_status_t quorate_batch_ack_wait_at(struct quorate_batch_t *batch,
+                                           size_t index,
+                                           int32_t timeout_ms);
 
 /**
  * The record at `index` could not be handled: the group delivers it again after `delay_ms`, or
@@ -1120,6 +1202,29 @@ quorate_status_t quorate_batch_nack_at(struct quorate_batch_t *batch,
                                        int64_t delay_ms);
 
 /**
+ * As `quorate_batch_nack_at`. `why` is the reason, which is stored with the failure, and which a
+ * dead letter carries.
+ * Does not block. Use a batch from one thread at a time.
+ *
+ * Errors: those of `quorate_batch_ack_at`.
+ *
+ * The caller promises:
+ * `why` is NULL or NUL-terminated.
+ */
+quorate_status_t quorate_batch_nack_because_at(struct quorate_batch_t *batch,
+                                               size_t index,
+                                               const char *why,
+                                               int64_t delay_ms);
+
+/**
+ * Returns 1 if an answer for the record at `index` would still count. Returns 0 if the record is
+ * delivered again whatever the answer is, so that a long handler may give up; also if it was
+ * answered, or there is no such record.
+ * Does not block. Use a batch from one thread at a time.
+ */
+uint8_t quorate_batch_is_owned_at(const struct quorate_batch_t *batch, size_t index);
+
+/**
  * The program still works on the record at `index`: "group.handle_timeout_ms" begins anew.
  * Does not block. Use a batch from one thread at a time.
  *
@@ -1131,7 +1236,7 @@ quorate_status_t quorate_batch_extend_at(struct quorate_batch_t *batch, size_t i
 
 /**
  * The record at `index` can never be handled: the group sets it aside and goes on without it.
- * `why` is the reason, which the broker logs.
+ * `why` is the reason, which is stored with the failure, and which a dead letter carries.
  * Does not block. Use a batch from one thread at a time.
  *
  * Errors: those of `quorate_batch_ack_at`.
@@ -1142,6 +1247,104 @@ quorate_status_t quorate_batch_extend_at(struct quorate_batch_t *batch, size_t i
 quorate_status_t quorate_batch_reject_at(struct quorate_batch_t *batch,
                                          size_t index,
                                          const char *why);
+
+/**
+ * Lets a member of a consumer group tell the program which partitions it gets and loses: besides
+ * records, `quorate_consumer_next` then returns batches that have no records but a notice; see
+ * `quorate_batch_notice`. Call it before the first records are taken. A work queue has no notices.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+ */
+quorate_status_t quorate_consumer_enable_notices(struct quorate_consumer_t *consumer);
+
+/**
+ * Returns the notice of a batch, or NULL if it has none. It is valid until `quorate_batch_free`,
+ * which confirms it. Until then, no record of an assigned partition is delivered, so the program
+ * can load its state; a revoked partition is not given back, so the program can commit; and no
+ * other notice comes. The group waits for that at most "group.session_timeout_ms".
+ * Does not block. Use a batch from one thread at a time.
+ */
+const struct quorate_notice_t *quorate_batch_notice(const struct quorate_batch_t *batch);
+
+/**
+ * Reads a compacted topic into memory, and follows it afterwards. The memory grows with the number
+ * of keys. Free the table with `quorate_table_close`.
+ * Waits until the table has everything that was acknowledged before. Call it from any thread, but
+ * not from a callback.
+ *
+ * Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic is
+ * not compacted, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker answered.
+ *
+ * The caller promises:
+ * `topic` is NULL or NUL-terminated. `out` is NULL or points to memory for a handle.
+ */
+quorate_status_t quorate_table_open(struct quorate_client_t *client,
+                                    const char *topic,
+                                    int32_t timeout_ms,
+                                    struct quorate_table_t **out);
+
+/**
+ * Looks up the newest record of a key in memory. Free the batch with `quorate_batch_free`; it has
+ * one record, or none if the key has no message, is deleted or has expired.
+ * Does not block. Call it from any thread.
+ *
+ * Errors, with `*out` NULL: `QUORATE_E_CLOSED`: the table or its client was closed.
+ *
+ * The caller promises:
+ * `key` points to `key_len` bytes. `out` is NULL or points to memory for a handle.
+ */
+quorate_status_t quorate_table_get(struct quorate_table_t *table,
+                                   const void *key,
+                                   size_t key_len,
+                                   struct quorate_batch_t **out);
+
+/**
+ * Returns all records of a table, in the order of their keys. Free the batch with
+ * `quorate_batch_free`.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: those of `quorate_table_get`.
+ *
+ * The caller promises:
+ * `out` is NULL or points to memory for a handle.
+ */
+quorate_status_t quorate_table_records(struct quorate_table_t *table, struct quorate_batch_t **out);
+
+/**
+ * Returns the number of keys, with those that have expired, or 0 if the handle is invalid.
+ * Does not block. Call it from any thread.
+ */
+size_t quorate_table_len(struct quorate_table_t *table);
+
+/**
+ * Waits until the table has changed since the last call. Several changes may be one, and reading
+ * the topic at the beginning is the first. With `timeout_ms` 0 it does not wait, with -1 without a
+ * limit. Call it from any thread; each change is reported to one caller.
+ *
+ * Errors: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: nothing has changed. Others: the table
+ * does not follow the topic any more, for example because the topic was deleted. The records stay
+ * as they were.
+ */
+quorate_status_t quorate_table_changed(struct quorate_table_t *table, int32_t timeout_ms);
+
+/**
+ * Returns a file descriptor that is readable while `quorate_table_changed` has a change or a
+ * failure to report, for `poll` or `epoll`. It belongs to the library until the table is closed.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: returns -1; `quorate_last_error()` has the reason.
+ */
+int32_t quorate_table_event_fd(struct quorate_table_t *table);
+
+/**
+ * Closes a table and frees it. Batches stay valid until they are freed. Calls that are waiting in
+ * other threads return `QUORATE_E_CLOSED`. Does nothing if `table` is NULL.
+ * Does not block. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_CLOSED`: the table was closed before.
+ */
+quorate_status_t quorate_table_close(struct quorate_table_t *table);
 
 /**
  * Creates a topic. If `config` is NULL, the client's `topic.*` options apply; otherwise the

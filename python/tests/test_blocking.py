@@ -81,9 +81,13 @@ def test_lag_flush_batches_and_timeouts(topic: str) -> None:
         assert [record.text() for record in next(subscription.batches(2))] == ["b", "c"]
         subscription.close()
         with client.group(topic, [topic]) as group:
-            jobs = next(batches := group.batches(4))
-            assert [job.ack() for job in jobs] == [True] * 4
-            assert (group.lag, group.assignment) == (2, {(topic, 0): 4})
+            batches = group.batches(4)
+            done = 0
+            while done < 6:
+                jobs = next(batches)
+                assert len(jobs) <= 4
+                done += sum(job.ack() for job in jobs)
+            assert (group.lag, group.assignment) == (0, {(topic, 0): 6})
             group.stop()
             assert (group.next(), list(batches)) == (None, [])
 

@@ -69,12 +69,12 @@ def test_dead_letter_has_the_exception(client: blocking.Client, topic: str, orde
         if job.text() == "reject":
             raise quorate.Reject("no such image")
         if job.text() == "raise":
-            raise OSError("no \0 \udcff database")
+            raise OSError("no \0 database")
         if job.text() == "cancel":
             task = asyncio.ensure_future(asyncio.Event().wait())
             task.cancel()
             await task
-        job.nack(why="by hand")
+        job.nack(why="by \udcff hand")
 
     async def main() -> dict[str, bytes | None]:
         async with quorate.Client() as own:
@@ -88,9 +88,9 @@ def test_dead_letter_has_the_exception(client: blocking.Client, topic: str, orde
 
     assert asyncio.run(main()) == {
         "reject": b"no such image",
-        "raise": rb"OSError: no   \udcff database",
+        "raise": b"OSError: no   database",
         "cancel": b"CancelledError",
-        "nack": b"by hand",
+        "nack": rb"by \udcff hand",
     }
 
 
@@ -284,16 +284,35 @@ def test_unanswered_record_of_a_batch_comes_again(client: blocking.Client, topic
     async def main() -> None:
         async with quorate.Client() as own, own.group(topic, [topic], retry_backoff_ms=1) as group:
             batches = group.batches(2)
-            first, second = await batches.__anext__()
+            # A new member gets its first records one at a time.
+            while len(jobs := await batches.__anext__()) == 1:
+                jobs[0].ack()
+            first, second = jobs
             await first.ack_wait()
             assert second.is_owned
             again = (await batches.__anext__())[0]
-            assert (again.text(), again.attempt) == ("b", 2)
+            assert (again.offset, again.attempt) == (second.offset, 2)
             assert not second.is_owned
             assert not second.ack()
 
-    _publish(client, topic, "a", "b", "c")
+    _publish(client, topic, *["job"] * 30)
     asyncio.run(main())
+
+
+def test_on_next_acknowledges_a_whole_batch(client: blocking.Client, topic: str) -> None:
+    _publish(client, topic, *["job"] * 30)
+    with client.group(topic, [topic], commit="on_next") as group:
+        batches = group.batches(3)
+        jobs = next(jobs for jobs in batches if len(jobs) == 3)
+        next(batches)
+        assert group.assignment == {(topic, 0): jobs[-1].offset + 1}
+
+
+def test_dropped_record_reaches_another_member(client: blocking.Client, topic: str) -> None:
+    _publish(client, topic, "job")
+    with client.group(topic, [topic], order="none", retry_backoff_ms=1) as idle:
+        _take(idle)
+        assert _attempts(client, topic, 1) == {"job": 2}
 
 
 def test_wait_that_timed_out_keeps_no_job(client: blocking.Client, topic: str) -> None:

@@ -6,7 +6,7 @@ import asyncio
 import ctypes
 import sys
 import weakref
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Callable, Union
@@ -33,6 +33,9 @@ BATCH_RECORDS = 100
 _CLOSE_MS = 5000
 # After this many records without a pause, other tasks have their turn.
 _RECORDS_PER_TURN = 50
+# An exception drops records on its way to the end of `with`, which are not to blame for it. So a
+# dropped record fails when the program asks for the next one, or after this time.
+_DROP_SECONDS = 0.5
 
 
 class Group(Opened):
@@ -68,6 +71,9 @@ class Group(Opened):
         self._latest: Callable[[], OpenBatch | None] | None = None
         # A notice whose callback has not returned, for the next call that asks for records.
         self._unfinished: OpenBatch | None = None
+        # Batches that the program has dropped without an answer.
+        self._dropped: deque[int] = deque()
+        self._spares_dropped = False
         self._topic_check: asyncio.Future[None] | None = None
 
     def _name(self) -> str:
@@ -150,6 +156,7 @@ class Group(Opened):
         """Records or a notice. Without a count, one record that depends on no unanswered one."""
         self._refuse_if_inherited()
         self._latest = None
+        self._fail_dropped()
         if self._reader is None:
             await self._ensure_open()
             assert self._reader is not None
@@ -173,6 +180,21 @@ class Group(Opened):
         batch = OpenBatch(self, handle)
         self._latest = weakref.ref(batch)
         return batch
+
+    def _drop(self, batch: int) -> None:
+        """Called by a destructor, in any thread."""
+        assert self._loop is not None
+        self._dropped.append(batch)
+        if self._closed or self._loop.is_closed():
+            self._fail_dropped()
+        elif not self._is_inherited():
+            later = self._loop.call_later
+            self._loop.call_soon_threadsafe(later, _DROP_SECONDS, self._fail_dropped)
+
+    def _fail_dropped(self) -> None:
+        with suppress(IndexError):
+            while self._dropped:
+                quick.quorate_batch_free(self._dropped.popleft())
 
     def _call_listener(self, batch: OpenBatch) -> object:
         notice = batch.notice()
@@ -323,7 +345,10 @@ class Group(Opened):
 
     def _blame(self, error: BaseException) -> None:
         # An interrupt and a cancellation are no fault of a record.
-        if self._handle is None or not isinstance(error, (Exception, SystemExit)):
+        if not isinstance(error, (Exception, SystemExit)):
+            self._spares_dropped = True
+            return
+        if self._handle is None:
             return
         latest = None if self._latest is None else self._latest()
         self._latest = None
@@ -334,6 +359,7 @@ class Group(Opened):
                 record.nack(why=error)
             elif latest is not None and latest.unanswered:
                 latest.fail(min(latest.unanswered), error)
+        self._spares_dropped = record is not None or latest is not None
 
     async def close(self) -> None:
         """Stores what was acknowledged and leaves the group; other members get its partitions.
@@ -352,12 +378,15 @@ class Group(Opened):
         if handle is not None and self._reader is not None:
             self._reader.close()
             self._client._children.discard(self)
+            if not self._spares_dropped:
+                self._fail_dropped()
             if self._topic_check is not None:
                 self._topic_check.cancel()
             try:
                 await asyncio.shield(self._client._workers.run(lambda: end(handle), urgent=True))
             finally:
                 self._unfinished = None
+                self._fail_dropped()
 
     def __del__(self) -> None:
         self._release_unclosed(_close)

@@ -90,7 +90,9 @@ class OpenBatch:
         if handle is not None:
             quick.quorate_batch_free(handle)
 
-    __del__ = free
+    def __del__(self) -> None:
+        if self.handle is not None:
+            self.group._drop(self.handle)
 
 
 def _reason(why: str | BaseException) -> bytes:

@@ -75,7 +75,9 @@ class Opened:
 
     def _check(self) -> int:
         """The handle, for the event loop that has opened it."""
-        handle = self._open_handle()
+        handle = self._handle
+        if handle is None or self._closed or self._process != os.getpid():
+            handle = self._open_handle()
         if asyncio.get_running_loop() is not self._loop:
             raise RuntimeError(
                 f"the {self._what} belongs to another event loop; open one in each loop"

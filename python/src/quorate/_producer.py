@@ -147,23 +147,20 @@ class Producer(Opened):
             times = timestamp, expires_at, delay, deliver_at
             message = encode(Message(value, key, headers, id, partition, *times))
         self._check()
-        with self._sending:
-            return self._send(message)
-
-    def _send(self, message: Encoded) -> asyncio.Future[Receipt]:
-        if len(self._queue) > 1:
-            self._refuse_if_full()
         loop = self._loop
         assert loop is not None
-        singles = self._singles
-        if singles is None:
-            singles = self._singles = Singles(loop)
-            self._enqueue(singles)
-            # Messages that are sent before the loop continues go to the library together.
-            loop.call_soon(self._hand_over_singles, singles)
-        future: asyncio.Future[Receipt] = loop.create_future()
-        if singles.add(message, future) == MESSAGES_MAX:
-            self._hand_over()
+        with self._sending:
+            if len(self._queue) > 1:
+                self._refuse_if_full()
+            singles = self._singles
+            if singles is None:
+                singles = self._singles = Singles(loop)
+                self._enqueue(singles)
+                # Messages that are sent before the loop continues go to the library together.
+                loop.call_soon(self._hand_over_singles, singles)
+            future: asyncio.Future[Receipt] = loop.create_future()
+            if singles.add(message, future) == MESSAGES_MAX:
+                self._hand_over()
         return future
 
     @overload

@@ -46,6 +46,29 @@ static quorate_batch_t *take(quorate_consumer_t *consumer, size_t max, uint64_t 
   return batch;
 }
 
+/* A new member gets its first records one at a time. This one is past them. */
+static quorate_consumer_t *join_for_batches(quorate_client_t *client, const char *group,
+                                            const char *option, const char *value) {
+  const char *const topics[] = {"orders", "first"};
+  quorate_message_t message = text("one of the first");
+  quorate_config_t *config = quorate_config_new();
+  quorate_consumer_t *consumer;
+  uint64_t i;
+  OK(quorate_topic_create(client, "orders", NULL, WAIT));
+  OK(quorate_config_set(config, "group.retry_backoff_ms", "1"));
+  OK(quorate_config_set(config, option, value));
+  OK(quorate_group_join(client, group, topics, 2, config, &consumer));
+  for (i = 0; i < 16; i++) {
+    quorate_batch_t *batch;
+    OK(quorate_publish(client, "first", &message, WAIT, NULL));
+    batch = take(consumer, 1, i, 1);
+    OK(quorate_batch_ack_wait(batch, WAIT));
+    quorate_batch_free(batch);
+  }
+  quorate_config_free(config);
+  return consumer;
+}
+
 /* Whether the description of a group contains a text. */
 static int shows(quorate_client_t *client, const char *group, const char *part) {
   char *json;
@@ -192,8 +215,9 @@ static void commits(quorate_client_t *client) {
   OK(quorate_consumer_close(consumer, WAIT));
 
   consumer = join(client, "ledger", "group.commit", "on_next");
-  quorate_batch_free(take(consumer, 2, 1, 1));
-  quorate_batch_free(take(consumer, 1, 3, 1)); /* acknowledges two records */
+  quorate_batch_free(take(consumer, 1, 1, 1));
+  quorate_batch_free(take(consumer, 1, 2, 1));
+  quorate_batch_free(take(consumer, 1, 3, 1)); /* acknowledges the record before */
   OK(quorate_consumer_commit(consumer, WAIT));
   CHECK(shows(client, "ledger", "\"committed\":3,"));
   OK(quorate_consumer_close(consumer, WAIT));
@@ -217,7 +241,7 @@ static void commits(quorate_client_t *client) {
 
 static void newer_member(quorate_client_t *client) {
   quorate_consumer_t *older = join(client, "named", "group.member", "till-7"), *newer;
-  quorate_batch_t *batch = take(older, 2, 0, 1), *none;
+  quorate_batch_t *batch = take(older, 1, 0, 1), *other = take(older, 1, 1, 1), *none;
   newer = join(client, "named", "group.member", "till-7");
   while (quorate_consumer_next(older, 1, WAIT, &none) == QUORATE_OK) {
     quorate_batch_free(none);
@@ -225,7 +249,8 @@ static void newer_member(quorate_client_t *client) {
   IS(quorate_consumer_next(older, 1, WAIT, &none), QUORATE_E_STALE_GENERATION);
   IS(quorate_batch_ack_at(batch, 0), QUORATE_E_STALE_GENERATION);
   CHECK(strstr(quorate_last_error(), "orders/0@0") != NULL);
-  IS(quorate_batch_ack(batch), QUORATE_E_STALE_GENERATION);
+  IS(quorate_batch_ack(other), QUORATE_E_STALE_GENERATION);
+  quorate_batch_free(other);
   quorate_batch_free(batch);
   quorate_batch_free(take(newer, 1, 0, 1));
   OK(quorate_consumer_close(older, WAIT));
@@ -383,8 +408,8 @@ static void misuse(quorate_client_t *client) {
 int main(void) {
   quorate_client_t *client = connected();
   quorate_consumer_t *consumer;
+  consumer = join_for_batches(client, "billing", "group.commit", "on_ack");
   publish(client, 6);
-  consumer = join(client, "billing", "group.commit", "on_ack");
   answers(client, consumer);
   waiting(client, consumer);
   commits(client);
