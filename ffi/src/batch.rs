@@ -23,7 +23,7 @@ use crate::boundary::guard;
 use crate::failure::Failure;
 use crate::handle::Kind;
 use crate::handle::Table;
-use crate::notices::OpenNotice;
+use crate::open_notice::OpenNotice;
 use crate::open_records::OpenRecords;
 use crate::open_records::no_record;
 use crate::strings;

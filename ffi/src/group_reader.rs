@@ -19,8 +19,10 @@ use crate::boundary::Wait;
 use crate::event_fd::EventFd;
 use crate::executor::Executor;
 use crate::failure::Failure;
-use crate::notices::OpenNotice;
+use crate::open_notice::OpenNotice;
 use crate::open_records::OpenRecords;
+use crate::turn::MemberTurns;
+use crate::turn::Turn;
 
 /// What a call asks a member for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,31 +37,6 @@ pub(crate) enum Wanted {
 pub(crate) enum Taken {
     Records(Vec<GroupRecord>, Option<Turn>),
     Notice(OpenNotice),
-}
-
-/// Belongs to a batch that holds back another one. Dropping it wakes the call that waits.
-#[derive(Debug)]
-pub(crate) struct Turn {
-    turns: Arc<Mutex<TurnState>>,
-    of_notice: bool,
-}
-
-#[derive(Debug, Default)]
-struct TurnState {
-    waiting: Option<Waker>,
-    /// The program gets one notice at a time, so that its threads see them in order.
-    notice_is_open: bool,
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        let mut turns = self.turns.lock();
-        turns.notice_is_open &= !self.of_notice;
-        if let Some(waiting) = turns.waiting.take() {
-            drop(turns);
-            waiting.wake();
-        }
-    }
 }
 
 /// A member that several threads may use.
@@ -79,7 +56,7 @@ struct MemberState {
     group: Option<Group>,
     /// None unless the program has asked for them.
     notices: Option<PartitionNotices>,
-    turns: Arc<Mutex<TurnState>>,
+    turns: MemberTurns,
     /// An error that was found behind the records of a batch. Records are never taken ahead: one
     /// that fails has to hold back those after it.
     ahead: Option<Failure>,
@@ -90,21 +67,15 @@ struct MemberState {
 }
 
 impl MemberState {
-    fn turn(&self, of_notice: bool) -> Turn {
-        let turns = Arc::clone(&self.turns);
-        Turn { turns, of_notice }
-    }
-
     fn take_notice(&mut self, context: &mut Context<'_>) -> Option<OpenNotice> {
         let notices = self.notices.as_mut()?;
-        if self.turns.lock().notice_is_open {
+        if self.turns.notice_is_open() {
             return None;
         }
         let Poll::Ready(Some(notice)) = pin!(notices.next()).poll(context) else {
             return None;
         };
-        self.turns.lock().notice_is_open = true;
-        Some(OpenNotice::new(notice, self.turn(true)))
+        Some(OpenNotice::new(notice, self.turns.begin(true)))
     }
 
     fn poll_item(
@@ -142,13 +113,13 @@ impl MemberState {
         wanted: Wanted,
         context: &mut Context<'_>,
     ) -> Poll<Result<Taken, Failure>> {
-        self.turns.lock().waiting = Some(context.waker().clone());
+        self.turns.register(context.waker());
         if let Some(notice) = self.take_notice(context) {
             return Poll::Ready(Ok(Taken::Notice(notice)));
         }
         let mut records = vec![ready!(self.poll_item(wanted, context))?];
         let Wanted::Records(max) = wanted else {
-            return Poll::Ready(Ok(Taken::Records(records, Some(self.turn(false)))));
+            return Poll::Ready(Ok(Taken::Records(records, Some(self.turns.begin(false)))));
         };
         while records.len() < max {
             match self.poll_item(wanted, context) {
@@ -171,7 +142,7 @@ impl GroupReader {
             state: Mutex::new(MemberState {
                 group: Some(group),
                 notices: None,
-                turns: Arc::default(),
+                turns: MemberTurns::default(),
                 ahead: None,
                 fatal_error: None,
                 returned: Vec::new(),

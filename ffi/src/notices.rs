@@ -1,14 +1,7 @@
 //! Notices about the partitions that a member of a consumer group gets and loses.
 
-use std::ffi::CString;
 use std::ptr::null;
 
-use quorate::PartitionChange;
-use quorate::PartitionNotice;
-
-use crate::abi::QUORATE_PARTITION_ASSIGNED;
-use crate::abi::QUORATE_PARTITION_LOST;
-use crate::abi::QUORATE_PARTITION_REVOKED;
 use crate::abi::quorate_batch_t;
 use crate::abi::quorate_consumer_t;
 use crate::abi::quorate_notice_t;
@@ -16,37 +9,6 @@ use crate::abi::quorate_status_t;
 use crate::batch::BATCHES;
 use crate::boundary;
 use crate::consumer::CONSUMERS;
-use crate::group_reader::Turn;
-
-/// A notice that the program has. Dropping it confirms it, and then lets the next one come.
-pub(crate) struct OpenNotice {
-    view: quorate_notice_t,
-    _topic: CString,
-    _notice: PartitionNotice,
-    _turn: Turn,
-}
-
-impl OpenNotice {
-    pub(crate) fn new(notice: PartitionNotice, turn: Turn) -> Self {
-        // The name of a topic has no NUL.
-        let topic = CString::new(notice.topic.as_bytes()).unwrap_or_default();
-        let view = quorate_notice_t {
-            topic: topic.as_ptr(),
-            partition: notice.partition.get(),
-            change: match notice.change {
-                PartitionChange::Assigned => QUORATE_PARTITION_ASSIGNED,
-                PartitionChange::Revoked => QUORATE_PARTITION_REVOKED,
-                _ => QUORATE_PARTITION_LOST,
-            },
-        };
-        Self {
-            view,
-            _topic: topic,
-            _notice: notice,
-            _turn: turn,
-        }
-    }
-}
 
 /// Lets a member of a consumer group tell the program which partitions it gets and loses: besides
 /// records, `quorate_consumer_next` then returns batches that have no records but a notice; see

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::boundary::Wait;
 use crate::executor::Executor;
 use crate::failure::Failure;
-use crate::group_reader::Turn;
+use crate::turn::Turn;
 
 /// The unanswered records of one batch, by their place in it. Fields are dropped in order, so the
 /// thread that serves them ends last.
@@ -99,7 +99,9 @@ impl OpenRecords {
         self.refuse_if_closed()?;
         let mut result = Ok(());
         for record in self.take_all() {
-            result = result.and(ack(record));
+            if let Err(failure) = ack(record) {
+                result = Err(failure);
+            }
         }
         result
     }

@@ -1,0 +1,42 @@
+//! A notice about a partition, in the layout that C reads.
+
+use std::ffi::CString;
+
+use quorate::PartitionChange;
+use quorate::PartitionNotice;
+
+use crate::abi::QUORATE_PARTITION_ASSIGNED;
+use crate::abi::QUORATE_PARTITION_LOST;
+use crate::abi::QUORATE_PARTITION_REVOKED;
+use crate::abi::quorate_notice_t;
+use crate::turn::Turn;
+
+/// A notice that the program has. Dropping it confirms it, and then lets the next one come.
+pub(crate) struct OpenNotice {
+    pub(crate) view: quorate_notice_t,
+    _topic: CString,
+    _notice: PartitionNotice,
+    _turn: Turn,
+}
+
+impl OpenNotice {
+    pub(crate) fn new(notice: PartitionNotice, turn: Turn) -> Self {
+        // The name of a topic has no NUL.
+        let topic = CString::new(notice.topic.as_bytes()).unwrap_or_default();
+        let view = quorate_notice_t {
+            topic: topic.as_ptr(),
+            partition: notice.partition.get(),
+            change: match notice.change {
+                PartitionChange::Assigned => QUORATE_PARTITION_ASSIGNED,
+                PartitionChange::Revoked => QUORATE_PARTITION_REVOKED,
+                _ => QUORATE_PARTITION_LOST,
+            },
+        };
+        Self {
+            view,
+            _topic: topic,
+            _notice: notice,
+            _turn: turn,
+        }
+    }
+}
