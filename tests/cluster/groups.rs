@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate::Client;
 use quorate::Group;
 use quorate::GroupRecord;
+use quorate::Message;
 use quorate_tests::Brokers;
 use quorate_tests::ClusterPlan;
 use quorate_tests::Network;
@@ -198,4 +199,70 @@ async fn acks_are_stored_while_a_full_disk_refuses_publishing() {
         within(job.ack_wait()).await.unwrap();
     }
     drop(brokers);
+}
+
+#[tokio::test]
+async fn member_begins_anew_with_a_topic_in_memory() {
+    let mut brokers = ClusterPlan::of(3).start().await;
+    let client = brokers.client().await;
+    let in_memory = [
+        ("topic.storage", "memory"),
+        ("topic.retention_bytes", "16MiB"),
+    ];
+    topic::create_with(&client, 1, &in_memory).await;
+    topic::publish(&client, 0, 0..JOBS, 0).await;
+    let joining = client.group("workers").topics(["orders"]);
+    let mut group = within(joining.session_timeout(LONG_SESSION)).await.unwrap();
+    take(&mut group, JOBS)
+        .await
+        .into_iter()
+        .for_each(GroupRecord::ack);
+    within(group.commit()).await.unwrap();
+    brokers.kill_all().await;
+    brokers.restart_all().await;
+
+    let other = brokers.client().await;
+    let receipt = within(other.publish("orders", "later")).await.unwrap();
+    let job = take(&mut group, 1).await.remove(0);
+    assert_eq!(
+        (Some(job.offset), job.text()),
+        (receipt.offset, Some("later"))
+    );
+}
+
+#[tokio::test]
+async fn next_leader_keeps_leases_and_delays() {
+    let (mut brokers, day) = (
+        ClusterPlan::of(3).start().await,
+        Duration::from_secs(86_400),
+    );
+    let client = brokers.client().await;
+    topic::create(&client, 1).await;
+    brokers.wait_in_sync(&client, "orders").await;
+    let producer = within(client.producer("orders")).await.unwrap();
+    // In the year 2100.
+    let later = Message::new("later").deliver_at(std::time::UNIX_EPOCH + day * 47_500);
+    for message in std::iter::repeat_n(later, 10_000).chain([Message::new("now")]) {
+        drop(within(producer.send(message)).await.unwrap());
+    }
+    within(producer.flush()).await.unwrap();
+    let mut group = join(&client, LONG_SESSION).await;
+    let receipt = take(&mut group, 1).await.remove(0).into_receipt().unwrap();
+    within(client.settle("workers").hold(receipt, day))
+        .await
+        .unwrap();
+    within(group.close()).await;
+    let leader = brokers.leader(&client, "orders", 0).await;
+    brokers.kill(leader).await;
+
+    within(client.publish("orders", "next")).await.unwrap();
+    let mut group = join(&client, LONG_SESSION).await;
+    assert_eq!(take(&mut group, 1).await[0].text(), Some("next"));
+    assert_eq!(
+        within(client.settle("workers").ack(receipt))
+            .await
+            .unwrap()
+            .settled,
+        1
+    );
 }

@@ -205,7 +205,7 @@ mod tests {
             records.rchunks(70).for_each(|part| delayed.add(part));
             let removed = delayed.remove(Offset::new(from), Offset::new(from + length));
             let expected: Vec<u64> = times.range(from..from + length).map(|(at, _)| *at).collect();
-            prop_assert_eq!(offsets(&removed), expected.clone());
+            prop_assert_eq!(&offsets(&removed), &expected);
             for now in 0..50 {
                 let due = times.iter().filter(|(at, due)| **due == now && !expected.contains(at));
                 prop_assert_eq!(offsets(&delayed.take_due(now)), due.map(|(at, _)| *at).collect::<Vec<_>>());

@@ -327,3 +327,35 @@ impl Members {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::ProducerEpoch;
+    use quorate_protocol::TopicPatterns;
+
+    use super::*;
+    use crate::auth::PrincipalKey;
+
+    #[test]
+    fn only_known_members_join_a_full_group() {
+        let mut members = Members::default();
+        let mut join = |id: usize| {
+            let joining = Joining {
+                member: MemberId::new(id as u128),
+                epoch: ProducerEpoch::new(0),
+                principal: PrincipalKey::new(1),
+                client: String::new(),
+                topics: TopicPatterns::default(),
+                session: Duration::from_secs(2),
+                stays: false,
+                announces: true,
+            };
+            members.join(Duration::ZERO, joining).err()
+        };
+        assert!((0..MEMBERS_MAX).all(|id| join(id).is_none()));
+        assert_eq!(
+            [join(MEMBERS_MAX), join(0)],
+            [Some(JoinRefusal::Full), None]
+        );
+    }
+}

@@ -41,6 +41,7 @@ use crate::metadata::Topic;
 use crate::metrics::Metrics;
 use crate::partition::Partition;
 use crate::partition::Registry;
+use crate::partition::cursors::CURSORS_MAX;
 use crate::partition::cursors::CursorChange;
 
 /// Inputs that may wait for a dispatcher.
@@ -204,6 +205,7 @@ impl ConsumerGroups {
         if group.settings.order != GroupOrder::Partition {
             self.refuse_compacted(&topics)?;
         }
+        self.refuse_full_partitions(&group, &topics)?;
         let joining = Joining {
             member: params.member,
             epoch: params.epoch,
@@ -232,6 +234,27 @@ impl ConsumerGroups {
             stream,
             inputs,
             finished: false,
+        })
+    }
+
+    /// A group would get no records of a partition that has the positions of too many others.
+    fn refuse_full_partitions(
+        &self,
+        group: &ConsumerGroup,
+        topics: &TopicPatterns,
+    ) -> Result<(), GroupError> {
+        let is_full = |partition: &&Partition| {
+            let cursors = partition.cursors().read();
+            cursors.len() >= CURSORS_MAX
+                && cursors.get(group.id).is_none()
+                && topics.match_topic(partition.spec().name.as_str())
+        };
+        self.shared.parts.partitions.led().iter().find(is_full).map_or(Ok(()), |partition| {
+            let detail = format!(
+                "{CURSORS_MAX} consumer groups have a position in {}: delete one with `quorate group delete`, and join again after 10 s",
+                partition.spec().label()
+            );
+            Err(GroupError::new(ErrorCode::QUOTA_EXCEEDED, detail))
         })
     }
 

@@ -295,10 +295,7 @@ async fn dead_letter_comes_from_any_thread_and_does_not_expire() {
                 "quorate-why"
             ]
         );
-        assert_eq!(
-            &letter.headers.get("quorate-why").unwrap()[..],
-            b"no such image"
-        );
+        assert_eq!(letter.headers.get("quorate-why").unwrap(), b"no such image");
         assert_eq!(position(&client, order).await.lag, 0);
     }
 }

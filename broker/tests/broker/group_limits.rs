@@ -124,3 +124,56 @@ async fn member_knows_which_of_its_topics_are_missing() {
         "{missing:?}"
     );
 }
+
+#[tokio::test]
+async fn group_beyond_the_positions_of_a_partition_is_refused() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    let (client, admin) = (&client, &client.admin());
+    for first in (0..1_000).step_by(20) {
+        let groups = (first..first + 20).map(|number| async move {
+            let name = format!("group-{number}");
+            admin.create_group(&name).await?;
+            admin
+                .reset_group(&name, Start::Earliest)
+                .topic("jobs")
+                .await
+        });
+        for reset in within(futures_util::future::join_all(groups)).await {
+            reset.unwrap();
+        }
+    }
+    let refused = within(member(client, "none")).await.unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::QUOTA_EXCEEDED, "{refused}");
+    within(client.group("group-7").topics(["jobs"]))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn options_beyond_their_limits_are_refused() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 0).await;
+    for (name, limit, beyond) in [
+        ("group.session_timeout_ms", "2000", "1999"),
+        ("group.session_timeout_ms", "3600000", "3600001"),
+        ("group.in_flight_max", "16384", "16385"),
+        ("group.handle_timeout_ms", "604800000", "604800001"),
+    ] {
+        within(member(&client, "none").set(name, limit))
+            .await
+            .unwrap();
+        let refused = within(member(&client, "none").set(name, beyond))
+            .await
+            .unwrap_err();
+        assert!(refused.to_string().contains(name), "{refused}");
+    }
+    let topics = |more: usize| (0..more).map(|number| format!("other-{number}.*"));
+    within(member(&client, "none").topics(topics(63)))
+        .await
+        .unwrap();
+    let refused = within(member(&client, "none").topics(topics(64)))
+        .await
+        .unwrap_err();
+    assert!(refused.to_string().contains("1 to 64 topics"), "{refused}");
+}

@@ -53,7 +53,7 @@ async fn use_topics(client: &Client) -> quorate::Result<()> {
     assert_eq!(client.table("users").await?.len(), 1);
     let producer = client.producer("jobs").await?;
     producer.send("one").await?.await?;
-    producer.send("two").await?;
+    drop(producer.send("two").await?);
     producer.close_within(Duration::from_secs(60)).await?;
     assert_eq!(client.read("jobs").await?.records.len(), 2);
     let mut subscription = client.subscribe("jobs").await?;

@@ -187,7 +187,7 @@ impl OwnedPartition {
     /// Committed records that the program did not get yet, as far as the broker has reported.
     pub(super) fn lag(&self) -> u64 {
         match &self.source {
-            PartitionSource::Followed(feed) => feed.lag(),
+            PartitionSource::Followed(feed) => feed.lag() + self.progress.put_back_count(),
             PartitionSource::Lent(_) => self.progress.unbegun(),
         }
     }

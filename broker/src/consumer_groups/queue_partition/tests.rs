@@ -13,6 +13,7 @@ use crate::consumer_groups::events::TimesRead;
 use crate::consumer_groups::members::Members;
 use crate::partition::cursors::BLOCK;
 use crate::partition::cursors::Cursors;
+use crate::partition::cursors::HOLDERS_MAX;
 use crate::partition::cursors::RetryDelay;
 use crate::partition::cursors::encode_changes;
 
@@ -288,4 +289,31 @@ fn scattered_removed_records_take_several_changes() {
     partition.miss(to);
     write(&mut partition, &mut log);
     assert_eq!(log.get(GROUP).unwrap().lag(to), 70_000);
+}
+
+#[test]
+fn partition_takes_no_more_holders_than_its_log() {
+    let mut partition = take_over(&log(), START);
+    let added =
+        (0..=HOLDERS_MAX as u128).filter(|id| partition.add_holder(MemberId::new(*id), START));
+    assert_eq!(added.count(), HOLDERS_MAX);
+    assert!(partition.has_all_holders());
+}
+
+#[test]
+fn times_are_read_again_once_the_backlog_is_short() {
+    let mut partition = lead(&mut log(), START);
+    let to = Offset::new(crate::consumer_groups::free_records::ENOUGH);
+    partition.committed(to.next());
+    partition.times_read(
+        (START, START),
+        Offset::ZERO,
+        TimesRead::Times {
+            to,
+            times: Vec::new(),
+        },
+    );
+    assert_eq!(partition.take_times_read(START), None);
+    lend(&mut partition, 1);
+    assert_eq!(partition.take_times_read(START), Some(to));
 }
