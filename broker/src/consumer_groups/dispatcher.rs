@@ -287,7 +287,9 @@ impl Dispatcher {
                     let ownership = Ownership::of(cursor);
                     let since = since + parts.election_max * 2;
                     let in_use = ownership.owner.is_some() || (is_queue && cursor.is_some());
-                    if consumed || in_use || self.moved.contains(&key) {
+                    // The log may be getting an owner that has left already.
+                    let is_written = !self.writes.is_empty() && self.state.term(key).is_some();
+                    if consumed || in_use || is_written || self.moved.contains(&key) {
                         let high_watermark = *partition.high_watermark().borrow();
                         led.insert(
                             key,
