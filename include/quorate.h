@@ -1346,7 +1346,7 @@ quorate_status_t quorate_group_alter(struct quorate_client_t *client,
                                      char **json);
 
 /**
- * Returns where the records are that a consumer group has set aside in `*json`, in the format of
+ * Returns the first 1,024 records that a consumer group has set aside in `*json`, in the format of
  * `quorate group aside --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
  * all topics.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it

@@ -1,11 +1,12 @@
 //! Creates, lists, describes, changes, moves, redrives and deletes consumer groups.
+//!
+//! A call that needs a partition without a leader waits up to 3 s for one, and then fails with `QUORATE_E_LEADER_UNKNOWN`.
 
 use std::ffi::c_char;
 
 use quorate::Admin;
 use quorate::ConfigureGroup;
 use quorate::Start;
-use quorate_json::AsideView;
 use quorate_json::ConfiguredGroupView;
 use quorate_json::GroupDescriptionView;
 use quorate_json::GroupsView;
@@ -20,6 +21,7 @@ use crate::boundary;
 use crate::boundary::Wait;
 use crate::client::CLIENTS;
 use crate::failure::Failure;
+use crate::group_parked::quorate_group_aside_page;
 use crate::settings;
 
 /// Returns all consumer groups in `*json`, in the format of `quorate group list --json`. Free it
@@ -187,7 +189,7 @@ pub unsafe extern "C" fn quorate_group_alter(
     }
 }
 
-/// Returns where the records are that a consumer group has set aside in `*json`, in the format of
+/// Returns the first 1,024 records that a consumer group has set aside in `*json`, in the format of
 /// `quorate group aside --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
 /// all topics.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
@@ -206,25 +208,8 @@ pub unsafe extern "C" fn quorate_group_aside(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
-        let out = unsafe { boundary::out(json, "json") }?;
-        out.set(std::ptr::null_mut());
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
-        // SAFETY: as the caller promises.
-        let group = unsafe { boundary::text(group, "group") }?;
-        let topic = match topic.is_null() {
-            true => None,
-            // SAFETY: as the caller promises.
-            false => Some(unsafe { boundary::text(topic, "topic") }?),
-        };
-        let admin = client.sdk.admin();
-        let listing = admin.list_aside(group, topic);
-        let aside = client.executor.wait(wait, &client.closed, listing)?;
-        out.set(lend_json(&AsideView::new(group, &aside))?);
-        Ok(())
-    })
+    // SAFETY: as the caller promises.
+    unsafe { quorate_group_aside_page(client, group, topic, std::ptr::null(), 0, timeout_ms, json) }
 }
 
 /// Lets a consumer group continue at another position: "earliest", "latest", "offset:N", "time:T" or

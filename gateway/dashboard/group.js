@@ -2,7 +2,7 @@
 import { groupPath } from "./api.js";
 import { DeleteGroup } from "./delete-group.js";
 import { count, duration, plural } from "./format.js";
-import { Members } from "./groups.js";
+import { Incomplete, Members } from "./groups.js";
 import { html } from "./html.js";
 import { PolledView } from "./polled.js";
 import { ProblemNote } from "./problem.js";
@@ -12,7 +12,7 @@ import { link } from "./route.js";
 
 export class Group extends PolledView {
   state = { found: null, problem: null, dialog: null };
-  path = groupPath(this.props.name);
+  path = `${groupPath(this.props.name)}?partial=true`;
 
   render({ name, pulse }, { found: group, problem, dialog }) {
     const open = (dialog) => () => this.setState({ dialog });
@@ -28,6 +28,9 @@ export class Group extends PolledView {
           <button class="danger" onClick=${open(DeleteGroup)}>Delete group …</button>
         </p>`}
       ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+      <${Incomplete} found=${group} />
+      ${group?.unknown_topics.length > 0 && html`
+        <p class="warn">Members consume topics that do not exist: ${group.unknown_topics.join(", ")}.</p>`}
       ${group && html`
         <section>
           <h2>Partitions</h2>
@@ -52,6 +55,8 @@ function Facts({ group }) {
   const oldest = Math.max(0, ...partitions.map((one) => one.lag_seconds));
   return html`
     <span><b>${count(sum("lag"))}</b> messages behind</span>
+    ${partitions.some((one) => one.waiting !== null) && ["waiting", "running", "delayed"].map((state) => html`
+      <span><b>${count(sum(state))}</b> ${state}</span>`)}
     <span><b>${duration(oldest)}</b> behind</span>
     <span><b>${count(sum("aside"))}</b> set aside</span>
     <${Members} members=${members.length} lag=${sum("lag")} unit=${members.length === 1 ? " member" : " members"} />

@@ -21,6 +21,7 @@ export class Groups extends PolledView {
                value=${wanted} onInput=${(event) => this.setState({ wanted: event.target.value })} />
       </div>
       ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+      <${Incomplete} found=${found} />
       ${found && groups.length === 0 && html`<${NoGroups} />`}
       ${matching.length > 0 && html`<${GroupTable} groups=${matching.slice(0, SHOWN)} />`}
       ${groups.length > 0 && matching.length === 0 && html`<p class="empty">No group name contains “${wanted}”.</p>`}
@@ -28,6 +29,10 @@ export class Groups extends PolledView {
         <p class="quiet">${plural(matching.length - SHOWN, "more group")}: enter a part of the name above.</p>`}`;
   }
 }
+
+/** Names the partitions that the numbers leave out. */
+export const Incomplete = ({ found }) =>
+  found?.incomplete && html`<p class="warn" role="status">The numbers are incomplete: ${found.incomplete}.</p>`;
 
 const NoGroups = () => html`
   <div class="empty">

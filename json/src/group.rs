@@ -7,6 +7,7 @@ use quorate::GroupPartition;
 use quorate::GroupSummary;
 use quorate::MemberId;
 use quorate::MovedPosition;
+use quorate::Partial;
 use serde::Serialize;
 
 /// The output of `quorate group list --json`.
@@ -14,6 +15,9 @@ use serde::Serialize;
 pub struct GroupsView {
     /// The groups, ordered by name.
     pub groups: Vec<GroupView>,
+    /// Which partitions are left out, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<String>,
 }
 
 /// One consumer group in a list.
@@ -46,6 +50,11 @@ pub struct GroupDescriptionView {
     pub members: Vec<GroupMemberView>,
     /// The partitions that the group has consumed.
     pub partitions: Vec<GroupPartitionView>,
+    /// The names and patterns that members have given and that match no topic.
+    pub unknown_topics: Vec<String>,
+    /// Which partitions are left out, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<String>,
 }
 
 /// A member of a consumer group.
@@ -83,7 +92,13 @@ pub struct GroupPartitionView {
     pub tail: u64,
     /// Number of records that are not settled.
     pub lag: u64,
-    /// How long ago the first of them was appended.
+    /// Of a work queue: those of them that wait for a member.
+    pub waiting: Option<u64>,
+    /// Those that members have.
+    pub running: Option<u64>,
+    /// Those that wait for their time of delivery or their next attempt.
+    pub delayed: Option<u64>,
+    /// How long ago the first of them that is not delayed was appended.
     pub lag_seconds: f64,
     /// Id of the owner.
     pub member: Option<String>,
@@ -109,8 +124,10 @@ pub struct AsideView<'a> {
     pub name: &'a str,
     /// The number of records that it has set aside.
     pub total: u64,
-    /// The first 1,024 of them.
+    /// Those that were asked for.
     pub records: Vec<AsideRecordView<'a>>,
+    /// If there are more: the record after which to continue.
+    pub next: Option<String>,
 }
 
 /// A record that a group has set aside.
@@ -122,6 +139,19 @@ pub struct AsideRecordView<'a> {
     pub partition: u32,
     /// The offset.
     pub offset: u64,
+    /// How many attempts it had, if that is stored.
+    pub attempts: Option<u32>,
+    /// Why the last one failed, if that is stored.
+    pub reason: Option<&'a str>,
+}
+
+/// The output of `quorate group drop --json`.
+#[derive(Debug, Serialize)]
+pub struct DropView<'a> {
+    /// The group.
+    pub name: &'a str,
+    /// The number of records that were dropped.
+    pub records: u64,
 }
 
 /// The output of `quorate group reset --json`.
@@ -142,7 +172,7 @@ pub struct RedriveView<'a> {
     pub name: &'a str,
     /// Whether records are delivered again, not only counted.
     pub changed: bool,
-    /// The number of records that were set aside.
+    /// The number of records that were set aside, or of dead letters.
     pub records: u64,
 }
 
@@ -174,6 +204,25 @@ impl From<&[GroupSummary]> for GroupsView {
         });
         Self {
             groups: groups.collect(),
+            incomplete: None,
+        }
+    }
+}
+
+impl From<&Partial<Vec<GroupSummary>>> for GroupsView {
+    fn from(groups: &Partial<Vec<GroupSummary>>) -> Self {
+        Self {
+            incomplete: groups.missing.as_ref().map(ToString::to_string),
+            ..groups.found.as_slice().into()
+        }
+    }
+}
+
+impl From<&Partial<GroupDescription>> for GroupDescriptionView {
+    fn from(group: &Partial<GroupDescription>) -> Self {
+        Self {
+            incomplete: group.missing.as_ref().map(ToString::to_string),
+            ..(&group.found).into()
         }
     }
 }
@@ -208,6 +257,8 @@ impl From<&GroupDescription> for GroupDescriptionView {
                 .iter()
                 .map(GroupPartitionView::from)
                 .collect(),
+            unknown_topics: group.unknown_topics.clone(),
+            incomplete: None,
         }
     }
 }
@@ -220,6 +271,9 @@ impl From<&GroupPartition> for GroupPartitionView {
             committed: at.committed.get(),
             tail: at.tail.get(),
             lag: at.lag,
+            waiting: at.jobs.map(|jobs| jobs.waiting),
+            running: at.jobs.map(|jobs| jobs.running),
+            delayed: at.jobs.map(|jobs| jobs.delayed),
             lag_seconds: at.lag_time.as_secs_f64(),
             member: at.member.map(|member| member.to_string()),
             aside: at.aside,
@@ -245,11 +299,14 @@ impl<'a> AsideView<'a> {
             topic: &record.topic,
             partition: record.partition.get(),
             offset: record.offset.get(),
+            attempts: record.attempts,
+            reason: record.reason.as_deref(),
         });
         Self {
             name,
             total: aside.total,
             records: records.collect(),
+            next: aside.next.as_ref().map(ToString::to_string),
         }
     }
 }

@@ -25,6 +25,7 @@ pub use event::EventView;
 pub use group::AsideRecordView;
 pub use group::AsideView;
 pub use group::ConfiguredGroupView;
+pub use group::DropView;
 pub use group::GroupDescriptionView;
 pub use group::GroupMemberView;
 pub use group::GroupPartitionView;

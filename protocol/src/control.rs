@@ -54,12 +54,24 @@ wire_code! {
         LIST_ASIDE = 29,
         /// Answers for records of a work queue, and leases that outlast their member.
         ANSWER_LEASES = 30,
+        /// The topics, which of their partitions the broker leads, and whether a consumer group has positions there.
+        SURVEY_GROUP = 31,
         /// Status of the cluster.
         CLUSTER_STATUS = 32,
         /// Change the cluster.
         CLUSTER_CHANGE = 33,
         /// The newest changes of the cluster, with their authors.
         CLUSTER_HISTORY = 34,
+        /// As `DESCRIBE_GROUP`, without members, and with the numbers of running and delayed records.
+        DESCRIBE_GROUP_WORK = 35,
+        /// The members of a consumer group, in pages.
+        LIST_GROUP_MEMBERS = 36,
+        /// As `LIST_GROUPS`, with pages that end where a frame is full. The page after the last group is empty.
+        LIST_GROUP_PAGE = 37,
+        /// As `LIST_ASIDE`, in pages and with reasons.
+        LIST_PARKED = 38,
+        /// Count parked records as done, in a partition that the broker leads.
+        DROP_PARKED = 39,
         /// The access rules.
         LIST_ACCESS_RULES = 40,
         /// Change the access rules.

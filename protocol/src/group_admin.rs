@@ -1,7 +1,7 @@
 //! Bodies of requests about consumer groups.
 //!
 //! Each broker answers for the partitions that it leads; a client asks all brokers and combines the
-//! answers.
+//! answers. [`SurveyGroup`] tells it whether a partition is missing in them.
 
 use serde::Deserialize;
 use serde::Serialize;
@@ -14,6 +14,7 @@ use crate::ids::Generation;
 use crate::ids::MemberId;
 use crate::ids::Offset;
 use crate::ids::PartitionId;
+use crate::ids::Term;
 use crate::message::bodies;
 use crate::stream::StartPosition;
 use crate::wire_code::wire_code;
@@ -51,7 +52,7 @@ pub struct GroupSummary {
     pub name: Text<128>,
     /// Number of members that are connected with the broker.
     pub members: u32,
-    /// Topics that the group has consumed in partitions that the broker leads.
+    /// Topics that the group has consumed in partitions that the broker leads. If there are 64, [`SurveyGroup`] finds all.
     pub topics: Bounded<Text<128>, 64>,
     /// Number of records in these partitions that the group has not settled.
     pub lag: u64,
@@ -73,7 +74,7 @@ pub struct GroupDescription {
     pub settings: Bounded<GroupSetting, 16>,
     /// When the group was created, in microseconds since 1970.
     pub created_us: u64,
-    /// The members that the broker knows.
+    /// The first members that the broker knows. [`ListGroupMembers`] finds all.
     pub members: Bounded<GroupMember, 1024>,
     /// The partitions that the group has consumed, in the order of topic and partition.
     pub partitions: Bounded<GroupPartition, 1024>,
@@ -107,13 +108,13 @@ pub struct GroupPartition {
     pub high_watermark: Offset,
     /// Number of records that are not settled.
     pub lag: u64,
-    /// Time since the first of them was appended, in milliseconds; 0 if there is none.
+    /// Time since the first of them that is not delayed was appended, in milliseconds; 0 if there is none.
     pub lag_ms: u64,
     /// The owner of the partition.
     pub member: Option<MemberId>,
     /// Generation of the owner.
     pub generation: Generation,
-    /// Number of records that were set aside.
+    /// Number of records that were set aside and are still stored.
     pub aside: u64,
 }
 
@@ -194,6 +195,125 @@ pub struct AsideList {
     pub total: u64,
 }
 
+/// Asks which partitions the broker answers for. This and the following requests need `FEATURE_FAILING_JOBS`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SurveyGroup {
+    /// Name of the group; empty = all groups.
+    pub name: Text<128>,
+    /// The topic; empty = all.
+    pub topic: Text<128>,
+    /// Only the topics after this name.
+    pub after: Text<128>,
+    /// Whether the client needs the permission to change the group, instead of that to see it.
+    pub for_change: bool,
+}
+
+/// The reply to [`SurveyGroup`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupSurvey {
+    /// The topics, in the order of their names.
+    pub topics: Bounded<TopicSurvey, 4096>,
+    /// Whether there are more topics.
+    pub more: bool,
+}
+
+/// The partitions of a topic that the broker leads.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicSurvey {
+    /// Name of the topic.
+    pub name: Text<128>,
+    /// Number of all its partitions.
+    pub partitions: u32,
+    /// Those that the broker leads, and in which term.
+    pub led: Bounded<(PartitionId, Term), 1024>,
+    /// Whether the group has a position in one of these.
+    pub consumed: bool,
+    /// Whether one of these is known to be older than the group.
+    pub predates_group: bool,
+}
+
+/// The reply to a [`DescribeGroup`] that was sent with `DESCRIBE_GROUP_WORK`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupWork {
+    /// The group, without its members.
+    pub group: GroupDescription,
+    /// One entry for each of its partitions; `None` unless the group is a work queue.
+    pub work: Bounded<Option<PartitionWork>, 1024>,
+}
+
+/// The records of a work queue in one partition that are not settled and do not wait for a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionWork {
+    /// Members have them, or programs with receipts.
+    pub running: u64,
+    /// Their time of delivery has not come, or their wait after a failure is not over.
+    pub delayed: u64,
+}
+
+/// Asks for the members of a consumer group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListGroupMembers {
+    /// Name of the group.
+    pub name: Text<128>,
+    /// Only the members after this one.
+    pub after: Option<MemberId>,
+}
+
+/// The reply to [`ListGroupMembers`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupMembers {
+    /// The members, in the order of their ids.
+    pub members: Bounded<GroupMember, 1024>,
+    /// Whether there are more members.
+    pub more: bool,
+}
+
+/// Asks for a page of the records that a consumer group has parked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListParked {
+    /// Name of the group.
+    pub name: Text<128>,
+    /// The topic; empty = all that the group has consumed.
+    pub topic: Text<128>,
+    /// Only the records after this one.
+    pub after: Option<(PartitionCursor, Offset)>,
+}
+
+/// The reply to [`ListParked`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ParkedList {
+    /// The records, in the order of topic, partition and offset.
+    pub records: Bounded<ParkedRecord, 1024>,
+    /// Whether there are more records.
+    pub more: bool,
+    /// The number of all such records, on all pages.
+    pub total: u64,
+}
+
+/// A record that a consumer group has parked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ParkedRecord {
+    /// Its topic and partition.
+    pub at: PartitionCursor,
+    /// Its offset.
+    pub offset: Offset,
+    /// The number of attempts and the reason of the last failure, if they are stored.
+    pub failure: Option<(u32, Text<256>)>,
+}
+
+/// Counts parked records as done. If one of them is not parked, nothing changes. The reply is a [`GroupChanged`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DropParked {
+    /// Name of the group.
+    pub name: Text<128>,
+    /// The topic and the partition.
+    pub at: PartitionCursor,
+    /// The records.
+    pub offsets: Bounded<Offset, 1024>,
+    /// Whether to only check that they are parked.
+    pub dry_run: bool,
+}
+
 bodies! {
     ListGroups,
     GroupList,
@@ -205,4 +325,12 @@ bodies! {
     GroupSet,
     ListAside,
     AsideList,
+    SurveyGroup,
+    GroupSurvey,
+    GroupWork,
+    ListGroupMembers,
+    GroupMembers,
+    ListParked,
+    ParkedList,
+    DropParked,
 }

@@ -1,30 +1,25 @@
-//! Describes and changes consumer groups, as far as this broker leads the partitions.
+//! Lists and describes consumer groups, as far as this broker leads the partitions.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_protocol::AsideList;
 use quorate_protocol::Bounded;
-use quorate_protocol::ChangeGroup;
 use quorate_protocol::ConsumerGroupId;
 use quorate_protocol::DescribeGroup;
 use quorate_protocol::ErrorCode;
-use quorate_protocol::Generation;
-use quorate_protocol::GroupChangeKind;
-use quorate_protocol::GroupChanged;
 use quorate_protocol::GroupDescription;
 use quorate_protocol::GroupList;
 use quorate_protocol::GroupMember;
+use quorate_protocol::GroupMembers;
 use quorate_protocol::GroupPartition;
 use quorate_protocol::GroupSummary;
-use quorate_protocol::ListAside;
+use quorate_protocol::GroupWork;
+use quorate_protocol::ListGroupMembers;
 use quorate_protocol::ListGroups;
-use quorate_protocol::MovedPosition;
 use quorate_protocol::Offset;
-use quorate_protocol::PartitionCursor;
 use quorate_protocol::PartitionId;
-use quorate_protocol::Start;
+use quorate_protocol::PartitionWork;
 use quorate_protocol::Text;
 use tokio::sync::oneshot;
 
@@ -35,18 +30,19 @@ use crate::consumer_groups::lag::positions;
 use crate::consumer_groups::lag::range;
 use crate::consumer_groups::service::ConsumerGroups;
 use crate::consumer_groups::service::GroupError;
+use crate::consumer_groups::work_counts::OpenRecords;
+use crate::consumer_groups::work_counts::is_queue;
 use crate::metadata::ConsumerGroup;
-use crate::metadata::Metadata;
 use crate::partition::Partition;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::GroupCursor;
 
-/// Groups, partitions or records in one reply.
-const PAGE: usize = 1_024;
+/// Groups, members, partitions or records in one reply.
+pub(super) const PAGE: usize = 1_024;
+/// A page of groups or members ends once it has about this many bytes, which is well within a frame.
+const PAGE_BYTES: usize = 512 << 10;
 
 impl ConsumerGroups {
-    /// The groups after a name, in the order of their names.
-    pub(crate) async fn list(&self, wanted: &ListGroups) -> GroupList {
+    /// The groups after a name, in the order of their names. `fit`: the page may end early, so that it fits a frame.
+    pub(crate) async fn list(&self, wanted: &ListGroups, fit: bool) -> GroupList {
         let topology = self.shared.parts.metadata.topology();
         let led = self.shared.parts.partitions.led();
         let mut consumed = BTreeMap::<ConsumerGroupId, (BTreeSet<&str>, u64)>::new();
@@ -71,12 +67,15 @@ impl ConsumerGroups {
                 lag,
             });
         }
+        if fit {
+            keep_page(&mut groups, |group| bytes(&group.name, &group.topics));
+        }
         GroupList {
             groups: Bounded::clipped(groups),
         }
     }
 
-    /// The members and positions of a group.
+    /// The positions of a group, and its first members.
     ///
     /// # Errors
     /// There is no such group.
@@ -84,204 +83,108 @@ impl ConsumerGroups {
         &self,
         wanted: &DescribeGroup,
     ) -> Result<GroupDescription, GroupError> {
+        let mut group = self.describe_work(wanted).await?.group;
+        let (name, after) = (wanted.name.clone(), None);
+        let GroupMembers { members, more } =
+            self.list_members(&ListGroupMembers { name, after }).await?;
+        if more {
+            // The reply has no field that could say so.
+            tracing::warn!(
+                group = wanted.name.as_str(),
+                listed = members.len(),
+                "a client of an earlier version was given only some members of a consumer group; upgrade the client"
+            );
+        }
+        group.members = members;
+        Ok(group)
+    }
+
+    /// The positions of a group, with the numbers of running and delayed records.
+    ///
+    /// # Errors
+    /// There is no such group.
+    pub(crate) async fn describe_work(
+        &self,
+        wanted: &DescribeGroup,
+    ) -> Result<GroupWork, GroupError> {
         let group = self.group(wanted.name.as_str())?;
         let after = wanted.after.as_ref();
         let after = after.map(|last| (last.topic.as_str(), last.partition));
-        let mut partitions = Vec::new();
-        let mut more = false;
-        let mut led = self.shared.parts.partitions.led();
-        led.sort_by(|one, other| place(one).cmp(&place(other)));
-        for partition in led {
-            if after.is_some_and(|after| place(&partition) <= after) {
-                continue;
-            }
-            let Some(mut position) = position(&partition, &group) else {
+        let mut led = self.led_in("");
+        led.retain(|partition| after.is_none_or(|after| place(partition) > after));
+        let lags = |partition| position(partition, &group).is_some_and(|at| at.lag > 0);
+        let counts = match led.iter().any(lags) {
+            true => self.work_counts(&group).await,
+            false => BTreeMap::new(),
+        };
+        let (mut partitions, mut work, mut more) = (Vec::new(), Vec::new(), false);
+        for partition in &led {
+            let Some(mut position) = position(partition, &group) else {
                 continue;
             };
             if partitions.len() == PAGE {
                 more = true;
                 break;
             }
-            if position.lag > 0 {
-                position.lag_ms = self.age(&partition, position.next).await;
+            let counts = counts.get(&(partition.spec().topic, position.partition));
+            let open = OpenRecords::new(
+                (position.next, position.high_watermark),
+                position.lag,
+                counts,
+            );
+            if let Some(first) = open.first_due {
+                position.lag_ms = self.age(partition, first).await;
             }
             partitions.push(position);
+            work.push(is_queue(&group).then_some(PartitionWork {
+                running: open.running,
+                delayed: open.delayed,
+            }));
         }
-        let members = self.members(&group).await;
-        let members = members.into_iter().map(|(joining, connected)| GroupMember {
-            id: joining.member,
-            client: Text::clipped(&joining.client),
-            topics: Bounded::clipped(
-                joining
-                    .topics
-                    .as_slice()
-                    .iter()
-                    .map(|topic| Text::clipped(topic)),
-            ),
-            connected,
-        });
-        Ok(GroupDescription {
+        let group = GroupDescription {
             settings: group.settings.to_texts(),
             created_us: group.created_us,
-            members: Bounded::clipped(members),
+            members: Bounded::empty(),
             partitions: Bounded::clipped(partitions),
             more,
-        })
+        };
+        let work = Bounded::clipped(work);
+        Ok(GroupWork { group, work })
     }
 
-    /// The records that a group has set aside and that are still in their topics.
+    /// A page of the members of a group.
     ///
     /// # Errors
     /// There is no such group.
-    pub(crate) fn list_aside(&self, wanted: &ListAside) -> Result<AsideList, GroupError> {
+    pub(crate) async fn list_members(
+        &self,
+        wanted: &ListGroupMembers,
+    ) -> Result<GroupMembers, GroupError> {
         let group = self.group(wanted.name.as_str())?;
-        let topic = wanted.topic.as_str();
+        let members = self.members(&group).await.into_iter();
+        let members = members.filter(|(joining, _)| Some(joining.member) > wanted.after);
+        let members = members.map(|(joining, connected)| {
+            let topics = joining.topics.as_slice().iter();
+            GroupMember {
+                id: joining.member,
+                client: Text::clipped(&joining.client),
+                topics: Bounded::clipped(topics.map(|topic| Text::clipped(topic))),
+                connected,
+            }
+        });
+        let mut members: Vec<_> = members.collect();
+        members.sort_by_key(|member| member.id);
+        let more = keep_page(&mut members, |member| bytes(&member.client, &member.topics));
+        let members = Bounded::clipped(members);
+        Ok(GroupMembers { members, more })
+    }
+
+    /// The partitions of a topic that this broker leads, or those of all if the name is empty, ordered by topic and number.
+    pub(super) fn led_in(&self, topic: &str) -> Vec<Partition> {
         let mut led = self.shared.parts.partitions.led();
         led.retain(|partition| topic.is_empty() || place(partition).0 == topic);
         led.sort_by(|one, other| place(one).cmp(&place(other)));
-        let (mut records, mut total) = (Vec::new(), 0);
-        for partition in led {
-            let (log_start, _) = range(&partition);
-            let at = PartitionCursor {
-                topic: partition.spec().name.to_text(),
-                partition: partition.spec().partition,
-            };
-            let cursors = partition.cursors().read();
-            let cursor = cursors.get(group.id).into_iter();
-            for (from, to) in cursor.flat_map(GroupCursor::aside_ranges) {
-                let from = from.max(log_start);
-                total += to.distance_from(from);
-                let listed = (from.get()..to.get()).take(PAGE - records.len());
-                records.extend(listed.map(|offset| (at.clone(), Offset::new(offset))));
-            }
-        }
-        let records = Bounded::clipped(records);
-        Ok(AsideList { records, total })
-    }
-
-    /// Deletes a group through `metadata`, or lets it continue at another position.
-    ///
-    /// # Errors
-    /// There is no such group or topic, or a position could not be changed. Others may have been changed.
-    pub(crate) async fn change(
-        &self,
-        wanted: &ChangeGroup,
-        metadata: &Metadata,
-    ) -> Result<GroupChanged, GroupError> {
-        let group = self.group(wanted.name.as_str())?;
-        match wanted.kind {
-            GroupChangeKind::DELETE => {
-                metadata
-                    .delete_consumer_group(&group.name, wanted.dry_run)
-                    .await?;
-                Ok(GroupChanged {
-                    changed: true,
-                    positions: Bounded::empty(),
-                    redriven: 0,
-                })
-            }
-            GroupChangeKind::RESET => self.reset(&group, wanted).await,
-            GroupChangeKind::REDRIVE => self.redrive(&group, wanted).await,
-            other => {
-                let detail = format!("unknown change of a consumer group {other:?}");
-                Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))
-            }
-        }
-    }
-
-    async fn reset(
-        &self,
-        group: &Arc<ConsumerGroup>,
-        wanted: &ChangeGroup,
-    ) -> Result<GroupChanged, GroupError> {
-        let start = Start::try_from(wanted.start)
-            .map_err(|error| GroupError::new(ErrorCode::INVALID_ARGUMENT, error.to_string()))?;
-        let topic = wanted.topic.as_str();
-        let mut positions = Vec::new();
-        for partition in self.shared.parts.partitions.led() {
-            let spec = partition.spec();
-            if !topic.is_empty() && spec.name.as_str() != topic {
-                continue;
-            }
-            let known = position(&partition, group);
-            if known.is_none() && topic.is_empty() {
-                continue;
-            }
-            let to = partition.resolve_start(start).await;
-            let to = to.map_err(|error| {
-                GroupError::new(error.code(), format!("{}: {error}", spec.label()))
-            })?;
-            if !wanted.dry_run {
-                // The generation is set when the change is written.
-                let generation = Generation::default();
-                let change = CursorChange::Reset {
-                    next: to,
-                    generation,
-                };
-                self.move_position(group, &partition, change).await?;
-            }
-            positions.push(MovedPosition {
-                topic: spec.name.to_text(),
-                partition: spec.partition,
-                from: known.map_or(Offset::ZERO, |known| known.next),
-                to,
-            });
-        }
-        Ok(GroupChanged {
-            changed: positions.iter().any(|moved| moved.from != moved.to),
-            positions: Bounded::clipped(positions),
-            redriven: 0,
-        })
-    }
-
-    /// Delivers the records again that were set aside.
-    async fn redrive(
-        &self,
-        group: &Arc<ConsumerGroup>,
-        wanted: &ChangeGroup,
-    ) -> Result<GroupChanged, GroupError> {
-        let topic = wanted.topic.as_str();
-        let mut redriven = 0;
-        for partition in self.shared.parts.partitions.led() {
-            let aside = position(&partition, group).map_or(0, |known| known.aside);
-            if aside == 0 || (!topic.is_empty() && partition.spec().name.as_str() != topic) {
-                continue;
-            }
-            if !wanted.dry_run {
-                self.move_position(group, &partition, CursorChange::Reopen)
-                    .await?;
-            }
-            redriven += aside;
-        }
-        Ok(GroupChanged {
-            changed: redriven > 0,
-            positions: Bounded::empty(),
-            redriven,
-        })
-    }
-
-    /// Changes the position of a group in one partition.
-    async fn move_position(
-        &self,
-        group: &Arc<ConsumerGroup>,
-        partition: &Partition,
-        change: CursorChange,
-    ) -> Result<(), GroupError> {
-        let spec = partition.spec();
-        let (answer, done) = oneshot::channel();
-        let input = |answer| Input::Move {
-            partition: (spec.topic, spec.partition),
-            change,
-            answer,
-        };
-        self.send(group, input, answer).await?;
-        let code = done.await.unwrap_or(ErrorCode::AMBIGUOUS_COMMIT);
-        if code.is_ok() {
-            return Ok(());
-        }
-        let (label, name) = (spec.label(), code.name());
-        let detail = format!("{label}: the position was not changed: {name}");
-        Err(GroupError::new(code, detail))
+        led
     }
 
     pub(super) fn group(&self, name: &str) -> Result<Arc<ConsumerGroup>, GroupError> {
@@ -317,13 +220,31 @@ pub(super) async fn appended(partition: &Partition, offset: Offset) -> Option<u6
     read.first().map(|batch| batch.append_time().micros())
 }
 
-fn place(partition: &Partition) -> (&str, PartitionId) {
+/// An upper bound for the size of a group or member in a reply.
+fn bytes<const N: usize>(name: &Text<N>, topics: &[Text<128>]) -> usize {
+    let topics = topics.iter().map(|topic| topic.as_str().len() + 2);
+    32 + name.as_str().len() + topics.sum::<usize>()
+}
+
+/// Keeps the items that fill one page. Returns whether there were more.
+fn keep_page<T>(items: &mut Vec<T>, bytes: impl Fn(&T) -> usize) -> bool {
+    let (all, mut sum) = (items.len(), 0);
+    let fitting = items.iter().take(PAGE).take_while(|item| {
+        sum += bytes(item);
+        sum <= PAGE_BYTES
+    });
+    let fitting = fitting.count();
+    items.truncate(fitting);
+    fitting < all
+}
+
+pub(super) fn place(partition: &Partition) -> (&str, PartitionId) {
     let spec = partition.spec();
     (spec.name.as_str(), spec.partition)
 }
 
 /// The position of a group in a partition; `None` if it has not consumed it.
-fn position(partition: &Partition, group: &ConsumerGroup) -> Option<GroupPartition> {
+pub(super) fn position(partition: &Partition, group: &ConsumerGroup) -> Option<GroupPartition> {
     let (log_start, high_watermark) = range(partition);
     let spec = partition.spec();
     let cursors = partition.cursors().read();
@@ -340,4 +261,23 @@ fn position(partition: &Partition, group: &ConsumerGroup) -> Option<GroupPartiti
         generation: cursor.generation(),
         aside: position.aside,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn page_ends_at_its_count_or_its_bytes_and_says_so() {
+        for (count, bytes, kept) in [
+            (PAGE, 1, PAGE),
+            (PAGE + 1, 1, PAGE),
+            (64, PAGE_BYTES / 64, 64),
+            (65, PAGE_BYTES / 64, 64),
+        ] {
+            let mut items = vec![bytes; count];
+            assert_eq!(keep_page(&mut items, |bytes| *bytes), kept < count);
+            assert_eq!(items.len(), kept);
+        }
+    }
 }

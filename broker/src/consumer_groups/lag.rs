@@ -13,7 +13,7 @@ pub(super) struct GroupPosition {
     pub(super) next: Offset,
     /// Committed records that are stored and not settled.
     pub(super) lag: u64,
-    /// Records that were set aside.
+    /// Records that were set aside and are stored.
     pub(super) aside: u64,
     /// Records that are not settled, and not stored any more.
     pub(super) missed: u64,
@@ -34,10 +34,13 @@ impl GroupPosition {
             }
             lag = lag.saturating_sub(lost);
         }
+        let parked = cursor.aside_ranges();
+        let removed = parked.take_while(|(from, _)| *from < log_start);
+        let removed = removed.map(|(from, to)| to.min(log_start).distance_from(from));
         Self {
             next,
             lag,
-            aside: cursor.aside(),
+            aside: cursor.aside() - removed.sum::<u64>(),
             missed: cursor.lag(high_watermark) - lag,
         }
     }

@@ -21,6 +21,8 @@ mod lag;
 mod lag_meter;
 mod lending;
 mod members;
+mod moves;
+mod parked;
 mod positions;
 mod queue;
 mod queue_partition;
@@ -32,6 +34,7 @@ mod session_left;
 mod settled_records;
 mod sharing;
 mod state;
+mod survey;
 mod work_counts;
 mod workers;
 

@@ -26,12 +26,20 @@ const OTHER: &str = "other";
 pub struct GroupFigures {
     /// Committed records that the group has not settled.
     pub lag_records: u64,
-    /// The age of the oldest of them.
+    /// The age of the oldest of them that is not delayed.
     pub lag: Duration,
     /// Members that consume the topic.
     pub members: usize,
     /// Records that were set aside.
     pub aside: u64,
+    /// Whether the group is a work queue. The following numbers are exported only then.
+    pub is_queue: bool,
+    /// The part of `lag_records` that waits for a member.
+    pub waiting: u64,
+    /// The part that members have.
+    pub running: u64,
+    /// The part whose time has not come.
+    pub delayed: u64,
 }
 
 impl GroupFigures {
@@ -41,6 +49,12 @@ impl GroupFigures {
         self.lag = self.lag.max(other.lag);
         self.members = self.members.max(other.members);
         self.aside = self.aside.saturating_add(other.aside);
+        if other.is_queue {
+            self.is_queue = true;
+            self.waiting = self.waiting.saturating_add(other.waiting);
+            self.running = self.running.saturating_add(other.running);
+            self.delayed = self.delayed.saturating_add(other.delayed);
+        }
     }
 }
 
@@ -120,6 +134,7 @@ impl GroupMeters {
 enum GroupNumber {
     Count(fn(&GroupMeter) -> &Counter),
     Figure(fn(&GroupFigures) -> f64),
+    OfQueue(fn(&GroupFigures) -> u64),
 }
 
 /// One exported metric: the same number of every group and topic.
@@ -131,13 +146,14 @@ pub(crate) struct GroupColumn {
 
 impl GroupColumn {
     /// Name, description and number of each metric that is exported per group and topic.
-    pub(crate) fn all(groups: &Arc<GroupMeters>) -> [(&'static str, &'static str, Self); 7] {
+    pub(crate) fn all(groups: &Arc<GroupMeters>) -> [(&'static str, &'static str, Self); 10] {
         let column = |number| Self {
             groups: Arc::clone(groups),
             number,
         };
         let count = |counter| column(GroupNumber::Count(counter));
         let figure = |figure| column(GroupNumber::Figure(figure));
+        let of_queue = |records| column(GroupNumber::OfQueue(records));
         [
             (
                 "group_lag_records",
@@ -146,8 +162,23 @@ impl GroupColumn {
             ),
             (
                 "group_lag_seconds",
-                "Age of the oldest of these records, by `group` and `topic`",
+                "Age of the oldest of these records that is not delayed, by `group` and `topic`",
                 figure(|figures| figures.lag.as_secs_f64()),
+            ),
+            (
+                "group_waiting_records",
+                "Records of a work queue that are due and wait for a member, by `group` and `topic`",
+                of_queue(|figures| figures.waiting),
+            ),
+            (
+                "group_running_records",
+                "Records of a work queue that members have, including those fetched in advance, by `group` and `topic`",
+                of_queue(|figures| figures.running),
+            ),
+            (
+                "group_delayed_records",
+                "Records of a work queue that wait for their time of delivery or for their next attempt, by `group` and `topic`",
+                of_queue(|figures| figures.delayed),
             ),
             (
                 "group_members",
@@ -156,7 +187,7 @@ impl GroupColumn {
             ),
             (
                 "group_aside",
-                "Records that a consumer group has set aside since its positions were last reset, by `group` and `topic`",
+                "Records that a consumer group has set aside and that are still in the topic, by `group` and `topic`",
                 figure(|figures| float(figures.aside)),
             ),
             (
@@ -189,6 +220,12 @@ impl EncodeMetric for GroupColumn {
                         let mut encoder = encoder.encode_family(&labels)?;
                         encoder.encode_counter::<NoLabelSet, u64, f64>(&count, None)?;
                     }
+                    GroupNumber::OfQueue(records) => {
+                        if let Some(figures) = series.figures.filter(|figures| figures.is_queue) {
+                            let mut encoder = encoder.encode_family(&labels)?;
+                            encoder.encode_gauge(&float(records(&figures)))?;
+                        }
+                    }
                     GroupNumber::Figure(figure) => {
                         if let Some(figures) = &series.figures {
                             let mut encoder = encoder.encode_family(&labels)?;
@@ -204,7 +241,7 @@ impl EncodeMetric for GroupColumn {
     fn metric_type(&self) -> MetricType {
         match self.number {
             GroupNumber::Count(_) => MetricType::Counter,
-            GroupNumber::Figure(_) => MetricType::Gauge,
+            GroupNumber::Figure(_) | GroupNumber::OfQueue(_) => MetricType::Gauge,
         }
     }
 
@@ -222,7 +259,7 @@ mod tests {
             lag_records,
             lag: Duration::from_secs(seconds),
             members: 1,
-            aside: 0,
+            ..GroupFigures::default()
         }
     }
 

@@ -11,6 +11,7 @@ use quorate_protocol::CreateJoinToken;
 use quorate_protocol::CreateTopic;
 use quorate_protocol::DeleteRecords;
 use quorate_protocol::DeleteTopic;
+use quorate_protocol::DropParked;
 use quorate_protocol::EndAccessTrial;
 use quorate_protocol::JoinAsBroker;
 use quorate_protocol::Op;
@@ -54,6 +55,14 @@ pub(super) fn requested_change(request: &Request) -> Option<RequestedChange> {
             (!wanted.dry_run).then(|| RequestedChange::new("topic.delete_records", name, ""))
         }
         Op::CHANGE_GROUP | Op::SET_GROUP => group_change(request),
+        Op::DROP_PARKED => {
+            let wanted: DropParked = parse(request)?;
+            let (topic, partition) = (wanted.at.topic.as_str(), wanted.at.partition);
+            let offsets: Vec<_> = wanted.offsets.iter().map(ToString::to_string).collect();
+            let detail = format!("{topic}/{partition}@{}", offsets.join(","));
+            let name = wanted.name.as_str();
+            (!wanted.dry_run).then(|| RequestedChange::new("group.drop", name, detail))
+        }
         Op::CLUSTER_CHANGE => cluster_change(&parse(request)?),
         Op::JOIN_CLUSTER => Some(RequestedChange::new("certificate.issue", "", "")),
         Op::RENEW_CERTIFICATE => Some(RequestedChange::new("certificate.renew", "", "")),

@@ -5,24 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::AlterTopic;
-use quorate_protocol::AnswerLeases;
 use quorate_protocol::Blob;
 use quorate_protocol::Body;
 use quorate_protocol::Bounded;
 use quorate_protocol::CertificateRenewed;
-use quorate_protocol::ChangeGroup;
 use quorate_protocol::ClusterChange;
 use quorate_protocol::ClusterStatusRequest;
 use quorate_protocol::CreateTopic;
 use quorate_protocol::DeleteRecords;
 use quorate_protocol::DeleteTopic;
 use quorate_protocol::DeletedRange;
-use quorate_protocol::DescribeGroup;
 use quorate_protocol::DescribeTopic;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::InitProducer;
-use quorate_protocol::ListAside;
-use quorate_protocol::ListGroups;
 use quorate_protocol::ListTopics;
 use quorate_protocol::MetadataReply;
 use quorate_protocol::MetadataRequest;
@@ -32,8 +27,6 @@ use quorate_protocol::RecordsDeleted;
 use quorate_protocol::RenewCertificate;
 use quorate_protocol::Reply;
 use quorate_protocol::Request;
-use quorate_protocol::SetGroup;
-use quorate_protocol::SettleLoans;
 use quorate_protocol::Start;
 use quorate_protocol::Text;
 use quorate_protocol::TopicName;
@@ -51,8 +44,10 @@ use crate::session::access_requests;
 use crate::session::changes::requested_change;
 use crate::session::connection::Session;
 use crate::session::deadline::limited;
+use crate::session::group_requests;
 use crate::session::join_requests;
 use crate::session::newest;
+use crate::session::request_body::parse;
 use crate::session::stream::Refusal;
 
 /// How the names begin that no topic of a client has.
@@ -102,6 +97,7 @@ pub(super) async fn answer(
                 | Op::CLUSTER_CHANGE
                 | Op::CHANGE_GROUP
                 | Op::SET_GROUP
+                | Op::DROP_PARKED
                 | Op::SETTLE_LOANS
                 | Op::ANSWER_LEASES
                 | Op::CHANGE_ACCESS_RULES
@@ -158,13 +154,19 @@ async fn execute(running: &Running<'_>, request: &Request) -> Result<Bytes, Refu
         Op::FIND_NEWEST => newest::find(session, parse(request)?).await,
         Op::LIST_TOPICS => list_topics(session, parse(request)?).await,
         Op::DESCRIBE_TOPIC => describe_topic(session, parse(request)?).await,
-        Op::LIST_GROUPS => list_groups(session, &parse(request)?).await,
-        Op::DESCRIBE_GROUP => describe_group(session, &parse(request)?).await,
-        Op::CHANGE_GROUP => change_group(running, &parse(request)?).await,
-        Op::SET_GROUP => set_group(running, &parse(request)?).await,
-        Op::LIST_ASIDE => list_aside(session, &parse(request)?),
-        Op::SETTLE_LOANS => settle_loans(session, parse(request)?).await,
-        Op::ANSWER_LEASES => answer_leases(session, parse(request)?).await,
+        Op::LIST_GROUPS
+        | Op::LIST_GROUP_PAGE
+        | Op::DESCRIBE_GROUP
+        | Op::DESCRIBE_GROUP_WORK
+        | Op::LIST_GROUP_MEMBERS
+        | Op::LIST_ASIDE
+        | Op::LIST_PARKED => group_requests::show(session, request).await,
+        Op::SURVEY_GROUP => group_requests::survey(session, &parse(request)?),
+        Op::CHANGE_GROUP | Op::SET_GROUP | Op::DROP_PARKED => {
+            group_requests::change(session, &running.metadata, request).await
+        }
+        Op::SETTLE_LOANS => group_requests::settle_loans(session, parse(request)?).await,
+        Op::ANSWER_LEASES => group_requests::answer_leases(session, parse(request)?).await,
         Op::CLUSTER_STATUS => cluster_status(session, &parse(request)?).await,
         Op::CLUSTER_CHANGE => change_cluster(running, &parse(request)?).await,
         Op::CLUSTER_HISTORY => access_requests::history(session, &parse(request)?),
@@ -187,11 +189,6 @@ async fn execute(running: &Running<'_>, request: &Request) -> Result<Bytes, Refu
             Err(Refusal::new(ErrorCode::INVALID_ARGUMENT, detail))
         }
     }
-}
-
-fn parse<B: Body>(request: &Request) -> Result<B, Refusal> {
-    B::from_bytes(request.body.as_bytes())
-        .map_err(|error| Refusal::new(error.code(), error.to_string()))
 }
 
 impl From<GroupError> for Refusal {
@@ -388,76 +385,6 @@ async fn change_cluster(running: &Running<'_>, wanted: &ClusterChange) -> Result
         tracing::info!(session = %session.id(), request, ?kind, detail, "cluster changed");
     }
     Ok(changed.to_bytes())
-}
-
-async fn list_groups(session: &Arc<Session>, wanted: &ListGroups) -> Result<Bytes, Refusal> {
-    session.check_permission(Operation::DescribeCluster)?;
-    let groups = session.service().consumer_groups();
-    Ok(groups.list(wanted).await.to_bytes())
-}
-
-async fn describe_group(session: &Arc<Session>, wanted: &DescribeGroup) -> Result<Bytes, Refusal> {
-    session.check_permission(Operation::DescribeCluster)?;
-    let groups = session.service().consumer_groups();
-    Ok(groups.describe(wanted).await?.to_bytes())
-}
-
-fn list_aside(session: &Arc<Session>, wanted: &ListAside) -> Result<Bytes, Refusal> {
-    session.check_permission(Operation::DescribeCluster)?;
-    let groups = session.service().consumer_groups();
-    Ok(groups.list_aside(wanted)?.to_bytes())
-}
-
-async fn set_group(running: &Running<'_>, wanted: &SetGroup) -> Result<Bytes, Refusal> {
-    let (session, request) = (running.session, running.number);
-    // The settings hold for every topic that the group consumes.
-    session.check_topic(Operation::ManageGroup, "*")?;
-    let set = running.metadata.set_consumer_group(wanted).await?;
-    if set.changed {
-        let group = wanted.name.as_str();
-        tracing::info!(session = %session.id(), request, group, "settings of the consumer group stored");
-    }
-    Ok(set.to_bytes())
-}
-
-async fn change_group(running: &Running<'_>, wanted: &ChangeGroup) -> Result<Bytes, Refusal> {
-    let (session, request) = (running.session, running.number);
-    // Without a topic, the change concerns all topics of the group.
-    let topic = match wanted.topic.as_str() {
-        "" => "*",
-        topic => topic,
-    };
-    session.check_topic(Operation::ManageGroup, topic)?;
-    let groups = session.service().consumer_groups();
-    let changed = groups.change(wanted, &running.metadata).await?;
-    if !wanted.dry_run {
-        let (group, kind) = (wanted.name.as_str(), wanted.kind);
-        tracing::info!(session = %session.id(), request, group, ?kind, "consumer group changed");
-    }
-    Ok(changed.to_bytes())
-}
-
-/// The name of the topic that receipts are of, if the client may answer for its records.
-fn topic_of_receipts(session: &Session, wanted: &SettleLoans) -> Result<String, Refusal> {
-    let topology = session.service().topology();
-    let topic = topology.topic(wanted.topic).ok_or_else(|| {
-        let detail = "the topic of these receipts was deleted";
-        Refusal::new(ErrorCode::UNKNOWN_TOPIC, detail)
-    })?;
-    session.check_topic(Operation::Subscribe, topic.name.as_str())?;
-    Ok(topic.name.as_str().to_owned())
-}
-
-async fn settle_loans(session: &Session, wanted: SettleLoans) -> Result<Bytes, Refusal> {
-    topic_of_receipts(session, &wanted)?;
-    let groups = session.service().consumer_groups();
-    Ok(groups.settle_loans(wanted).await?.to_bytes())
-}
-
-async fn answer_leases(session: &Session, wanted: AnswerLeases) -> Result<Bytes, Refusal> {
-    let topic = topic_of_receipts(session, &wanted.answers)?;
-    let groups = session.service().consumer_groups();
-    Ok(groups.answer_leases(wanted, &topic).await?.to_bytes())
 }
 
 async fn list_topics(session: &Session, _wanted: ListTopics) -> Result<Bytes, Refusal> {

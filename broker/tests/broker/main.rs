@@ -22,6 +22,7 @@ mod faults;
 mod filter;
 mod folder;
 mod greeting;
+mod group_admin;
 mod group_limits;
 mod group_settings;
 mod groups;

@@ -66,6 +66,45 @@ fn exit_status_of_a_command_decides_about_its_message() {
 }
 
 #[test]
+fn refused_messages_are_listed_dropped_and_moved_back() {
+    let home = Home::new();
+    let _dev = broker(&home);
+    let published = home.run_with_input(&["pub", "jobs", "--stdin-lines"], "bad\nbad\n");
+    assert_eq!(published.code, 0, "{}", published.stderr);
+    home.json(&["topic", "create", "failed", "--partitions", "1"]);
+    home.json(&["group", "create", "d", "order=none", "dead_letter=failed"]);
+    for group in ["g", "d"] {
+        let work = [
+            "work", "jobs", "--group", group, "--json", "--", "sh", "-c", SCRIPT,
+        ];
+        let mut worker = JsonProcess::start(&mut home.command(&work));
+        worker.next();
+        worker.next();
+        assert_eq!(worker.end(Signal::TERM), Some(0));
+    }
+    let first = home.json(&["group", "aside", "g", "--limit", "1"]);
+    assert_eq!(first["next"], "jobs/0@0");
+    assert_eq!(first["records"][0]["attempts"], 1);
+    let rest = home.json(&["group", "aside", "g", "--after", "jobs/0@0"]);
+    assert_eq!(rest["records"][0]["offset"], 1);
+    assert_eq!(home.json(&["group", "drop", "g", "jobs/0@1"])["records"], 1);
+    assert_eq!(home.run(&["group", "drop", "g", "jobs/0@1"]).code, 1);
+    assert_eq!(home.run(&["group", "drop", "g", "jobs@1"]).code, 2);
+    let plain = home.run(&["group", "redrive", "d"]);
+    assert!(
+        plain.stderr.contains("redrive d --dead-letters"),
+        "{}",
+        plain.stderr
+    );
+    let moved = home.json(&["group", "redrive", "d", "--dead-letters"]);
+    assert_eq!(moved["records"], 2);
+    assert_eq!(
+        home.json(&["group", "describe", "d"])["partitions"][0]["waiting"],
+        2
+    );
+}
+
+#[test]
 fn group_is_created_and_changed_by_commands() {
     let home = Home::new();
     let _dev = broker(&home);

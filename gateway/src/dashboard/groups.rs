@@ -31,6 +31,9 @@ const PARTITIONS_MAX: usize = 2_000;
 #[derive(Debug, Serialize)]
 struct GroupLines {
     groups: Vec<GroupLine>,
+    /// Which partitions are left out, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    incomplete: Option<String>,
 }
 
 /// One group. What only a description says is `None` for groups that were not described.
@@ -82,24 +85,29 @@ async fn groups(
 
 async fn query(app: &App) -> Result<GroupLines, Error> {
     let admin = app.client().admin();
-    let GroupsView { groups } = GroupsView::from(admin.groups().await?.as_slice());
+    let GroupsView {
+        groups,
+        mut incomplete,
+    } = GroupsView::from(&admin.partial_groups().await?);
     let mut groups: Vec<GroupLine> = groups.into_iter().map(GroupLine::from).collect();
     let mut furthest: Vec<&mut GroupLine> = groups.iter_mut().collect();
     furthest.sort_by_key(|line| Reverse(line.group.lag));
     let mut partitions = 0;
     for line in furthest.into_iter().take(DESCRIBED_MAX) {
-        if partitions > PARTITIONS_MAX {
+        // Each description would wait for the missing leaders.
+        if partitions > PARTITIONS_MAX || incomplete.is_some() {
             break;
         }
-        match admin.group(&line.group.name).await {
+        match admin.partial_group(&line.group.name).await {
             Ok(group) => {
-                partitions += group.partitions.len();
-                line.describe(&group);
+                partitions += group.found.partitions.len();
+                line.describe(&group.found);
+                incomplete = group.missing.map(|missing| missing.to_string());
             }
             // It was deleted meanwhile.
             Err(error) if error.code() == ErrorCode::UNKNOWN_GROUP => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(GroupLines { groups })
+    Ok(GroupLines { groups, incomplete })
 }

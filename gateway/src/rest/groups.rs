@@ -1,4 +1,4 @@
-//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups.
+//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups, and lists and drops what they have set aside.
 
 use std::str::FromStr;
 
@@ -11,11 +11,14 @@ use axum::response::IntoResponse;
 use axum::response::Response;
 use axum::routing::get;
 use axum::routing::post;
+use quorate::AsideRecords;
 use quorate::ConfigureGroup;
 use quorate::ConfiguredGroup;
+use quorate::RecordAddress;
 use quorate::Start;
 use quorate_json::AsideView;
 use quorate_json::ConfiguredGroupView;
+use quorate_json::DropView;
 use quorate_json::GroupDescriptionView;
 use quorate_json::GroupsView;
 use quorate_json::RedriveView;
@@ -44,24 +47,48 @@ pub(super) fn routes() -> Router<App> {
             get(describe).put(create).patch(alter).delete(remove),
         )
         .route("/v1/groups/{name}/aside", get(aside))
+        .route("/v1/groups/{name}/drop", post(drop_aside))
         .route("/v1/groups/{name}/reset", post(reset))
         .route("/v1/groups/{name}/redrive", post(redrive))
 }
 
-async fn list(State(app): State<App>, caller: Caller) -> Result<Json<GroupsView>, Problem> {
+/// Other parameters are ignored: programs may send them.
+#[derive(Deserialize)]
+struct DescriptionQuery {
+    /// Whether an answer may leave out partitions without a leader.
+    partial: Option<bool>,
+}
+
+impl DescriptionQuery {
+    fn check(&self, missing: Option<quorate::Error>) -> Result<(), Problem> {
+        let missing = missing.filter(|_| self.partial != Some(true));
+        missing.map_or(Ok(()), |missing| Err(missing.into()))
+    }
+}
+
+async fn list(
+    State(app): State<App>,
+    caller: Caller,
+    QueryParameters(wanted): QueryParameters<DescriptionQuery>,
+) -> Result<Json<GroupsView>, Problem> {
     app.authorize(&caller, Operation::DescribeCluster)?;
-    let groups = app.client().admin().groups().await?;
-    Ok(Json(GroupsView::from(groups.as_slice())))
+    let groups = app.client().admin().partial_groups().await?;
+    let view = GroupsView::from(&groups);
+    wanted.check(groups.missing)?;
+    Ok(Json(view))
 }
 
 async fn describe(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
+    QueryParameters(wanted): QueryParameters<DescriptionQuery>,
 ) -> Result<Json<GroupDescriptionView>, Problem> {
     app.authorize(&caller, Operation::DescribeCluster)?;
-    let group = app.client().admin().group(&group).await?;
-    Ok(Json(GroupDescriptionView::from(&group)))
+    let group = app.client().admin().partial_group(&group).await?;
+    let view = GroupDescriptionView::from(&group);
+    wanted.check(group.missing)?;
+    Ok(Json(view))
 }
 
 /// Repeating the request is harmless: it answers 201 first, then 200. If the group exists with other settings, it answers 409.
@@ -110,6 +137,13 @@ async fn configure(
 #[serde(deny_unknown_fields)]
 struct AsideQuery {
     topic: Option<String>,
+    after: Option<String>,
+    limit: Option<usize>,
+}
+
+fn address(field: &str, text: &str) -> Result<RecordAddress, Problem> {
+    text.parse()
+        .map_err(|problem| Problem::invalid(format!("`{field}`: {problem}")))
 }
 
 /// Lists the records that the group has set aside.
@@ -121,8 +155,45 @@ async fn aside(
 ) -> Result<Response, Problem> {
     app.authorize(&caller, Operation::DescribeCluster)?;
     let topic = named(wanted.topic.as_deref())?;
-    let aside = app.client().admin().list_aside(&group, topic).await?;
+    let after = wanted
+        .after
+        .map(|after| address("after", &after))
+        .transpose()?;
+    let limit = wanted.limit.unwrap_or(AsideRecords::PAGE_MAX);
+    let admin = app.client().admin();
+    let aside = admin
+        .list_aside_page(&group, topic, after.as_ref(), limit)
+        .await?;
     Ok(Json(AsideView::new(&group, &aside)).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecordsToDrop {
+    records: Vec<String>,
+}
+
+/// Counts records as done that the group has set aside.
+async fn drop_aside(
+    State(app): State<App>,
+    caller: Caller,
+    GroupPath(group): GroupPath,
+    request: Request,
+) -> Result<Response, Problem> {
+    app.authorize(&caller, Operation::ManageGroup)?;
+    let wanted: RecordsToDrop = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let mut records = Vec::new();
+    for text in &wanted.records {
+        let record = address("records", text)?;
+        app.authorize_topic(&caller, Operation::ManageGroup, &record.topic)?;
+        records.push(record);
+    }
+    let records = app.admin_for(&caller).drop_aside(&group, &records).await?;
+    Ok(Json(DropView {
+        name: &group,
+        records,
+    })
+    .into_response())
 }
 
 #[derive(Serialize)]
@@ -190,11 +261,33 @@ fn named(topic: Option<&str>) -> Result<Option<&str>, Problem> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RecordsAside {
+    dead_letters: Option<bool>,
     topic: Option<String>,
     dry_run: Option<bool>,
 }
 
-/// Delivers the records again that the group has set aside.
+/// The gateway's client may do more than the caller, so the caller's permissions for the topics are checked here.
+async fn redrive_letters(
+    app: &App,
+    caller: &Caller,
+    group: &str,
+    dry_run: bool,
+) -> Result<u64, Problem> {
+    let admin = app.admin_for(caller);
+    if let Some(topic) = admin.dead_letter_topic(group).await? {
+        app.authorize_topic(caller, Operation::Read, &topic)?;
+    }
+    let (app, caller) = (app.clone(), caller.clone());
+    let letters = admin
+        .redrive_dead_letters(group)
+        .check_topics(move |topic| {
+            let checked = app.authorize_topic(&caller, Operation::Publish, topic);
+            checked.map_err(|problem| problem.detail().to_owned())
+        });
+    Ok(if dry_run { letters.dry_run() } else { letters }.await?)
+}
+
+/// Delivers the records again that the group has set aside, or its dead letters.
 async fn redrive(
     State(app): State<App>,
     caller: Caller,
@@ -207,9 +300,14 @@ async fn redrive(
     app.authorize_topic(&caller, Operation::ManageGroup, topic.unwrap_or(ALL_TOPICS))?;
     let dry_run = wanted.dry_run.unwrap_or_default();
     let admin = app.admin_for(&caller);
-    let records = match dry_run {
-        true => admin.count_aside(&group, topic).await?,
-        false => admin.redrive_group(&group, topic).await?,
+    let records = match (wanted.dead_letters.unwrap_or_default(), dry_run) {
+        (true, _) if topic.is_some() => {
+            let detail = "`dead_letters` moves the letters of all topics: leave out `topic`";
+            return Err(Problem::invalid(detail));
+        }
+        (true, _) => redrive_letters(&app, &caller, &group, dry_run).await?,
+        (false, true) => admin.count_aside(&group, topic).await?,
+        (false, false) => admin.redrive_group(&group, topic).await?,
     };
     Ok(Json(RedriveView::new(&group, dry_run, records)).into_response())
 }

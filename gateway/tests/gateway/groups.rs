@@ -90,8 +90,8 @@ async fn record_set_aside_is_delivered_again() {
     let client = client(&server).await;
     let mut group = billing(&mut admin, &client).await;
     let aside = admin.get("/v1/groups/billing/aside?topic=orders").await;
-    let records = json!([{"topic":"orders","partition":0,"offset":2}]);
-    let expected = json!({"name":"billing","total":1,"records":records});
+    let records = json!([{"topic":"orders","partition":0,"offset":2,"attempts":1,"reason":"no such customer"}]);
+    let expected = json!({"name":"billing","total":1,"records":records,"next":null});
     assert_eq!(aside.json(), expected);
     let path = "/v1/groups/billing/redrive";
     let counted = admin.post(path, r#"{"dry_run":true}"#).await.json();
@@ -109,6 +109,48 @@ async fn record_set_aside_is_delivered_again() {
     within(again).await;
     assert_eq!(admin.post(path, r#"{"topic":""}"#).await.status, 400);
     assert_eq!(admin.post(path, r#"{"topic":"nuts"}"#).await.status, 404);
+}
+
+#[tokio::test]
+async fn record_set_aside_is_paged_and_dropped() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let client = client(&server).await;
+    let mut group = billing(&mut admin, &client).await;
+    within(group.next()).await.unwrap().unwrap().reject("no");
+    within(group.commit()).await.unwrap();
+    let first = admin.get("/v1/groups/billing/aside?limit=1").await.json();
+    assert_eq!(first["next"], "orders/0@2");
+    let second = admin.get("/v1/groups/billing/aside?after=orders/0@2").await;
+    assert_eq!(second.json()["records"][0]["offset"], 3);
+    for query in ["after=2", "limit=0", "limit=1025"] {
+        let path = format!("/v1/groups/billing/aside?{query}");
+        assert_eq!(admin.get(&path).await.status, 400, "{query}");
+    }
+    let (path, body) = ("/v1/groups/billing/drop", r#"{"records":["orders/0@2"]}"#);
+    let dropped = admin.post(path, body).await.json();
+    assert_eq!(dropped, json!({"name":"billing","records":1}));
+    assert_eq!(admin.post(path, body).await.status, 409);
+    assert_eq!(admin.post(path, r#"{"records":[]}"#).await.status, 400);
+}
+
+#[tokio::test]
+async fn dead_letter_is_moved_back_over_http() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    let client = client(&server).await;
+    admin.put("/v1/topics/failed", r#"{"partitions":1}"#).await;
+    admin
+        .put("/v1/groups/billing", r#"{"dead_letter":"failed"}"#)
+        .await;
+    let _group = billing(&mut admin, &client).await;
+    let path = "/v1/groups/billing/redrive";
+    for records in [1, 0] {
+        let moved = admin.post(path, r#"{"dead_letters":true}"#).await.json();
+        assert_eq!(moved["records"], records, "{moved}");
+    }
+    let of_one_topic = r#"{"dead_letters":true,"topic":"orders"}"#;
+    assert_eq!(admin.post(path, of_one_topic).await.status, 400);
 }
 
 #[tokio::test]

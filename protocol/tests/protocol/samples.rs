@@ -295,6 +295,17 @@ structs! {
     GroupSet { changed settings }
     ListAside { name topic }
     AsideList { records total }
+    SurveyGroup { name topic after for_change }
+    GroupSurvey { topics more }
+    TopicSurvey { name partitions led consumed predates_group }
+    GroupWork { group work }
+    PartitionWork { running delayed }
+    ListGroupMembers { name after }
+    GroupMembers { members more }
+    ListParked { name topic after }
+    ParkedList { records more total }
+    ParkedRecord { at offset failure }
+    DropParked { name at offsets dry_run }
     MovedPosition { topic partition from to }
     LentRecord { offset attempt }
     FailedLoan { record reject delay_ms reason }
@@ -508,6 +519,14 @@ wire_types! {
         GroupSet: "group_set",
         ListAside: "list_aside",
         AsideList: "aside_list",
+        SurveyGroup: "survey_group",
+        GroupSurvey: "group_survey",
+        GroupWork: "group_work",
+        ListGroupMembers: "list_group_members",
+        GroupMembers: "group_members",
+        ListParked: "list_parked",
+        ParkedList: "parked_list",
+        DropParked: "drop_parked",
         SettleLoans: "settle_loans",
         LoansSettled: "loans_settled",
         AnswerLeases: "answer_leases",

@@ -210,5 +210,14 @@ WAITING: dict[str, Signature] = {
     "quorate_group_create": (c_int32, [HANDLE, c_char_p, HANDLE, c_int32, _TEXT_OUT]),
     "quorate_group_alter": (c_int32, [HANDLE, c_char_p, HANDLE, c_int32, _TEXT_OUT]),
     "quorate_group_aside": (c_int32, [HANDLE, c_char_p, c_char_p, c_int32, _TEXT_OUT]),
+    "quorate_group_aside_page": (
+        c_int32,
+        [HANDLE, c_char_p, c_char_p, c_char_p, c_size_t, c_int32, _TEXT_OUT],
+    ),
+    "quorate_group_drop": (c_int32, [HANDLE, c_char_p, c_char_p, c_int32, POINTER(c_uint64)]),
+    "quorate_group_redrive_dead_letters": (
+        c_int32,
+        [HANDLE, c_char_p, c_int32, c_int32, POINTER(c_uint64)],
+    ),
     "quorate_group_delete": (c_int32, [HANDLE, c_char_p, c_int32]),
 }

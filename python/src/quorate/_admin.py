@@ -127,10 +127,30 @@ class Admin:
         """Changes the named settings of a consumer group, such as `retry_attempts_max=3`."""
         return await self._configure_group(waiting.quorate_group_alter, group, options)
 
-    async def list_aside(self, group: str, *, topic: str | None = None) -> Json:
-        """Where the records are that a consumer group has set aside: the first 1,024."""
+    async def list_aside(
+        self, group: str, *, topic: str | None = None, after: str | None = None, limit: int = 1024
+    ) -> Json:
+        """A page of the records that a consumer group has set aside, with attempts and reasons.
+
+        Args:
+            group: its name.
+            topic: only the records of this topic.
+            after: only those after this one, such as `jobs/0@17` or `next` of the previous page.
+            limit: the most records of the page, from 1 to 1,024.
+        """
+        if not 1 <= limit <= 1024:
+            raise ValueError(f"limit={limit} is not between 1 and 1024")
         only = None if topic is None else topic.encode()
-        return await self._json(waiting.quorate_group_aside, group.encode(), only)
+        last = None if after is None else after.encode()
+        return await self._json(waiting.quorate_group_aside_page, group.encode(), only, last, limit)
+
+    async def drop_aside(self, group: str, *records: str) -> int:
+        """Counts records such as `jobs/0@17` as done that a consumer group has set aside.
+
+        Returns their number. If one of them is not set aside, none is dropped.
+        """
+        named = ",".join(records).encode()
+        return await self._count(waiting.quorate_group_drop, group.encode(), named)
 
     async def list_groups(self) -> list[Json]:
         """All consumer groups."""
@@ -167,23 +187,29 @@ class Admin:
     ) -> int:
         """Delivers the records again that a consumer group has set aside. Returns their number."""
         only = None if topic is None else topic.encode()
+        return await self._count(waiting.quorate_group_redrive, group.encode(), only, int(dry_run))
 
-        def redrive(client: int) -> int:
-            count = ctypes.c_uint64()
-            _errors.check(
-                waiting.quorate_group_redrive(
-                    client, group.encode(), only, int(dry_run), -1, ctypes.byref(count)
-                )
-            )
-            return count.value
+    async def redrive_dead_letters(self, group: str, *, dry_run: bool = False) -> int:
+        """Publishes the dead letters of a group to the topics that they came from, each once.
 
-        return await self._run(redrive)
+        Returns their number. Other groups of these topics get the copies too.
+        """
+        function = waiting.quorate_group_redrive_dead_letters
+        return await self._count(function, group.encode(), int(dry_run))
 
     async def delete_group(self, group: str) -> None:
         """Deletes a consumer group and its positions. Its members end."""
         await self._run(
             lambda client: _errors.check(waiting.quorate_group_delete(client, group.encode(), -1))
         )
+
+    async def _count(self, function: Any, *arguments: object) -> int:
+        def call(client: int) -> int:
+            count = ctypes.c_uint64()
+            _errors.check(function(client, *arguments, -1, ctypes.byref(count)))
+            return count.value
+
+        return await self._run(call)
 
     async def _configure_group(
         self, function: Any, group: str, options: dict[str, _options.Value | None]

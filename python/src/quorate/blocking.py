@@ -364,4 +364,6 @@ class Admin:
     create_group = _waiting(_admin.Admin.create_group)
     alter_group = _waiting(_admin.Admin.alter_group)
     list_aside = _waiting(_admin.Admin.list_aside)
+    drop_aside = _waiting(_admin.Admin.drop_aside)
+    redrive_dead_letters = _waiting(_admin.Admin.redrive_dead_letters)
     delete_group = _waiting(_admin.Admin.delete_group)

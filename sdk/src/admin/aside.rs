@@ -1,27 +1,52 @@
-//! Lists the records that a consumer group has set aside.
+//! Lists and drops the records that a consumer group has set aside.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
 
 use quorate_protocol::AsideList;
+use quorate_protocol::Bounded;
+use quorate_protocol::BrokerId;
+use quorate_protocol::DropParked;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::ListAside;
+use quorate_protocol::ListParked;
 use quorate_protocol::Offset;
 use quorate_protocol::Op;
+use quorate_protocol::ParkedList;
+use quorate_protocol::ParkedRecord;
+use quorate_protocol::PartitionCursor;
 use quorate_protocol::PartitionId;
 use quorate_protocol::Text;
+use quorate_protocol::TopicName;
+use quorate_protocol::quantity::counted;
 
 use crate::admin::Admin;
+use crate::admin::group_changes::partly;
 use crate::admin::group_name;
+use crate::admin::groups::earlier_version;
+use crate::admin::survey::Survey;
+use crate::connection::Link;
+use crate::error::Error;
 use crate::error::Result;
-
-/// Records in the answer of a broker, and in the result.
-const LISTED_MAX: usize = 1_024;
 
 /// The records that a consumer group has set aside and that are still in their topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AsideRecords {
-    /// The first 1,024, ordered by topic, partition and offset.
+    /// One page of them, ordered by topic, partition and offset.
     pub records: Vec<AsideRecord>,
     /// The number of all.
     pub total: u64,
+    /// If there are more: the record after which the next page begins.
+    pub next: Option<RecordAddress>,
+}
+
+impl AsideRecords {
+    /// The most records of a page.
+    pub const PAGE_MAX: usize = 1_024;
 }
 
 /// A record that a consumer group has set aside.
@@ -34,36 +59,267 @@ pub struct AsideRecord {
     pub partition: PartitionId,
     /// The offset.
     pub offset: Offset,
+    /// How many attempts it had. Stored from feature level 3 on, for the 4,096 such records of a partition with the highest offsets.
+    pub attempts: Option<u32>,
+    /// Why the last attempt failed. Stored like `attempts`.
+    pub reason: Option<String>,
+}
+
+impl AsideRecord {
+    /// Where it is.
+    #[must_use]
+    pub fn address(&self) -> RecordAddress {
+        RecordAddress {
+            topic: self.topic.clone(),
+            partition: self.partition,
+            offset: self.offset,
+        }
+    }
+}
+
+/// Where a record is. Its text is `TOPIC/PARTITION@OFFSET`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct RecordAddress {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The offset.
+    pub offset: Offset,
+}
+
+impl RecordAddress {
+    fn cursor(&self) -> PartitionCursor {
+        PartitionCursor {
+            topic: Text::clipped(&self.topic),
+            partition: self.partition,
+        }
+    }
+}
+
+impl fmt::Display for RecordAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}@{}", self.topic, self.partition, self.offset)
+    }
+}
+
+impl FromStr for RecordAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = || {
+            let (topic, place) = text.split_once('/')?;
+            let (partition, offset) = place.split_once('@')?;
+            Some(Self {
+                topic: TopicName::try_from(topic).ok()?.as_str().to_owned(),
+                partition: PartitionId::new(partition.parse().ok()?),
+                offset: Offset::new(offset.parse().ok()?),
+            })
+        };
+        parse().ok_or_else(|| {
+            format!(
+                "`{text}` does not name a record: write TOPIC/PARTITION@OFFSET, such as jobs/0@17"
+            )
+        })
+    }
 }
 
 impl Admin {
-    /// Returns where the records are that a consumer group has set aside, of one topic or of all.
+    /// Returns the first 1,024 records that a consumer group has set aside, of one topic or of all.
     ///
     /// If this future is dropped, the request ends.
     ///
     /// # Errors
-    /// There is no such group or topic, no broker answers within `client.request_timeout_ms`, or this client is not authorized.
+    /// There is no such group or topic, no broker answers within `client.request_timeout_ms`, a partition that the group may have
+    /// consumed has no leader within 3 s, or this client is not authorized.
     pub async fn list_aside(&self, name: &str, topic: Option<&str>) -> Result<AsideRecords> {
-        if let Some(topic) = topic {
-            self.handle.core.topic_now(topic, false).await?;
-        }
-        let question = ListAside {
-            name: group_name(name)?,
-            topic: Text::clipped(topic.unwrap_or_default()),
-        };
-        let lists: Vec<AsideList> = self.ask_all(Op::LIST_ASIDE, &question).await?;
-        let records = lists.iter().flat_map(|list| list.records.iter());
-        let records = records.map(|(at, offset)| AsideRecord {
-            topic: at.topic.as_str().to_owned(),
-            partition: at.partition,
-            offset: *offset,
-        });
-        let mut records: Vec<AsideRecord> = records.collect();
-        records.sort_unstable();
-        // A partition may have got another leader between two answers.
-        records.dedup();
-        records.truncate(LISTED_MAX);
-        let total = lists.iter().map(|list| list.total).sum();
-        Ok(AsideRecords { records, total })
+        self.list_aside_page(name, topic, None, AsideRecords::PAGE_MAX)
+            .await
     }
+
+    /// As [`Self::list_aside`], with up to `limit` records after a given one, such as [`AsideRecords::next`].
+    ///
+    /// If this future is dropped, the request ends.
+    ///
+    /// # Errors
+    /// As for [`Self::list_aside`]; `limit` is not between 1 and 1,024; or the records are beyond the first 1,024 of a broker of
+    /// version 0.2.
+    pub async fn list_aside_page(
+        &self,
+        name: &str,
+        topic: Option<&str>,
+        after: Option<&RecordAddress>,
+        limit: usize,
+    ) -> Result<AsideRecords> {
+        if !(1..=AsideRecords::PAGE_MAX).contains(&limit) {
+            let message = format!(
+                "the limit {limit} is not between 1 and {}",
+                AsideRecords::PAGE_MAX
+            );
+            return Err(Error::invalid(message));
+        }
+        let scope = self.survey_of(group_name(name)?, topic, false).await?;
+        let question = ListParked {
+            name: scope.name.clone(),
+            topic: scope.topic.clone(),
+            after: after.map(|after| (after.cursor(), after.offset)),
+        };
+        let read = |survey| self.aside_page(survey, &question, limit);
+        self.read_surveyed(&scope, read).await?.complete()
+    }
+
+    async fn aside_page(
+        &self,
+        survey: Arc<Survey>,
+        question: &ListParked,
+        limit: usize,
+    ) -> Result<AsideRecords> {
+        let (mut records, mut total, mut ends) = (Vec::new(), 0, Vec::new());
+        for link in &survey.links {
+            let list = self.parked_at(link, question).await?;
+            total += list.total;
+            records.extend(list.records.iter().map(|record| AsideRecord {
+                topic: record.at.topic.to_string(),
+                partition: record.at.partition,
+                offset: record.offset,
+                attempts: record.failure.as_ref().map(|(attempts, _)| *attempts),
+                reason: record.failure.as_ref().map(|(_, why)| why.to_string()),
+            }));
+            ends.extend(
+                records
+                    .last()
+                    .filter(|_| list.more)
+                    .map(AsideRecord::address),
+            );
+        }
+        records.sort_unstable();
+        // After the end of a broker's page, records of that broker would be missing.
+        let end = ends.into_iter().min();
+        records.retain(|record| end.as_ref().is_none_or(|end| record.address() <= *end));
+        let more = end.is_some() || records.len() > limit;
+        records.truncate(limit);
+        Ok(AsideRecords {
+            next: records.last().filter(|_| more).map(AsideRecord::address),
+            records,
+            total,
+        })
+    }
+
+    async fn parked_at(&self, link: &Link, question: &ListParked) -> Result<ParkedList> {
+        if link.knows_failing_jobs {
+            return self.ask_link(link, Op::LIST_PARKED, question).await;
+        }
+        let ListParked { name, topic, after } = question.clone();
+        let first = ListAside { name, topic };
+        let AsideList { records, total } = self.ask_link(link, Op::LIST_ASIDE, &first).await?;
+        let more = total > records.len() as u64;
+        let after = after.map(|(at, offset)| (at.topic, at.partition, offset));
+        let mut records = records.into_vec();
+        records.retain(|(at, offset)| Some((at.topic.clone(), at.partition, *offset)) > after);
+        if more && records.is_empty() {
+            return Err(earlier_version(
+                link,
+                "lists only the first 1,024 records that were set aside",
+            ));
+        }
+        let records = records.into_iter().map(|(at, offset)| ParkedRecord {
+            at,
+            offset,
+            failure: None,
+        });
+        let records = Bounded::clipped(records);
+        Ok(ParkedList {
+            records,
+            more,
+            total,
+        })
+    }
+
+    /// Counts records as done that a consumer group has set aside: a redrive does not deliver them again. They stay in their topics.
+    /// Returns their number.
+    ///
+    /// If this future is dropped, the change may be made or not.
+    ///
+    /// # Errors
+    /// One of the records is not set aside ([`PreconditionFailed`](crate::ErrorKind::PreconditionFailed)), there is no such group,
+    /// topic or partition, a partition has no leader, or this client is not authorized. All records are checked before the first is
+    /// dropped; a later failure says how many were.
+    pub async fn drop_aside(&self, name: &str, records: &[RecordAddress]) -> Result<u64> {
+        let mut requests = self.drop_requests(name, records).await?;
+        for (broker, question) in &requests {
+            let checked = self.change_at(*broker, Op::DROP_PARKED, question).await;
+            checked.map_err(|error| match error.code() {
+                ErrorCode::PRECONDITION_FAILED => {
+                    error.with_help(format!("quorate group aside {name}"))
+                }
+                _ => error,
+            })?;
+        }
+        let mut dropped = 0;
+        for (broker, question) in &mut requests {
+            question.dry_run = false;
+            if let Err(error) = self.change_at(*broker, Op::DROP_PARKED, question).await {
+                let done = format!("{} dropped", counted(dropped, "record"));
+                return Err(partly(error, dropped > 0, &done));
+            }
+            dropped += question.offsets.len();
+        }
+        Ok(dropped as u64)
+    }
+
+    /// The dry runs for dropping records, each with the leader of its partition.
+    async fn drop_requests(
+        &self,
+        name: &str,
+        records: &[RecordAddress],
+    ) -> Result<Vec<(BrokerId, DropParked)>> {
+        if records.is_empty() {
+            return Err(Error::invalid("name at least one record to drop"));
+        }
+        let mut topics = BTreeMap::<&str, BTreeMap<PartitionId, BTreeSet<Offset>>>::new();
+        for record in records {
+            let partitions = topics.entry(&record.topic).or_default();
+            partitions
+                .entry(record.partition)
+                .or_default()
+                .insert(record.offset);
+        }
+        let mut requests = Vec::new();
+        for (topic, partitions) in topics {
+            let scope = self.survey_of(group_name(name)?, Some(topic), true).await?;
+            let survey = self.survey(&scope).await?;
+            for (partition, offsets) in partitions {
+                let link = leader(&survey, topic, partition)?;
+                if !link.knows_failing_jobs {
+                    return Err(earlier_version(link, "cannot drop records"));
+                }
+                for offsets in Vec::from_iter(offsets).chunks(AsideRecords::PAGE_MAX) {
+                    let topic = scope.topic.clone();
+                    let question = DropParked {
+                        name: scope.name.clone(),
+                        at: PartitionCursor { topic, partition },
+                        offsets: Bounded::clipped(offsets.iter().copied()),
+                        dry_run: true,
+                    };
+                    requests.push((link.broker, question));
+                }
+            }
+        }
+        Ok(requests)
+    }
+}
+
+fn leader<'a>(survey: &'a Survey, topic: &str, partition: PartitionId) -> Result<&'a Arc<Link>> {
+    let known = survey.topics.get(topic);
+    let Some(known) = known.filter(|known| partition.get() < known.partitions) else {
+        let message = format!("there is no partition {partition} of `{topic}`");
+        return Err(Error::new(ErrorCode::UNKNOWN_PARTITION, message));
+    };
+    let leader = known.leader(partition).map(|(broker, _)| broker);
+    let link = survey.links.iter().find(|link| Some(link.broker) == leader);
+    link.ok_or_else(|| {
+        let message = format!("no leader answered for {topic}/{partition}; nothing was dropped");
+        Error::new(ErrorCode::LEADER_UNKNOWN, message)
+    })
 }

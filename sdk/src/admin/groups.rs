@@ -1,23 +1,27 @@
-//! Lists, describes, resets and deletes consumer groups.
+//! Lists, describes and deletes consumer groups.
 //!
-//! Each broker answers for the partitions that it leads, so all of them are asked.
+//! Each broker answers for the partitions that it leads, so all of them are asked. A survey finds the partitions that none answers for.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
-use std::future::IntoFuture;
-use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 use std::time::SystemTime;
 
+use futures_util::future::try_join_all;
 use quorate_protocol::Body;
+use quorate_protocol::Bounded;
 use quorate_protocol::ChangeGroup;
 use quorate_protocol::DescribeGroup;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Generation;
 use quorate_protocol::GroupChangeKind;
 use quorate_protocol::GroupChanged;
-use quorate_protocol::GroupDescription as DescriptionBody;
 use quorate_protocol::GroupList;
+use quorate_protocol::GroupMembers;
+use quorate_protocol::GroupSummary as SummaryBody;
+use quorate_protocol::GroupWork;
+use quorate_protocol::ListGroupMembers;
 use quorate_protocol::ListGroups;
 use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
@@ -26,18 +30,23 @@ use quorate_protocol::PartitionCursor;
 use quorate_protocol::PartitionId;
 use quorate_protocol::StartPosition;
 use quorate_protocol::Text;
+use quorate_protocol::matches_pattern;
 
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
 use crate::admin::Repeat;
 use crate::admin::group_settings::by_name;
+use crate::admin::survey::Partial;
+use crate::admin::survey::Survey;
 use crate::clock::time_of;
+use crate::connection::Link;
 use crate::error::Error;
 use crate::error::Result;
-use crate::position::Start;
 
-/// Groups in one answer of a broker.
+/// Groups or members in a full answer of a broker of version 0.2.
 const PAGE: usize = 1_024;
+/// The topics of a group that a list of groups has space for.
+const TOPICS_LISTED_MAX: usize = 64;
 
 /// A consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +76,8 @@ pub struct GroupDescription {
     pub members: Vec<GroupMember>,
     /// The partitions that it has consumed, ordered by topic and number.
     pub partitions: Vec<GroupPartition>,
+    /// The names and patterns that members have given and that match no topic.
+    pub unknown_topics: Vec<String>,
 }
 
 /// A member of a consumer group.
@@ -97,45 +108,69 @@ pub struct GroupPartition {
     pub tail: Offset,
     /// How many records are not settled.
     pub lag: u64,
-    /// How long ago the first of them was appended. Zero if there is none.
+    /// How long ago the first of them that is not delayed was appended. Zero if there is none.
     pub lag_time: Duration,
     /// The member that owns the partition.
     pub member: Option<MemberId>,
     /// Increases with each new owner.
     pub generation: Generation,
-    /// How many records were set aside.
+    /// How many records were set aside and are still in the topic.
     pub aside: u64,
+    /// What the lag consists of. `None` unless the group is a work queue, and from brokers of version 0.2.
+    pub jobs: Option<JobCounts>,
 }
 
-/// A position that [`Admin::reset_group`] has moved.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The records of a work queue that are not settled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct MovedPosition {
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: PartitionId,
-    /// The first record that was not settled before.
-    pub from: Offset,
-    /// The first record that is not settled now.
-    pub to: Offset,
+pub struct JobCounts {
+    /// They are due and wait for a member.
+    pub waiting: u64,
+    /// Members have them, including those that they have fetched in advance.
+    pub running: u64,
+    /// They wait for their time of delivery, or for their next attempt.
+    pub delayed: u64,
 }
 
 impl Admin {
-    /// Returns all consumer groups, ordered by name.
+    /// Returns all consumer groups, ordered by name. Waits up to 3 s for partitions without a leader.
+    ///
+    /// If this future is dropped, the request ends.
+    ///
+    /// # Errors
+    /// No broker answers within `client.request_timeout_ms`, a partition that a group may have consumed has no leader, or this
+    /// client is not authorized.
+    pub async fn groups(&self) -> Result<Vec<GroupSummary>> {
+        Box::pin(self.partial_groups()).await?.complete()
+    }
+
+    /// As [`Self::groups`], but leaves out partitions without a leader and names them.
     ///
     /// If this future is dropped, the request ends.
     ///
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
-    pub async fn groups(&self) -> Result<Vec<GroupSummary>> {
+    pub async fn partial_groups(&self) -> Result<Partial<Vec<GroupSummary>>> {
+        let question = self.survey_of(Text::default(), None, false).await?;
+        let listing = self.read_surveyed(&question, |survey| self.list_groups(survey));
+        let mut groups = listing.await?;
+        // Every broker knows every group, so an empty list is complete.
+        groups.missing.take_if(|_| groups.found.is_empty());
+        Ok(groups)
+    }
+
+    async fn list_groups(&self, survey: Arc<Survey>) -> Result<Vec<GroupSummary>> {
         let mut groups = BTreeMap::<String, GroupSummary>::new();
-        let mut name = Text::default();
-        loop {
-            let question = ListGroups { name: name.clone() };
-            let lists: Vec<GroupList> = self.ask_all(Op::LIST_GROUPS, &question).await?;
-            for summary in lists.iter().flat_map(|list| list.groups.iter()) {
-                let known = groups.entry(summary.name.as_str().to_owned());
+        for link in &survey.links {
+            for summary in self.groups_at(link).await? {
+                let mut topics: BTreeSet<_> = summary.topics.iter().map(Text::to_string).collect();
+                if topics.len() == TOPICS_LISTED_MAX {
+                    let question = self.survey_of(summary.name.clone(), None, false).await?;
+                    let (_, all) = self.survey_broker(Arc::clone(link), &question).await?;
+                    let consumed = all.iter().filter(|topic| topic.consumed);
+                    topics.extend(consumed.map(|topic| topic.name.to_string()));
+                }
+                let known = groups.entry(summary.name.to_string());
                 let known = known.or_insert_with_key(|name| GroupSummary {
                     name: name.clone(),
                     members: 0,
@@ -145,135 +180,148 @@ impl Admin {
                 // Every member is connected with every broker.
                 known.members = known.members.max(summary.members);
                 known.lag = known.lag.saturating_add(summary.lag);
-                let topics = summary.topics.iter().map(|topic| topic.as_str().to_owned());
-                let topics: BTreeSet<_> = topics.chain(std::mem::take(&mut known.topics)).collect();
+                topics.extend(std::mem::take(&mut known.topics));
                 known.topics = topics.into_iter().collect();
             }
-            let full = lists.iter().filter(|list| list.groups.len() == PAGE);
-            match full
-                .filter_map(|list| list.groups.last())
-                .map(|last| &last.name)
-                .min()
-            {
-                Some(last) => name = last.clone(),
-                None => return Ok(groups.into_values().collect()),
+        }
+        Ok(groups.into_values().collect())
+    }
+
+    /// All groups, as far as one broker knows them.
+    pub(super) async fn groups_at(&self, link: &Link) -> Result<Vec<SummaryBody>> {
+        let (op, full) = match link.knows_failing_jobs {
+            true => (Op::LIST_GROUP_PAGE, 1),
+            false => (Op::LIST_GROUPS, PAGE),
+        };
+        let mut groups: Vec<SummaryBody> = Vec::new();
+        loop {
+            let name = groups.last().map(|last| last.name.clone());
+            let name = name.unwrap_or_default();
+            let page: GroupList = self.ask_link(link, op, &ListGroups { name }).await?;
+            let is_last = page.groups.len() < full;
+            groups.extend(page.groups.into_vec());
+            if is_last {
+                return Ok(groups);
             }
         }
     }
 
-    /// Returns the members and positions of a consumer group.
+    /// Returns the members and positions of a consumer group. Waits up to 3 s for partitions without a leader.
     ///
     /// If this future is dropped, the request ends.
     ///
     /// # Errors
-    /// There is no such group, no broker answers within `client.request_timeout_ms`, or this client is not
-    /// authorized.
+    /// There is no such group, no broker answers within `client.request_timeout_ms`, a partition that the group may have consumed
+    /// has no leader, or this client is not authorized.
     pub async fn group(&self, name: &str) -> Result<GroupDescription> {
-        let core = &self.handle.core;
-        let wire_name = group_name(name)?;
-        let asking_for = |after| DescribeGroup {
-            name: wire_name.clone(),
-            after,
-        };
-        let mut described = GroupDescription {
-            name: name.to_owned(),
-            created: SystemTime::UNIX_EPOCH,
-            settings: BTreeMap::new(),
-            members: Vec::new(),
-            partitions: Vec::new(),
-        };
-        let mut members = BTreeMap::new();
-        let limit = core.options.client.request_timeout;
-        for broker in self.reachable().await? {
-            let mut after = None;
-            loop {
-                let question = asking_for(after);
-                let answer = broker.request(Op::DESCRIBE_GROUP, &question, limit);
-                let page: DescriptionBody = answer.await?;
-                described.created = time_of(page.created_us);
-                described.settings = by_name(&page.settings);
-                for member in &page.members {
-                    let known = members.entry(member.id).or_insert_with(|| GroupMember {
-                        id: member.id,
-                        client: member.client.as_str().to_owned(),
-                        topics: member
-                            .topics
-                            .iter()
-                            .map(|topic| topic.as_str().to_owned())
-                            .collect(),
-                        connected: false,
-                    });
-                    known.connected |= member.connected;
-                }
-                let last = page.partitions.last().cloned();
-                described
-                    .partitions
-                    .extend(page.partitions.iter().map(GroupPartition::from));
-                after = match last {
-                    Some(last) if page.more => {
-                        let (topic, partition) = (last.topic, last.partition);
-                        Some(PartitionCursor { topic, partition })
-                    }
-                    _ => break,
-                };
-            }
-        }
-        described.members = members.into_values().collect();
-        let place = |at: &GroupPartition| (at.topic.clone(), at.partition);
-        described.partitions.sort_by_key(place);
-        // A partition may have got another leader between two answers.
-        described.partitions.dedup_by_key(|at| place(at));
-        Ok(described)
+        Box::pin(self.partial_group(name)).await?.complete()
     }
 
-    /// Lets a consumer group continue at another position. Members that are connected continue there at once.
-    /// Await the returned builder.
-    pub fn reset_group(&self, name: &str, to: Start) -> ResetGroup {
-        ResetGroup {
-            admin: self.clone(),
-            name: name.to_owned(),
-            topic: String::new(),
-            to,
-            dry_run: false,
-        }
-    }
-
-    /// Delivers the records again that a consumer group has set aside, of one topic or of all. Returns their
-    /// number.
-    ///
-    /// If this future is dropped, the change may be made or not.
-    ///
-    /// # Errors
-    /// There is no such group, no broker answers within `client.request_timeout_ms`, or this client is not
-    /// authorized. Some records may be delivered again then: the call can be repeated.
-    pub async fn redrive_group(&self, name: &str, topic: Option<&str>) -> Result<u64> {
-        self.redrive(name, topic, false).await
-    }
-
-    /// Returns how many records a consumer group has set aside, of one topic or of all.
+    /// As [`Self::group`], but leaves out partitions without a leader and names them.
     ///
     /// If this future is dropped, the request ends.
     ///
     /// # Errors
-    /// There is no such group, no broker answers within `client.request_timeout_ms`, or this client is not
-    /// authorized.
-    pub async fn count_aside(&self, name: &str, topic: Option<&str>) -> Result<u64> {
-        self.redrive(name, topic, true).await
+    /// There is no such group, no broker answers within `client.request_timeout_ms`, or this client is not authorized.
+    pub async fn partial_group(&self, name: &str) -> Result<Partial<GroupDescription>> {
+        let question = self.survey_of(group_name(name)?, None, false).await?;
+        let describe = |survey| self.describe_group(survey, &question.name);
+        let Partial { found, missing } = self.read_surveyed(&question, describe).await?;
+        Ok(Partial {
+            found: found.found,
+            missing: missing.or(found.missing),
+        })
     }
 
-    async fn redrive(&self, name: &str, topic: Option<&str>, dry_run: bool) -> Result<u64> {
-        if let Some(topic) = topic {
-            self.handle.core.topic_now(topic, false).await?;
+    async fn describe_group(
+        &self,
+        survey: Arc<Survey>,
+        name: &Text<128>,
+    ) -> Result<Partial<GroupDescription>> {
+        let mut asking = Vec::new();
+        for link in &survey.links {
+            asking.push(self.group_at(link, name));
         }
-        let question = ChangeGroup {
-            kind: GroupChangeKind::REDRIVE,
-            name: group_name(name)?,
-            topic: Text::clipped(topic.unwrap_or_default()),
-            start: StartPosition { kind: 0, value: 0 },
-            dry_run,
-        };
-        let answers: Vec<GroupChanged> = self.ask_all(Op::CHANGE_GROUP, &question).await?;
-        Ok(answers.iter().map(|answer| answer.redriven).sum())
+        let (mut found, mut missing) = (GroupDescription::empty(name), None);
+        let mut members = BTreeMap::new();
+        for (link, part) in survey.links.iter().zip(try_join_all(asking).await?) {
+            if !link.knows_failing_jobs && part.members.len() == PAGE {
+                missing = Some(earlier_version(link, "lists only 1,024 members of a group"));
+            }
+            (found.created, found.settings) = (part.created, part.settings);
+            found.partitions.extend(part.partitions);
+            for member in part.members {
+                let connected = member.connected;
+                members.entry(member.id).or_insert(member).connected |= connected;
+            }
+        }
+        found.members = members.into_values().collect();
+        let named = found.members.iter().flat_map(|member| &member.topics);
+        let mut unknown: BTreeSet<&String> = named.collect();
+        unknown.retain(|named| {
+            !survey
+                .topics
+                .keys()
+                .any(|topic| matches_pattern(named, topic))
+        });
+        found.unknown_topics = unknown.into_iter().cloned().collect();
+        let place = |at: &GroupPartition| (at.topic.clone(), at.partition);
+        found.partitions.sort_by_key(place);
+        // A partition may have got another leader between two answers.
+        found.partitions.dedup_by_key(|at| place(at));
+        Ok(Partial { found, missing })
+    }
+
+    /// A group, as far as one broker knows it.
+    pub(super) async fn group_at(&self, link: &Link, name: &Text<128>) -> Result<GroupDescription> {
+        let mut found = GroupDescription::empty(name);
+        let (name, after) = (name.clone(), None);
+        let mut question = DescribeGroup { name, after };
+        loop {
+            let GroupWork { group, work } = match link.knows_failing_jobs {
+                true => {
+                    self.ask_link(link, Op::DESCRIBE_GROUP_WORK, &question)
+                        .await?
+                }
+                false => GroupWork {
+                    group: self.ask_link(link, Op::DESCRIBE_GROUP, &question).await?,
+                    work: Bounded::empty(),
+                },
+            };
+            found.created = time_of(group.created_us);
+            found.settings = by_name(&group.settings);
+            found.members = group.members.iter().map(member).collect();
+            for (number, at) in group.partitions.iter().enumerate() {
+                let work = work.get(number).and_then(Option::as_ref);
+                let jobs = work.map(|work| JobCounts {
+                    waiting: at
+                        .lag
+                        .saturating_sub(work.running)
+                        .saturating_sub(work.delayed),
+                    running: work.running,
+                    delayed: work.delayed,
+                });
+                found.partitions.push(GroupPartition { jobs, ..at.into() });
+            }
+            let Some(last) = group.partitions.last().filter(|_| group.more) else {
+                break;
+            };
+            let (topic, partition) = (last.topic.clone(), last.partition);
+            question.after = Some(PartitionCursor { topic, partition });
+        }
+        let mut more = link.knows_failing_jobs;
+        while more {
+            let question = ListGroupMembers {
+                name: question.name.clone(),
+                after: found.members.last().map(|last| last.id),
+            };
+            let page: GroupMembers = self
+                .ask_link(link, Op::LIST_GROUP_MEMBERS, &question)
+                .await?;
+            found.members.extend(page.members.iter().map(member));
+            more = page.more && !page.members.is_empty();
+        }
+        Ok(found)
     }
 
     /// Deletes a consumer group with its positions. Its members end.
@@ -300,6 +348,17 @@ impl Admin {
         Ok(())
     }
 
+    /// Asks one broker, without repeating the request.
+    pub(super) async fn ask_link<Answer: Body>(
+        &self,
+        link: &Link,
+        op: Op,
+        question: &impl Body,
+    ) -> Result<Answer> {
+        let limit = self.handle.core.options.client.request_timeout;
+        link.request(op, question, limit).await
+    }
+
     /// Asks every broker that can be reached.
     pub(super) async fn ask_all<Answer: Body>(
         &self,
@@ -315,7 +374,7 @@ impl Admin {
     }
 
     /// A connection with every broker that can be reached. One that is down leads no partition.
-    async fn reachable(&self) -> Result<Vec<std::sync::Arc<crate::connection::Link>>> {
+    async fn reachable(&self) -> Result<Vec<Arc<Link>>> {
         let core = &self.handle.core;
         core.refresh_brokers().await?;
         let mut links = Vec::new();
@@ -335,8 +394,42 @@ impl Admin {
 
 /// The name of a group on the wire. A longer one would name another group if it were cut.
 pub(crate) fn group_name(name: &str) -> Result<Text<128>> {
+    if name.is_empty() {
+        return Err(Error::invalid("the name of the consumer group is empty"));
+    }
     Text::try_from(name)
         .map_err(|error| Error::invalid(format!("name of a consumer group: {error}")))
+}
+
+/// The error for what a broker of version 0.2 cannot do.
+pub(super) fn earlier_version(link: &Link, limit: &str) -> Error {
+    let message = format!(
+        "{} is a broker of an earlier version, which {limit}",
+        link.address
+    );
+    Error::new(ErrorCode::UNSUPPORTED_VERSION, message).with_help("upgrade the brokers")
+}
+
+fn member(member: &quorate_protocol::GroupMember) -> GroupMember {
+    GroupMember {
+        id: member.id,
+        client: member.client.to_string(),
+        topics: member.topics.iter().map(Text::to_string).collect(),
+        connected: member.connected,
+    }
+}
+
+impl GroupDescription {
+    fn empty(name: &Text<128>) -> Self {
+        Self {
+            name: name.to_string(),
+            created: SystemTime::UNIX_EPOCH,
+            settings: BTreeMap::new(),
+            members: Vec::new(),
+            partitions: Vec::new(),
+            unknown_topics: Vec::new(),
+        }
+    }
 }
 
 impl From<&quorate_protocol::GroupPartition> for GroupPartition {
@@ -351,77 +444,7 @@ impl From<&quorate_protocol::GroupPartition> for GroupPartition {
             member: at.member,
             generation: at.generation,
             aside: at.aside,
+            jobs: None,
         }
-    }
-}
-
-/// Moves the positions of a consumer group when awaited.
-///
-/// Returns the positions that were moved. Fails if there is no such group or topic, or if the start is not in
-/// the log. Some positions may have been moved then: the command can be repeated.
-///
-/// If this future is dropped, the change may be made or not.
-#[derive(Debug, Clone)]
-#[must_use = "a builder does nothing until it is awaited"]
-pub struct ResetGroup {
-    admin: Admin,
-    name: String,
-    topic: String,
-    to: Start,
-    dry_run: bool,
-}
-
-impl ResetGroup {
-    /// Only this topic. Without it: all that the group has consumed.
-    pub fn topic(mut self, topic: &str) -> Self {
-        topic.clone_into(&mut self.topic);
-        self
-    }
-
-    /// Only returns what would be moved.
-    pub fn dry_run(mut self) -> Self {
-        self.dry_run = true;
-        self
-    }
-
-    async fn reset(self) -> Result<Vec<MovedPosition>> {
-        let core = &self.admin.handle.core;
-        let question = ChangeGroup {
-            kind: GroupChangeKind::RESET,
-            name: group_name(&self.name)?,
-            topic: Text::clipped(&self.topic),
-            start: self.to.to_wire(core.clock.wall_micros()),
-            dry_run: self.dry_run,
-        };
-        if !self.topic.is_empty() {
-            core.topic_now(&self.topic, false).await?;
-        }
-        let answers: Vec<GroupChanged> = self.admin.ask_all(Op::CHANGE_GROUP, &question).await?;
-        let moved = answers.iter().flat_map(|answer| answer.positions.iter());
-        let moved = moved.map(|moved| MovedPosition {
-            topic: moved.topic.as_str().to_owned(),
-            partition: moved.partition,
-            from: moved.from,
-            to: moved.to,
-        });
-        let mut moved: Vec<MovedPosition> = moved.collect();
-        if moved.is_empty() {
-            let message = format!("the group {} has consumed no such topic", self.name);
-            return Err(Error::new(ErrorCode::UNKNOWN_TOPIC, message)
-                .with_help(format!("quorate group describe {}", self.name)));
-        }
-        moved.sort_by(|one, other| {
-            (&one.topic, one.partition).cmp(&(&other.topic, other.partition))
-        });
-        Ok(moved)
-    }
-}
-
-impl IntoFuture for ResetGroup {
-    type Output = Result<Vec<MovedPosition>>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.reset())
     }
 }

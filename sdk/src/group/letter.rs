@@ -1,5 +1,6 @@
 //! The dead letter of a record: its copy, with headers that say where it comes from and why it has failed.
 
+use std::str::FromStr;
 use std::sync::Arc;
 
 use quorate_protocol::DELIVER_AT_HEADER;
@@ -22,6 +23,32 @@ const HEADERS: [&str; 4] = [
     "quorate-why",
 ];
 
+/// The key, value and headers of a record, without its times and the headers of a dead letter.
+pub(crate) fn copy(record: &Record) -> Message {
+    let mut message = Message {
+        value: record.value.clone(),
+        key: record.key.clone(),
+        ..Message::default()
+    };
+    let is_kept = |name: &str| {
+        !HEADERS.contains(&name) && name != EXPIRES_HEADER && name != DELIVER_AT_HEADER
+    };
+    for (name, value) in record.headers.iter().filter(|(name, _)| is_kept(name)) {
+        message = match value {
+            Some(value) => message.header(name, value.clone()),
+            None => message.header_without_value(name),
+        };
+    }
+    message
+}
+
+/// Where a record comes from, if it is a dead letter of this group.
+pub(crate) fn origin<Address: FromStr>(record: &Record, group: &str) -> Option<Address> {
+    let [from, of_group, ..] = HEADERS.map(|name| record.headers.get(name));
+    let from = from.filter(|_| of_group == Some(group.as_bytes()))?;
+    std::str::from_utf8(from).ok()?.parse().ok()
+}
+
 /// A record that a group gives up.
 pub(super) struct FailedDelivery<'a> {
     pub(super) group: &'a str,
@@ -41,20 +68,7 @@ impl FailedDelivery<'_> {
             ..
         } = self.record;
         let place = format!("{}\n{}\n{partition}\n{offset}", self.group, self.topic_id);
-        let mut message = Message {
-            value: self.record.value.clone(),
-            key: self.record.key.clone(),
-            ..Message::default()
-        };
-        let is_kept = |name: &str| {
-            !HEADERS.contains(&name) && name != EXPIRES_HEADER && name != DELIVER_AT_HEADER
-        };
-        for (name, value) in self.record.headers.iter().filter(|(name, _)| is_kept(name)) {
-            message = match value {
-                Some(value) => message.header(name, value.clone()),
-                None => message.header_without_value(name),
-            };
-        }
+        let message = copy(self.record);
         let values = [
             format!("{topic}/{partition}@{offset}"),
             self.group.to_owned(),

@@ -7,7 +7,7 @@
 mod assigned;
 mod builder;
 mod crash_guard;
-mod letter;
+pub(crate) mod letter;
 mod member;
 mod notice_queue;
 mod notices;

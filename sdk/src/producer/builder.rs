@@ -68,7 +68,7 @@ impl ProducerBuilder {
 
     /// For the producers behind `Client::publish`. They have no name, because a name allows only one
     /// producer, and they do not keep the client running.
-    pub(super) fn kept_by_client(mut self) -> Self {
+    pub(crate) fn kept_by_client(mut self) -> Self {
         self.options.name = None;
         self.keeps_client = false;
         self

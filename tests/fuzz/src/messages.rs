@@ -151,5 +151,13 @@ pub fn run(input: &[u8]) {
         0xD1: PeerRangesReply,
         0xD8: AnswerLeases,
         0xD9: LeasesAnswered,
+        0xDA: SurveyGroup,
+        0xDB: GroupSurvey,
+        0xDC: GroupWork,
+        0xDD: ListGroupMembers,
+        0xDE: GroupMembers,
+        0xDF: ListParked,
+        0xE0: ParkedList,
+        0xE1: DropParked,
     });
 }

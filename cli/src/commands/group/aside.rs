@@ -1,7 +1,14 @@
 //! `quorate group aside NAME`: lists the messages that a consumer group has set aside.
 
+use std::num::NonZeroUsize;
+
+use quorate::Admin;
+use quorate::AsideRecords;
+use quorate::RecordAddress;
 use quorate_json::AsideView;
 
+use crate::commands::group::incomplete::report;
+use crate::encoding;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -19,6 +26,12 @@ pub(crate) struct Arguments {
     /// Only this topic [default: all that the group has consumed]
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
+    /// Only the messages after this one
+    #[arg(long, value_name = "TOPIC/PARTITION@OFFSET")]
+    after: Option<RecordAddress>,
+    /// At most this many messages [default: all]
+    #[arg(long, value_name = "N")]
+    limit: Option<NonZeroUsize>,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -31,32 +44,69 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     runtime::run(list(arguments, &settings, &invocation.output))
 }
 
+/// Reads page after page. Also returns the error of a page after the first.
+async fn pages(
+    admin: &Admin,
+    arguments: &Arguments,
+) -> Result<(AsideRecords, Option<quorate::Error>), Failure> {
+    let (name, topic) = (arguments.name.as_str(), arguments.topic.as_deref());
+    let wanted = arguments.limit.map_or(usize::MAX, NonZeroUsize::get);
+    let limit = |listed: usize| (wanted - listed).min(AsideRecords::PAGE_MAX);
+    let first = admin.list_aside_page(name, topic, arguments.after.as_ref(), limit(0));
+    let mut all = first.await?;
+    while all.next.is_some() && all.records.len() < wanted {
+        let page = admin.list_aside_page(name, topic, all.next.as_ref(), limit(all.records.len()));
+        match page.await {
+            Ok(page) => {
+                all.records.extend(page.records);
+                (all.total, all.next) = (page.total, page.next);
+            }
+            Err(error) => return Ok((all, Some(error))),
+        }
+    }
+    Ok((all, None))
+}
+
 async fn list(
     arguments: &Arguments,
     settings: &Settings,
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let (name, topic) = (arguments.name.as_str(), arguments.topic.as_deref());
-    let aside = settings
-        .with_client(async |client| Ok(client.admin().list_aside(name, topic).await?))
+    let (aside, missing) = settings
+        .with_client(async |client| pages(&client.admin(), arguments).await)
         .await?;
-    let view = AsideView::new(name, &aside);
+    let view = AsideView::new(&arguments.name, &aside);
     if output.is_json() {
         output.object(&view)?;
-        return Ok(Exit::Done);
+    } else {
+        print(&view, output)?;
     }
+    Ok(report(output, missing))
+}
+
+fn print(view: &AsideView<'_>, output: &Output) -> Result<(), Failure> {
     let Some(first) = view.records.first() else {
-        output.note(format_args!("group {name} has set aside no message"));
-        return Ok(Exit::Done);
+        let further = if view.total > 0 { "further " } else { "" };
+        output.note(format_args!(
+            "group {} has set aside no {further}message",
+            view.name
+        ));
+        return Ok(());
     };
-    let rows = view.records.iter();
-    let rows = rows.map(|at| {
+    let unknown = || "-".to_owned();
+    let rows = view.records.iter().map(|at| {
         vec![
             format!("{}/{}", at.topic, at.partition),
             at.offset.to_string(),
+            at.attempts.map_or_else(unknown, |count| count.to_string()),
+            at.reason
+                .map_or_else(unknown, |why| encoding::visible(why.as_bytes())),
         ]
     });
-    output.table(&["PARTITION", "OFFSET"], rows.collect())?;
+    output.table(
+        &["PARTITION", "OFFSET", "ATTEMPTS", "REASON"],
+        rows.collect(),
+    )?;
     output.note(format_args!(
         "{} of {} listed. See the first: quorate sub {} --partition {} --from offset:{} --count 1",
         view.records.len(),
@@ -65,5 +115,8 @@ async fn list(
         first.partition,
         first.offset
     ));
-    Ok(Exit::Done)
+    if let Some(next) = &view.next {
+        output.note(format_args!("Continue with --after {next}"));
+    }
+    Ok(())
 }

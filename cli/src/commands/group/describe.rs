@@ -3,6 +3,7 @@
 use quorate_json::GroupDescriptionView;
 use quorate_json::GroupPartitionView;
 
+use crate::commands::group::incomplete::report;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -30,7 +31,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 
 async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
     let described = settings
-        .with_client(async |client| Ok(client.admin().group(name).await?))
+        .with_client(async |client| Ok(client.admin().partial_group(name).await?))
         .await?;
     let view = GroupDescriptionView::from(&described);
     if output.is_json() {
@@ -38,7 +39,11 @@ async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Ex
     } else {
         print(&view, output)?;
     }
-    Ok(Exit::Done)
+    for topic in &view.unknown_topics {
+        let message = format!("a member consumes `{topic}`, and there is no such topic");
+        output.remark(&message, "quorate topic list");
+    }
+    Ok(report(output, described.missing))
 }
 
 fn print(group: &GroupDescriptionView, output: &Output) -> Result<(), Failure> {
@@ -55,7 +60,7 @@ fn print(group: &GroupDescriptionView, output: &Output) -> Result<(), Failure> {
         let (id, client) = (&member.id, &member.client);
         output.line(format_args!("  member {id}  {client}{state}"))?;
     }
-    let head = [
+    let mut head = vec![
         "PARTITION",
         "COMMITTED",
         "END",
@@ -64,11 +69,16 @@ fn print(group: &GroupDescriptionView, output: &Output) -> Result<(), Failure> {
         "ASIDE",
         "MEMBER",
     ];
-    output.table(&head, group.partitions.iter().map(row).collect())
+    let is_queue = group.partitions.iter().any(|at| at.waiting.is_some());
+    if is_queue {
+        head.extend(["WAITING", "RUNNING", "DELAYED"]);
+    }
+    let rows = group.partitions.iter().map(|at| row(at, is_queue));
+    output.table(&head, rows.collect())
 }
 
-fn row(at: &GroupPartitionView) -> Vec<String> {
-    vec![
+fn row(at: &GroupPartitionView, is_queue: bool) -> Vec<String> {
+    let mut row = vec![
         format!("{}/{}", at.topic, at.partition),
         at.committed.to_string(),
         at.tail.to_string(),
@@ -76,5 +86,10 @@ fn row(at: &GroupPartitionView) -> Vec<String> {
         format!("{:.1} s", at.lag_seconds),
         at.aside.to_string(),
         at.member.clone().unwrap_or_else(|| "none".to_owned()),
-    ]
+    ];
+    if is_queue {
+        let known = |count: Option<u64>| count.map_or_else(|| "-".to_owned(), |n| n.to_string());
+        row.extend([at.waiting, at.running, at.delayed].map(known));
+    }
+    row
 }

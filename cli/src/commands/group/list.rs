@@ -3,6 +3,7 @@
 use quorate_json::GroupView;
 use quorate_json::GroupsView;
 
+use crate::commands::group::incomplete::report;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -28,12 +29,12 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 
 async fn list(settings: &Settings, output: &Output) -> Result<Exit, Failure> {
     let groups = settings
-        .with_client(async |client| Ok(client.admin().groups().await?))
+        .with_client(async |client| Ok(client.admin().partial_groups().await?))
         .await?;
-    let view = GroupsView::from(groups.as_slice());
+    let view = GroupsView::from(&groups);
     if output.is_json() {
         output.object(&view)?;
-        return Ok(Exit::Done);
+        return Ok(report(output, groups.missing));
     }
     if view.groups.is_empty() {
         output.note("there are no groups; `quorate sub TOPIC --group NAME` creates one");
@@ -50,5 +51,5 @@ async fn list(settings: &Settings, output: &Output) -> Result<Exit, Failure> {
     };
     let rows = view.groups.into_iter().map(row).collect();
     output.table(&["NAME", "MEMBERS", "LAG", "TOPICS"], rows)?;
-    Ok(Exit::Done)
+    Ok(report(output, groups.missing))
 }

@@ -4,6 +4,8 @@ mod aside;
 mod configure;
 mod delete;
 mod describe;
+mod drop;
+mod incomplete;
 mod list;
 mod redrive;
 mod reset;
@@ -26,10 +28,12 @@ pub(crate) enum Command {
     Set(configure::Arguments),
     /// Let a group continue at another position; its members may be connected
     Reset(reset::Arguments),
-    /// List the messages that a group has set aside
+    /// List the messages that a group has set aside, with attempts and reasons
     Aside(aside::Arguments),
-    /// Deliver the messages again that the group has set aside
+    /// Deliver the messages again that the group has set aside, or its dead letters
     Redrive(redrive::Arguments),
+    /// Count messages as done that the group has set aside
+    Drop(drop::Arguments),
     /// Delete a group and its positions
     Delete(delete::Arguments),
 }
@@ -45,6 +49,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::Describe(arguments) => describe::run(arguments, invocation),
         Command::Reset(arguments) => reset::run(&arguments, invocation),
         Command::Redrive(arguments) => redrive::run(&arguments, invocation),
+        Command::Drop(arguments) => drop::run(&arguments, invocation),
         Command::Delete(arguments) => delete::run(&arguments, invocation),
     }
 }

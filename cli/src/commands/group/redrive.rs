@@ -1,5 +1,7 @@
-//! `quorate group redrive NAME`: delivers the messages again that a consumer group has set aside.
+//! `quorate group redrive NAME`: delivers the messages again that a consumer group has set aside, or its dead letters.
 
+use quorate::Client;
+use quorate::ErrorKind;
 use quorate_json::RedriveView;
 
 use crate::encoding;
@@ -20,6 +22,10 @@ pub(crate) struct Arguments {
     /// Only this topic [default: all that the group has consumed]
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
+    /// Publish the group's dead letters to the topics that they came from, each once. Other groups of these topics get the copies
+    /// too. The topic quorate.redrives stores which letters were moved
+    #[arg(long, conflicts_with = "topic")]
+    dead_letters: bool,
     /// Count the messages, change nothing
     #[arg(long)]
     dry_run: bool,
@@ -41,21 +47,39 @@ async fn redrive(
     output: &Output,
 ) -> Result<Exit, Failure> {
     let (name, topic) = (arguments.name.as_str(), arguments.topic.as_deref());
-    let records = settings
-        .with_client(async |client| {
-            let admin = client.admin();
-            Ok(match arguments.dry_run {
-                true => admin.count_aside(name, topic).await?,
-                false => admin.redrive_group(name, topic).await?,
-            })
-        })
-        .await?;
+    let work = async |client: &Client| {
+        let admin = client.admin();
+        let letters = admin.redrive_dead_letters(name);
+        let records = match (arguments.dead_letters, arguments.dry_run) {
+            (true, true) => return Ok(letters.dry_run().await?),
+            (true, false) => return Ok(letters.await?),
+            (false, true) => admin.count_aside(name, topic).await?,
+            (false, false) => admin.redrive_group(name, topic).await?,
+        };
+        match admin.dead_letter_topic(name).await {
+            Ok(Some(topic)) => output.remark(
+                &format!("this does not move the dead letters in {topic}"),
+                &format!("quorate group redrive {name} --dead-letters"),
+            ),
+            // A client that may change a group need not be allowed to see its settings.
+            Err(error) if error.kind() != ErrorKind::AuthorizationFailed => {
+                output.warning(&error.into());
+            }
+            _ => {}
+        }
+        Ok(records)
+    };
+    let records = settings.with_client(work).await?;
     if output.is_json() {
         output.object(&RedriveView::new(name, arguments.dry_run, records))?;
         return Ok(Exit::Done);
     }
-    let counted = encoding::counted(records, "message");
-    output.line(format_args!("{counted} of group {name} delivered again"))?;
+    let (what, done) = match arguments.dead_letters {
+        true => ("dead letter", "moved back"),
+        false => ("message", "delivered again"),
+    };
+    let counted = encoding::counted(records, what);
+    output.line(format_args!("{counted} of group {name} {done}"))?;
     if arguments.dry_run {
         output.note("nothing was changed (--dry-run)");
     }

@@ -320,8 +320,16 @@ static void administration(quorate_client_t *client) {
   OK(quorate_consumer_commit(consumer, WAIT));
   settings(client);
   OK(quorate_group_aside(client, "billing", NULL, WAIT, &json));
-  CHECK(strstr(json, "{\"topic\":\"orders\",\"partition\":0,\"offset\":2}") != NULL);
+  CHECK(strstr(json, "{\"topic\":\"orders\",\"partition\":0,\"offset\":2,") != NULL);
+  CHECK(strstr(json, "\"reason\":\"not an order\"") != NULL);
   quorate_string_free(json);
+  OK(quorate_group_aside_page(client, "billing", NULL, "orders/0@2", 1, WAIT, &json));
+  CHECK(strstr(json, "\"records\":[]") != NULL);
+  quorate_string_free(json);
+  IS(quorate_group_drop(client, "billing", "orders/0@2,orders/0@1", WAIT, &records),
+     QUORATE_E_PRECONDITION_FAILED);
+  IS(quorate_group_redrive_dead_letters(client, "billing", 1, WAIT, &records),
+     QUORATE_E_INVALID_ARGUMENT);
   OK(quorate_group_redrive(client, "billing", "orders", 1, WAIT, &records));
   CHECK(records == 1);
   OK(quorate_group_redrive(client, "billing", NULL, 0, WAIT, NULL));

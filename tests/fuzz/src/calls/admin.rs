@@ -24,7 +24,7 @@ use crate::handles::HandleKind;
 use crate::handles::choose;
 use crate::handles::handles;
 
-pub const CALLS: [Call; 15] = [
+pub const CALLS: [Call; 17] = [
     delete_records,
     string_free,
     topic_describe,
@@ -40,6 +40,8 @@ pub const CALLS: [Call; 15] = [
     groups::configure,
     groups::aside,
     groups::delete,
+    groups::aside_page,
+    groups::drop_or_move,
 ];
 
 /// Makes a call that returns a text.

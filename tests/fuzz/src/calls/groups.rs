@@ -3,6 +3,9 @@
 use std::ptr::null;
 use std::ptr::null_mut;
 
+use library::group_parked::quorate_group_aside_page;
+use library::group_parked::quorate_group_drop;
+use library::group_parked::quorate_group_redrive_dead_letters;
 use library::batch::quorate_batch_topic_id_at;
 use library::group_admin::quorate_group_create;
 use library::group_admin::quorate_group_alter;
@@ -129,6 +132,32 @@ pub fn aside(given: &mut Given<'_>) {
         // SAFETY: the texts are NULL or NUL-terminated, `json` is NULL or writable.
         unsafe { quorate_group_aside(client, group.pointer(), topic.pointer(), timeout, json) }
     });
+}
+
+pub fn aside_page(given: &mut Given<'_>) {
+    let (group, topic, after) = (group(given), given.topic(), given.text());
+    let (group, topic, after) = (group.pointer(), topic.pointer(), after.pointer());
+    let limit = usize::from(given.byte()) * 8;
+    call_for_text(given, |client, timeout, json| {
+        // SAFETY: the texts are NULL or NUL-terminated, `json` is NULL or writable.
+        unsafe { quorate_group_aside_page(client, group, topic, after, limit, timeout, json) }
+    });
+}
+
+pub fn drop_or_move(given: &mut Given<'_>) {
+    let client = choose(given, HandleKind::Client);
+    let (group, records) = (group(given), given.text());
+    let (group, records) = (group.pointer(), records.pointer());
+    let (dry_run, timeout) = (i32::from(given.byte()), given.timeout());
+    let mut count = 1;
+    let out = &raw mut count;
+    let status = match given.one_of(&[false, true]) {
+        // SAFETY: the texts are NULL or NUL-terminated, `out` is writable.
+        true => unsafe { quorate_group_drop(client, group, records, timeout, out) },
+        // SAFETY: as above.
+        false => unsafe { quorate_group_redrive_dead_letters(client, group, dry_run, timeout, out) },
+    };
+    assert!(is_ok(status) || count == 0);
 }
 
 pub fn reset(given: &mut Given<'_>) {

@@ -1,0 +1,52 @@
+//! `quorate group drop NAME RECORD...`: counts messages as done that a consumer group has set aside.
+
+use quorate::RecordAddress;
+use quorate_json::DropView;
+
+use crate::encoding;
+use crate::failure::Exit;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::output::Output;
+use crate::runtime;
+use crate::settings::PrivateKey;
+use crate::settings::Settings;
+use crate::settings::Target;
+
+/// Arguments of `group drop`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Name of the group
+    name: String,
+    /// Messages that `quorate group aside` lists, such as jobs/0@17. They stay in their topic, and a redrive does not deliver them
+    #[arg(required = true, value_name = "TOPIC/PARTITION@OFFSET")]
+    records: Vec<RecordAddress>,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    private_key: PrivateKey,
+}
+
+pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    let target = arguments.target.clone();
+    let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
+    runtime::run(drop_records(arguments, &settings, &invocation.output))
+}
+
+async fn drop_records(
+    arguments: &Arguments,
+    settings: &Settings,
+    output: &Output,
+) -> Result<Exit, Failure> {
+    let name = arguments.name.as_str();
+    let records = settings
+        .with_client(async |client| Ok(client.admin().drop_aside(name, &arguments.records).await?))
+        .await?;
+    if output.is_json() {
+        output.object(&DropView { name, records })?;
+    } else {
+        let counted = encoding::counted(records, "message");
+        output.line(format_args!("{counted} of group {name} dropped"))?;
+    }
+    Ok(Exit::Done)
+}

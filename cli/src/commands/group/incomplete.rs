@@ -1,0 +1,13 @@
+//! Ends a command that has printed what it could find.
+
+use crate::failure::Exit;
+use crate::failure::Failure;
+use crate::output::Output;
+
+/// Prints what is missing in the output, if anything is, and returns the exit status.
+pub(super) fn report(output: &Output, missing: Option<quorate::Error>) -> Exit {
+    missing.map_or(Exit::Done, |missing| {
+        output.failure(&Failure::from(missing));
+        Exit::Partly
+    })
+}

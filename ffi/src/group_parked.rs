@@ -1,0 +1,173 @@
+//! Pages of the records that consumer groups have set aside, dropping them, and moving dead letters back.
+
+use std::ffi::c_char;
+use std::future::IntoFuture;
+
+use quorate::AsideRecords;
+use quorate::RecordAddress;
+use quorate_json::AsideView;
+
+use crate::abi::quorate_client_t;
+use crate::abi::quorate_status_t;
+use crate::admin::lend_json;
+use crate::admin::mark_unknown_if_abandoned;
+use crate::boundary;
+use crate::boundary::Wait;
+use crate::client::CLIENTS;
+use crate::failure::Failure;
+
+fn address(text: &str) -> Result<RecordAddress, Failure> {
+    text.parse().map_err(|why: String| Failure::invalid(why))
+}
+
+/// As `quorate_group_aside`, with up to `limit` records (at most 1,024; 0 stands for that) after the
+/// record `after`, such as "jobs/0@17". If `after` is NULL, from the first. The field `next` of the
+/// result is `after` for the next page, or null.
+/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
+/// request. Call it from any thread, but not from a callback.
+///
+/// Errors, with `*json` NULL: as for `quorate_group_aside`, and `QUORATE_E_INVALID_ARGUMENT`.
+///
+/// # Safety
+/// `group`, `topic` and `after` are NULL or NUL-terminated. `json` is NULL or points to memory for a
+/// string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_group_aside_page(
+    client: *mut quorate_client_t,
+    group: *const c_char,
+    topic: *const c_char,
+    after: *const c_char,
+    limit: usize,
+    timeout_ms: i32,
+    json: *mut *mut c_char,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        // SAFETY: as the caller promises.
+        let out = unsafe { boundary::out(json, "json") }?;
+        out.set(std::ptr::null_mut());
+        let wait = Wait::new(timeout_ms)?.refuse_try()?;
+        let client = CLIENTS.get(client)?;
+        // SAFETY: as the caller promises.
+        let group = unsafe { boundary::text(group, "group") }?;
+        let topic = match topic.is_null() {
+            true => None,
+            // SAFETY: as the caller promises.
+            false => Some(unsafe { boundary::text(topic, "topic") }?),
+        };
+        let after = match after.is_null() {
+            true => None,
+            // SAFETY: as the caller promises.
+            false => Some(address(unsafe { boundary::text(after, "after") }?)?),
+        };
+        let limit = if limit == 0 {
+            AsideRecords::PAGE_MAX
+        } else {
+            limit
+        };
+        let admin = client.sdk.admin();
+        let listing = admin.list_aside_page(group, topic, after.as_ref(), limit);
+        let aside = client.executor.wait(wait, &client.closed, listing)?;
+        out.set(lend_json(&AsideView::new(group, &aside))?);
+        Ok(())
+    })
+}
+
+/// Counts records as done that a consumer group has set aside. `records` names them, separated by
+/// commas: "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number.
+/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
+/// request. Call it from any thread, but not from a callback.
+///
+/// Errors: `QUORATE_E_PRECONDITION_FAILED`: one of them is not set aside, and none was dropped;
+/// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
+/// `QUORATE_E_LEADER_UNKNOWN`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+///
+/// # Safety
+/// `group` and `records` are NULL or NUL-terminated. `count` is NULL or points to memory for a number.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_group_drop(
+    client: *mut quorate_client_t,
+    group: *const c_char,
+    records: *const c_char,
+    timeout_ms: i32,
+    count: *mut u64,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        // SAFETY: as the caller promises.
+        let out = unsafe { boundary::out(count, "count") }.ok();
+        if let Some(out) = &out {
+            out.set(0);
+        }
+        let wait = Wait::new(timeout_ms)?.refuse_try()?;
+        let client = CLIENTS.get(client)?;
+        // SAFETY: as the caller promises.
+        let group = unsafe { boundary::text(group, "group") }?;
+        // SAFETY: as the caller promises.
+        let records = unsafe { boundary::text(records, "records") }?.split(',');
+        let records = records.map(|text| address(text.trim()));
+        let records = records.collect::<Result<Vec<_>, _>>()?;
+        let admin = client.sdk.admin();
+        let dropping = admin.drop_aside(group, &records);
+        let dropped = client.executor.wait(wait, &client.closed, dropping);
+        let counted = dropped.map_err(|failure| {
+            let hint = "records may have been dropped: quorate_group_aside() lists the others";
+            mark_unknown_if_abandoned(failure, hint)
+        })?;
+        if let Some(out) = out {
+            out.set(counted);
+        }
+        Ok(())
+    })
+}
+
+/// Publishes the dead letters of a consumer group to the topics that they came from, each once. Other
+/// groups of these topics get the copies too. If `dry_run` is not 0, they are only counted. If `count`
+/// is not NULL, it receives their number.
+/// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
+/// request. Call it from any thread, but not from a callback.
+///
+/// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`: the group has no dead-letter
+/// topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some letters
+/// may have been moved; the call can be repeated.
+///
+/// # Safety
+/// `group` is NULL or NUL-terminated. `count` is NULL or points to memory for a number.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn quorate_group_redrive_dead_letters(
+    client: *mut quorate_client_t,
+    group: *const c_char,
+    dry_run: i32,
+    timeout_ms: i32,
+    count: *mut u64,
+) -> quorate_status_t {
+    boundary::guard_status(|| {
+        // SAFETY: as the caller promises.
+        let out = unsafe { boundary::out(count, "count") }.ok();
+        if let Some(out) = &out {
+            out.set(0);
+        }
+        let wait = Wait::new(timeout_ms)?.refuse_try()?;
+        let client = CLIENTS.get(client)?;
+        // SAFETY: as the caller promises.
+        let group = unsafe { boundary::text(group, "group") }?;
+        let letters = client.sdk.admin().redrive_dead_letters(group);
+        let letters = if dry_run == 0 {
+            letters
+        } else {
+            letters.dry_run()
+        };
+        let moved = client
+            .executor
+            .wait(wait, &client.closed, letters.into_future());
+        let counted = moved.map_err(|failure| match dry_run {
+            0 => mark_unknown_if_abandoned(
+                failure,
+                "some letters may have been moved; repeat the call",
+            ),
+            _ => failure,
+        })?;
+        if let Some(out) = out {
+            out.set(counted);
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,355 @@
+//! Publishes the dead letters of a consumer group to the topics that they came from.
+//!
+//! The place of the last letter that was handled in each partition is stored in a compacted topic. A group would do too, but its lag
+//! would raise alerts, and its position would keep `group.release` from deleting letters.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fmt;
+use std::future::IntoFuture;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use quorate_protocol::ErrorCode;
+use quorate_protocol::Offset;
+use quorate_protocol::TopicInfo;
+use quorate_protocol::quantity::counted;
+
+use crate::admin::Admin;
+use crate::admin::RecordAddress;
+use crate::admin::group_changes::partly;
+use crate::admin::group_name;
+use crate::clock::micros_of;
+use crate::clock::time_of;
+use crate::config::Partitioner;
+use crate::config::Storage;
+use crate::error::Error;
+use crate::error::Result;
+use crate::get::Get;
+use crate::group::letter;
+use crate::level::AckLevel;
+use crate::message::Message;
+use crate::position::Start;
+use crate::producer::Delivery;
+use crate::producer::Producer;
+use crate::producer::ProducerBuilder;
+use crate::reader::Read;
+use crate::record::Record;
+
+/// The topic that stores how far the dead letters of each group were moved.
+const POSITIONS: &str = "quorate.redrives";
+/// Letters that are published before the position is stored.
+const PAGE: u32 = 500;
+/// For [`Record::derived_id`]: programs count from 0.
+const ID_NUMBER: u32 = u32::MAX;
+
+/// Decides whether letters may be published to a topic, and says why not.
+type TopicCheck = Arc<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
+
+impl Admin {
+    /// Returns the dead-letter topic of a consumer group, if it has one.
+    ///
+    /// If this future is dropped, the request ends.
+    ///
+    /// # Errors
+    /// There is no such group, no broker answers within `client.request_timeout_ms`, or this client is not authorized.
+    pub async fn dead_letter_topic(&self, name: &str) -> Result<Option<String>> {
+        let name = group_name(name)?;
+        let link = self.handle.core.pool.any().await?;
+        let mut group = self.group_at(&link, &name).await?;
+        Ok(group.settings.remove("dead_letter"))
+    }
+
+    /// Publishes the dead letters of a consumer group to the topics that they came from. Await the returned builder.
+    pub fn redrive_dead_letters(&self, name: &str) -> RedriveDeadLetters {
+        RedriveDeadLetters {
+            admin: self.clone(),
+            name: name.to_owned(),
+            dry_run: false,
+            check: None,
+        }
+    }
+}
+
+/// Moves dead letters back when awaited, and returns their number.
+///
+/// Each letter of the group that is in its dead-letter topic at the start, and was not moved before, is published to its original
+/// topic and partition without the headers of a dead letter. All groups of that topic get the copy. The letters stay where they are;
+/// the compacted topic `quorate.redrives`, which is created at first use, stores how far they were moved.
+///
+/// Fails if the group has no dead-letter topic, or a letter cannot be read or published; the error says how many were moved. After a
+/// failure, or if the future is dropped, a repetition within the deduplication window of the original topic publishes no letter twice.
+#[derive(Clone)]
+#[must_use = "a builder does nothing until it is awaited"]
+pub struct RedriveDeadLetters {
+    admin: Admin,
+    name: String,
+    dry_run: bool,
+    check: Option<TopicCheck>,
+}
+
+impl fmt::Debug for RedriveDeadLetters {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RedriveDeadLetters")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The time and offset of a letter. The time comes first, because the offsets of a topic in memory begin anew after a restart.
+type LetterPlace = (u64, u64);
+
+fn place(letter: &Record) -> LetterPlace {
+    (micros_of(letter.timestamp), letter.offset.get())
+}
+
+/// What one run has done.
+#[derive(Default)]
+struct Redriven {
+    letters: usize,
+    /// The producer for [`POSITIONS`].
+    positions: Option<Producer>,
+    /// The producer for each original topic, and the topic.
+    producers: BTreeMap<String, (Producer, Arc<TopicInfo>)>,
+}
+
+impl RedriveDeadLetters {
+    /// Only counts the letters.
+    pub fn dry_run(mut self) -> Self {
+        self.dry_run = true;
+        self
+    }
+
+    /// For the gateway in a broker, whose caller may not be allowed to publish to every topic.
+    #[doc(hidden)]
+    pub fn check_topics(
+        mut self,
+        check: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Self {
+        self.check = Some(Arc::new(check));
+        self
+    }
+
+    async fn run(self) -> Result<u64> {
+        let name = &self.name;
+        let Some(topic) = self.admin.dead_letter_topic(name).await? else {
+            let error = Error::invalid(format!("the group {name} has no dead-letter topic"));
+            return Err(error.with_help(format!("quorate group redrive {name}")));
+        };
+        // The first letter may create the topic.
+        let Some(topic) = self.topic(&topic).await? else {
+            return Ok(0);
+        };
+        // Copies that fail again come after these ends.
+        let mut ends = Vec::new();
+        for at in &topic.partitions {
+            let read = self.read(&topic, at.partition.get());
+            ends.push(read.from(Start::Latest).await?.tail);
+        }
+        let mut done = Redriven::default();
+        for (partition, end) in (0..).zip(ends) {
+            let moved = self.move_partition(&topic, partition, end, &mut done).await;
+            moved.map_err(|error| match self.dry_run {
+                true => error,
+                false => {
+                    let moved = format!("{} moved", counted(done.letters, "dead letter"));
+                    partly(error, done.letters > 0, &moved)
+                }
+            })?;
+        }
+        Ok(done.letters as u64)
+    }
+
+    async fn topic(&self, name: &str) -> Result<Option<Arc<TopicInfo>>> {
+        match self.admin.handle.core.topic_now(name, false).await {
+            Err(error) if error.code() == ErrorCode::UNKNOWN_TOPIC => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    fn read(&self, topic: &TopicInfo, partition: u32) -> Read {
+        let read = Read::new(&self.admin.handle, topic.name.as_str());
+        read.partition(partition).offsets(..).limit(PAGE)
+    }
+
+    async fn move_partition(
+        &self,
+        topic: &TopicInfo,
+        partition: u32,
+        end: Offset,
+        done: &mut Redriven,
+    ) -> Result<()> {
+        let key = format!("{}/{}/{partition}", self.name, topic.id);
+        let stored = match self.topic(POSITIONS).await? {
+            Some(_) => Get::new(&self.admin.handle, POSITIONS, key.clone().into()).await?,
+            None => None,
+        };
+        let passed = stored.as_ref().map(stored_place).transpose()?;
+        let mut version = stored.map(|stored| stored.offset.get());
+        let start = passed.map_or(Start::Earliest, |(time, _)| Start::Time(time_of(time)));
+        let mut read = self.read(topic, partition).offsets(..end.get()).from(start);
+        loop {
+            let mut page = read.clone().await?;
+            page.records.retain(|letter| Some(place(letter)) > passed);
+            if self.dry_run {
+                let letters = page.records.iter();
+                done.letters += letters
+                    .filter_map(|one| letter::origin::<RecordAddress>(one, &self.name))
+                    .count();
+            } else if let Some(last) = page.records.last() {
+                let positions = self.open_positions(done).await?;
+                let (unmoved, moved) = self.move_page(&page.records, done).await;
+                // The letters before a failure are not read again, however late the request is repeated.
+                let last = match unmoved {
+                    Some(first) => page
+                        .records
+                        .iter()
+                        .take_while(|one| one.offset < first)
+                        .last(),
+                    None => Some(last),
+                };
+                let stored = match last {
+                    Some(last) => store(&positions, &key, place(last), version).await,
+                    None => Ok(version),
+                };
+                version = moved.and(stored)?;
+            }
+            match page.next {
+                Some(cursor) => read = read.after(cursor),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Publishes the letters of the group. After a failure, also returns the offset of the first that may not be stored.
+    async fn move_page(
+        &self,
+        letters: &[Record],
+        done: &mut Redriven,
+    ) -> (Option<Offset>, Result<()>) {
+        let (mut sent, mut failure) = (Vec::new(), None);
+        for letter in letters {
+            let Some(origin) = letter::origin(letter, &self.name) else {
+                continue;
+            };
+            match self.send(letter, &origin, done).await {
+                Ok(delivery) => sent.push((letter, delivery)),
+                Err(error) => {
+                    failure = Some((letter, error));
+                    break;
+                }
+            }
+        }
+        for (letter, delivery) in sent {
+            match delivery.await {
+                Ok(receipt) => done.letters += usize::from(!receipt.duplicate),
+                Err(error) => {
+                    failure.take_if(|(later, _)| later.offset > letter.offset);
+                    failure.get_or_insert((letter, error));
+                }
+            }
+        }
+        failure.map_or((None, Ok(())), |(letter, error)| {
+            let at = format!("{}/{}@{}", letter.topic, letter.partition, letter.offset);
+            (Some(letter.offset), Err(error.at(at)))
+        })
+    }
+
+    async fn send(
+        &self,
+        letter: &Record,
+        origin: &RecordAddress,
+        done: &mut Redriven,
+    ) -> Result<Delivery> {
+        let (producer, topic) = match done.producers.entry(origin.topic.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let checked = self
+                    .check
+                    .as_ref()
+                    .map_or(Ok(()), |check| check(&origin.topic));
+                checked.map_err(|why| Error::new(ErrorCode::AUTHORIZATION_FAILED, why))?;
+                // A producer could create a topic that was deleted on purpose.
+                let topic = self
+                    .admin
+                    .handle
+                    .core
+                    .topic_now(&origin.topic, false)
+                    .await?;
+                new.insert((self.producer(&origin.topic).await?, topic))
+            }
+        };
+        let copy = letter::copy(letter).derived(letter, ID_NUMBER);
+        let exists = topic
+            .partitions
+            .iter()
+            .any(|at| at.partition == origin.partition);
+        // In a compacted topic, lookups find a key only in the partition of its hash.
+        let copy = match exists && !topic.settings.is_compacted() {
+            true => copy.partition(origin.partition.get()),
+            false => copy,
+        };
+        producer.send(copy).await
+    }
+
+    async fn producer(&self, topic: &str) -> Result<Producer> {
+        // Without the name that the client's options may give its producers.
+        let producer = ProducerBuilder::new(&self.admin.handle, topic).kept_by_client();
+        producer
+            .partitioner(Partitioner::Hash)
+            .ack(AckLevel::Quorum)
+            .await
+    }
+
+    async fn open_positions(&self, done: &mut Redriven) -> Result<Producer> {
+        if let Some(producer) = &done.positions {
+            return Ok(producer.clone());
+        }
+        if self.topic(POSITIONS).await?.is_none() {
+            let topic = self.admin.create_topic(POSITIONS).partitions(1);
+            topic.storage(Storage::Compacted).if_not_exists().await?;
+        }
+        let producer = self.producer(POSITIONS).await?;
+        Ok(done.positions.insert(producer).clone())
+    }
+}
+
+/// Stores a position unless another run has stored one since `version`. Returns the new version.
+async fn store(
+    positions: &Producer,
+    key: &str,
+    (time, offset): LetterPlace,
+    version: Option<u64>,
+) -> Result<Option<u64>> {
+    let position = Message::new(format!("{time} {offset}")).key_from(key);
+    match positions.send(position.expect_newest(version)).await?.await {
+        Ok(receipt) => Ok(receipt.offset.map(Offset::get)),
+        Err(error) if error.code() == ErrorCode::PRECONDITION_FAILED => {
+            let error = error.at("another client is moving the same dead letters");
+            Err(error.with_help("repeat this when the other client has finished"))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn stored_place(stored: &Record) -> Result<LetterPlace> {
+    let parse = || {
+        let (time, offset) = stored.text()?.split_once(' ')?;
+        Some((time.parse().ok()?, offset.parse().ok()?))
+    };
+    parse().ok_or_else(|| {
+        let at = format!("{POSITIONS}/{}@{}", stored.partition, stored.offset);
+        Error::invalid(format!(
+            "{at} is not a position: delete its key to move all dead letters again"
+        ))
+    })
+}
+
+impl IntoFuture for RedriveDeadLetters {
+    type Output = Result<u64>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.run())
+    }
+}

@@ -1,0 +1,96 @@
+//! The survey of a broker of version 0.2, put together from the requests that it knows.
+
+use std::collections::BTreeSet;
+
+use quorate_protocol::Bounded;
+use quorate_protocol::ChangeGroup;
+use quorate_protocol::GroupChangeKind;
+use quorate_protocol::GroupChanged;
+use quorate_protocol::MetadataReply;
+use quorate_protocol::MetadataRequest;
+use quorate_protocol::Op;
+use quorate_protocol::SurveyGroup;
+use quorate_protocol::Text;
+use quorate_protocol::TopicSurvey;
+
+use crate::admin::Admin;
+use crate::connection::Link;
+use crate::error::Error;
+use crate::error::Result;
+use crate::position::Start;
+
+/// Topics whose descriptions fit one frame, whatever their number of partitions.
+const TOPICS_PER_REQUEST: usize = 16;
+/// Such a broker leaves out further positions in its answer to a reset.
+const POSITIONS_MAX: usize = 4_096;
+
+impl Admin {
+    /// Has only the topics that this client may see.
+    pub(super) async fn survey_earlier_broker(
+        &self,
+        link: &Link,
+        question: &SurveyGroup,
+    ) -> Result<Vec<TopicSurvey>> {
+        let (mut names, mut consumed) = (vec![question.topic.clone()], BTreeSet::new());
+        if question.topic.is_empty() {
+            consumed = self.topics_consumed_at(link, question).await?;
+            let topics = self.topics().await?.into_iter();
+            names = topics.map(|topic| Text::clipped(&topic.name)).collect();
+        }
+        let mut topics = Vec::new();
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let wanted = MetadataRequest {
+                topics: Bounded::clipped(names.to_vec()),
+                create: false,
+            };
+            let reply: MetadataReply = self.ask_broker(link.broker, Op::METADATA, &wanted).await?;
+            for topic in &reply.topics {
+                let led = topic.partitions.iter();
+                // In term 0, the broker that is named is only the preferred leader.
+                let led = led.filter(|at| at.leader == Some(link.broker) && at.term.get() > 0);
+                topics.push(TopicSurvey {
+                    name: topic.name.clone(),
+                    partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+                    led: Bounded::clipped(led.map(|at| (at.partition, at.term))),
+                    consumed: consumed.contains(topic.name.as_str()),
+                    predates_group: false,
+                });
+            }
+        }
+        Ok(topics)
+    }
+
+    /// The topics in which the group has a position in a partition that this broker leads.
+    async fn topics_consumed_at(
+        &self,
+        link: &Link,
+        question: &SurveyGroup,
+    ) -> Result<BTreeSet<String>> {
+        if question.name.is_empty() {
+            let groups = self.groups_at(link).await?;
+            let topics = groups.iter().flat_map(|group| group.topics.iter());
+            return Ok(topics.map(ToString::to_string).collect());
+        }
+        if !question.for_change {
+            let group = self.group_at(link, &question.name).await?;
+            return Ok(group.partitions.into_iter().map(|at| at.topic).collect());
+        }
+        // A client that may change a group need not be allowed to describe it.
+        let plan = ChangeGroup {
+            kind: GroupChangeKind::RESET,
+            name: question.name.clone(),
+            topic: Text::default(),
+            start: Start::Latest.to_wire(0),
+            dry_run: true,
+        };
+        let plan: GroupChanged = self.ask_link(link, Op::CHANGE_GROUP, &plan).await?;
+        if plan.positions.len() == POSITIONS_MAX {
+            return Err(Error::invalid(format!(
+                "{} is a broker of an earlier version, which reports only {POSITIONS_MAX} positions: name one topic at a time",
+                link.address
+            )));
+        }
+        let topics = plan.positions.iter().map(|moved| moved.topic.to_string());
+        Ok(topics.collect())
+    }
+}
