@@ -1427,6 +1427,66 @@ quorate_status_t quorate_group_delete(struct quorate_client_t *client,
                                       int32_t timeout_ms);
 
 /**
+ * As `quorate_group_aside`, with up to `limit` records (at most 1,024; 0 stands for that) after the
+ * record `after`, such as "jobs/0@17". If `after` is NULL, from the first. The field `next` of the
+ * result is `after` for the next page, or null.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
+ * request. Call it from any thread, but not from a callback.
+ *
+ * Errors, with `*json` NULL: as for `quorate_group_aside`, and `QUORATE_E_INVALID_ARGUMENT`.
+ *
+ * The caller promises:
+ * `group`, `topic` and `after` are NULL or NUL-terminated. `json` is NULL or points to memory for a
+ * string.
+ */
+quorate_status_t quorate_group_aside_page(struct quorate_client_t *client,
+                                          const char *group,
+                                          const char *topic,
+                                          const char *after,
+                                          size_t limit,
+                                          int32_t timeout_ms,
+                                          char **json);
+
+/**
+ * Counts records as done that a consumer group has set aside. `records` names them, separated by
+ * commas: "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
+ * request. Call it from any thread, but not from a callback.
+ *
+ * Errors: `QUORATE_E_PRECONDITION_FAILED`: one of them is not set aside, and none was dropped;
+ * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
+ * `QUORATE_E_LEADER_UNKNOWN`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+ *
+ * The caller promises:
+ * `group` and `records` are NULL or NUL-terminated. `count` is NULL or points to memory for a number.
+ */
+quorate_status_t quorate_group_drop(struct quorate_client_t *client,
+                                    const char *group,
+                                    const char *records,
+                                    int32_t timeout_ms,
+                                    uint64_t *count);
+
+/**
+ * Publishes the dead letters of a consumer group to the topics that they came from, each once. Other
+ * groups of these topics get the copies too. If `dry_run` is not 0, they are only counted. If `count`
+ * is not NULL, it receives their number.
+ * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
+ * request. Call it from any thread, but not from a callback.
+ *
+ * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`: the group has no dead-letter
+ * topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some letters
+ * may have been moved; the call can be repeated.
+ *
+ * The caller promises:
+ * `group` is NULL or NUL-terminated. `count` is NULL or points to memory for a number.
+ */
+quorate_status_t quorate_group_redrive_dead_letters(struct quorate_client_t *client,
+                                                    const char *group,
+                                                    int32_t dry_run,
+                                                    int32_t timeout_ms,
+                                                    uint64_t *count);
+
+/**
  * Frees a string that this library returned. Does nothing if `text` is NULL, was freed before or
  * is another string.
  * Does not block. Call it from any thread.

@@ -11,7 +11,7 @@ use crate::compilers::compilers;
 use crate::support;
 
 /// The source files, in the order of the header.
-const SOURCES: [&str; 16] = [
+const SOURCES: [&str; 17] = [
     "abi.rs",
     "status.rs",
     "failure.rs",
@@ -27,6 +27,7 @@ const SOURCES: [&str; 16] = [
     "answers.rs",
     "admin.rs",
     "group_admin.rs",
+    "group_parked.rs",
     "strings.rs",
 ];
 
