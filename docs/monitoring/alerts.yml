@@ -98,7 +98,7 @@ groups:
           description: "It settles fewer records than are published. Start more members, up to one per partition, or make them faster."
       - alert: QuorateGroupWithoutMembers
         expr: >-
-          sum by (job, group, topic) (quorate_group_lag_records) > 0
+          sum by (job, group, topic) (quorate_group_lag_records - quorate_group_delayed_records or quorate_group_lag_records) > 0
           and max by (job, group, topic) (quorate_group_members) == 0
         for: 10m
         labels: {severity: warning}
@@ -107,7 +107,7 @@ groups:
           description: "Start its members. If it is not needed any more: quorate group delete {{ $labels.group }}."
       - alert: QuorateGroupSettlesNothing
         expr: >-
-          sum by (job, group, topic) (quorate_group_lag_records) > 0
+          sum by (job, group, topic) (quorate_group_lag_records - quorate_group_delayed_records or quorate_group_lag_records) > 0
           and max by (job, group, topic) (quorate_group_members) > 0
           unless sum by (job, group, topic) (increase(quorate_group_settled_records_total[10m])) > 0
         for: 10m

@@ -11,7 +11,7 @@ use crate::compilers::compilers;
 use crate::support;
 
 /// The source files, in the order of the header.
-const SOURCES: [&str; 18] = [
+const SOURCES: [&str; 19] = [
     "abi.rs",
     "status.rs",
     "failure.rs",
@@ -29,6 +29,7 @@ const SOURCES: [&str; 18] = [
     "table.rs",
     "admin.rs",
     "group_admin.rs",
+    "group_parked.rs",
     "strings.rs",
 ];
 

@@ -6,6 +6,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream;
 use quorate_protocol::AnswerLeases;
 use quorate_protocol::Bounded;
 use quorate_protocol::BrokerId;
@@ -17,7 +19,6 @@ use quorate_protocol::Offset;
 use quorate_protocol::Op;
 use quorate_protocol::SettleLoans;
 use quorate_protocol::Text;
-use tokio::task::JoinSet;
 
 use crate::admin::group_name;
 use crate::client_handle::ClientHandle;
@@ -148,7 +149,7 @@ impl SettleRecords {
             parts.map(|part| store(Arc::clone(&self.handle), group.clone(), part.to_vec()));
         let requests: Vec<_> = requests.collect();
         let mut lost = Vec::new();
-        for result in side_by_side(&self.handle, requests).await? {
+        for result in side_by_side(requests).await {
             lost.extend(result?);
         }
         let settled = u64::try_from(total.saturating_sub(lost.len())).unwrap_or(u64::MAX);
@@ -156,22 +157,9 @@ impl SettleRecords {
     }
 }
 
-/// Runs futures on the client's runtime, a few at a time, and returns their results in order.
-async fn side_by_side<T: Send + 'static>(
-    handle: &ClientHandle,
-    futures: Vec<impl Future<Output = T> + Send + 'static>,
-) -> Result<Vec<T>> {
-    let (mut running, mut results) = (JoinSet::new(), BTreeMap::new());
-    let mut futures = futures.into_iter().enumerate();
-    loop {
-        for (number, future) in futures.by_ref().take(PARALLEL_MAX - running.len()) {
-            running.spawn_on(async move { (number, future.await) }, &handle.core.executor);
-        }
-        let Some(ended) = running.join_next().await else {
-            return Ok(results.into_values().collect());
-        };
-        results.extend([ended.map_err(|_| Error::closed("client"))?]);
-    }
+/// Runs futures a few at a time, and returns their results in order.
+async fn side_by_side<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    stream::iter(futures).buffered(PARALLEL_MAX).collect().await
 }
 
 /// Stores the answers for records of one partition that one member got. Returns the receipts that do not hold any more.
@@ -200,7 +188,7 @@ async fn store(
     });
     let dead: Vec<_> = dead.collect();
     if !dead.is_empty() {
-        let copied = side_by_side(&handle, dead).await?;
+        let copied = side_by_side(dead).await;
         let reply = ask(&handle, likely, &request(&group, &copied, true)).await?;
         lost.extend(&reply.settled.lost);
     }
