@@ -1,0 +1,111 @@
+"""One member of a consumer group, controlled through standard input; ../README.md has the commands.
+
+The first argument chooses the interface: `asyncio` or `blocking`.
+"""
+
+import asyncio
+import itertools
+import sys
+from typing import Generic, TypeVar
+
+import quorate
+import quorate.blocking
+
+Record = TypeVar("Record", bound=quorate.GroupRecord)
+
+
+class Records(Generic[Record]):
+    """The records without an answer, and the commands that both interfaces have in common."""
+
+    def __init__(self) -> None:
+        self.held: dict[str, Record] = {}
+        self._ids = map(str, itertools.count())
+
+    def add(self, record: Record | None) -> str:
+        if record is None:
+            return "none"
+        id = next(self._ids)
+        self.held[id] = record
+        fields = ["record", id, record.topic, record.partition, record.offset, record.attempt]
+        fields += [(record.key or b"").decode(), record.text()]
+        fields += [f"{name}={(value or b'').decode()}" for name, value in record.headers]
+        return "\t".join(map(str, fields))
+
+    def execute(self, words: list[str]) -> str:
+        match words:
+            case ["ack", id, _, _]:
+                taken = self.held.pop(id).ack()
+            case ["nack", id, delay, _]:
+                taken = self.held.pop(id).nack(int(delay) / 1000 if delay else None)
+            case ["reject", id, _, reason]:
+                taken = self.held.pop(id).reject(reason)
+            case ["drop", id, _, _]:
+                del self.held[id]
+                taken = True
+            case ["extend", id]:
+                taken = self.held[id].extend()
+            case ["raise"]:
+                raise RuntimeError("the handler has failed")
+            case _:
+                raise ValueError(f"unknown command {words}")
+        return "ok" if taken else "lost"
+
+
+def reply(line: str) -> None:
+    print(line, flush=True)
+
+
+def command() -> list[str]:
+    return (sys.stdin.readline().rstrip("\n") or "close").split("\t")
+
+
+async def with_asyncio(name: str, topics: list[str], settings: dict[str, str]) -> None:
+    records = Records[quorate.GroupRecord]()
+    async with quorate.Client() as client, client.group(name, topics, **settings) as group:
+        reply("ok")
+        while (words := await asyncio.to_thread(command)) != ["close"]:
+            match words:
+                case ["take", wait]:
+                    try:
+                        reply(records.add(await asyncio.wait_for(anext(group), int(wait) / 1000)))
+                    except asyncio.TimeoutError:
+                        reply("none")
+                case ["ack_wait", id, _, _]:
+                    await records.held.pop(id).ack_wait()
+                    reply("ok")
+                case ["commit"]:
+                    await group.commit()
+                    reply("ok")
+                case _:
+                    reply(records.execute(words))
+
+
+def with_blocking(name: str, topics: list[str], settings: dict[str, str]) -> None:
+    records = Records[quorate.blocking.GroupRecord]()
+    with quorate.blocking.Client() as client, client.group(name, topics, **settings) as group:
+        reply("ok")
+        while (words := command()) != ["close"]:
+            match words:
+                case ["take", wait]:
+                    reply(records.add(group.next(timeout=int(wait) / 1000)))
+                case ["ack_wait", id, _, _]:
+                    records.held.pop(id).ack_wait()
+                    reply("ok")
+                case ["commit"]:
+                    group.commit()
+                    reply("ok")
+                case _:
+                    reply(records.execute(words))
+
+
+def main() -> None:
+    interface, name, topics, *pairs = sys.argv[1:]
+    settings = dict(pair.split("=", 1) for pair in pairs)
+    if interface == "asyncio":
+        asyncio.run(with_asyncio(name, topics.split(","), settings))
+    else:
+        with_blocking(name, topics.split(","), settings)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,130 @@
+//! One member of a consumer group, controlled through standard input; ../README.md has the commands.
+//!
+//! The runtime has a thread of its own, so every answer is given from a thread outside of it.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::io::Write;
+use std::time::Duration;
+
+use quorate::Client;
+use quorate::Group;
+use quorate::GroupRecord;
+use tokio::runtime::Handle;
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+struct Driver {
+    runtime: Handle,
+    /// Dropped before the group, as the variable of a program's loop is.
+    records: BTreeMap<String, GroupRecord>,
+    group: Group,
+    taken: u64,
+}
+
+fn main() -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let handle = runtime.handle().clone();
+    std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
+
+    let client = handle.block_on(Client::from_env())?;
+    let group = handle.block_on(join(&client))?;
+    let mut driver = Driver {
+        runtime: handle.clone(),
+        records: BTreeMap::new(),
+        group,
+        taken: 0,
+    };
+    writeln!(io::stdout(), "ok")?;
+    for line in io::stdin().lines() {
+        let line = line?;
+        let words: Vec<_> = line.split('\t').collect();
+        match words.as_slice() {
+            ["raise"] => return Err("the handler has failed".into()),
+            ["close"] => break,
+            ["leave"] => {
+                handle.block_on(driver.group.leave());
+                return Ok(());
+            }
+            words => writeln!(io::stdout(), "{}", driver.execute(words)?)?,
+        }
+    }
+    handle.block_on(driver.group.close());
+    Ok(())
+}
+
+async fn join(client: &Client) -> Result<Group> {
+    let mut arguments = std::env::args().skip(1);
+    let name = arguments.next().ok_or("the group is missing")?;
+    let topics = arguments.next().ok_or("the topics are missing")?;
+    let mut joining = client.group(&name).topics(topics.split(','));
+    for setting in arguments {
+        let (name, value) = setting.split_once('=').ok_or("a setting has no value")?;
+        joining = joining.set(&format!("group.{name}"), value);
+    }
+    Ok(joining.await?)
+}
+
+impl Driver {
+    fn execute(&mut self, words: &[&str]) -> Result<String> {
+        match *words {
+            ["take", wait] => return self.take(milliseconds(wait)?),
+            ["commit"] => self.runtime.block_on(self.group.commit())?,
+            ["extend", id] => {
+                if !self.records.get(id).ok_or("no such record")?.extend() {
+                    return Ok("lost".to_owned());
+                }
+            }
+            [answer, id, delay, reason] => {
+                let record = self.records.remove(id).ok_or("no such record")?;
+                let delay = (!delay.is_empty()).then(|| milliseconds(delay));
+                match (answer, reason) {
+                    ("ack", _) => record.ack(),
+                    ("ack_wait", _) => self.runtime.block_on(record.ack_wait())?,
+                    ("nack", "") => record.nack(delay.transpose()?),
+                    ("nack", _) => record.nack_because(reason, delay.transpose()?),
+                    ("reject", _) => record.reject(reason),
+                    ("drop", _) => drop(record),
+                    _ => return Err(format!("unknown answer {answer}").into()),
+                }
+            }
+            _ => return Err(format!("unknown command {words:?}").into()),
+        }
+        Ok("ok".to_owned())
+    }
+
+    fn take(&mut self, wait: Duration) -> Result<String> {
+        let next = async { tokio::time::timeout(wait, self.group.next()).await };
+        let Ok(next) = self.runtime.block_on(next) else {
+            return Ok("none".to_owned());
+        };
+        let record = next.ok_or("the group has ended")??;
+        self.taken += 1;
+        let mut fields = vec![
+            "record".to_owned(),
+            self.taken.to_string(),
+            record.topic.to_string(),
+            record.partition.to_string(),
+            record.offset.to_string(),
+            record.attempt().to_string(),
+            text(record.key.as_deref()),
+            text(record.value.as_deref()),
+        ];
+        for (name, value) in record.headers.iter() {
+            fields.push(format!("{name}={}", text(value.map(AsRef::as_ref))));
+        }
+        self.records.insert(self.taken.to_string(), record);
+        Ok(fields.join("\t"))
+    }
+}
+
+fn milliseconds(number: &str) -> Result<Duration> {
+    Ok(Duration::from_millis(number.parse()?))
+}
+
+fn text(bytes: Option<&[u8]>) -> String {
+    String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned()
+}

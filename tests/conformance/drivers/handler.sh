@@ -1,0 +1,9 @@
+#!/usr/bin/env bash
+# The command of `quorate work`: tells the runner at the port $1 which record it has, and exits as the runner says.
+set -eu
+IFS= read -r value || true # The value ends without a newline.
+exec 3<>"/dev/tcp/127.0.0.1/$1"
+printf '%s\t%s\t%s\t%s\t%s\t%s\t%s\n' "$QUORATE_TOPIC" "$QUORATE_PARTITION" "$QUORATE_OFFSET" "$QUORATE_ATTEMPT" \
+  "${QUORATE_KEY-}" "$value" "${QUORATE_HEADERS-}" >&3
+read -r status <&3
+exit "$status"

@@ -1,0 +1,1 @@
+"""Plays scenarios of consumer groups through each client; see ../README.md."""

@@ -1,0 +1,151 @@
+"""Plays the scenarios through each client against real brokers."""
+
+import argparse
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+from runner import page
+from runner.cluster import Cluster
+from runner.command_member import SubMember, WorkMember
+from runner.http_member import SocketMember, TakeMember
+from runner.library_member import LibraryMember
+from runner.member import Joining, Member
+from runner.play import Play
+from runner.process import Failure
+from runner.scenario import ROOT, SUITE, Client, Scenario, gaps, load_clients, load_scenarios
+
+Start = Callable[[Joining], Member]
+
+
+def parse_arguments(clients: list[Client]) -> argparse.Namespace:
+    debug = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug"
+    parser = argparse.ArgumentParser(prog="tests/conformance/run", description=__doc__)
+    add = parser.add_argument
+    add("filters", nargs="*", metavar="TEXT", help="only scenarios whose FILE/NAME/ORDER has this")
+    add("--client", action="append", choices=[each.name for each in clients], help="only this one")
+    add("--broker", type=Path, default=debug / "quorate", help="the program `quorate`")
+    add("--library", type=Path, default=debug / "libquorate.so", help="for C and Python")
+    add("--rust-driver", type=Path, default=debug / "examples/conformance-driver")
+    add("--jobs", type=int, default=32, help="scenarios at a time; they mostly wait")
+    add("--repeat", type=int, default=1, help="play each so often, to find rare failures")
+    add("--verbose", action="store_true", help="also print each scenario that passes")
+    add("--check", action="store_true", help="only check the coverage and docs/CLIENTS.md")
+    return parser.parse_args()
+
+
+def built(path: Path) -> Path:
+    if not path.is_file():
+        sys.exit(f"{path} does not exist; run cargo build --workspace --lib --bins --examples")
+    return path.resolve()
+
+
+def prepare(client: str, arguments: argparse.Namespace, directory: Path) -> Start:
+    """Builds what the client needs. Returns the function that starts one of its members."""
+    match client:
+        case "rust":
+            return partial(LibraryMember, [built(arguments.rust_driver)], {})
+        case "c":
+            # The name under which a program looks for the library.
+            library, driver = directory / "libquorate.so.0", directory / "driver"
+            library.symlink_to(built(arguments.library))
+            command = [os.environ.get("CC", "cc"), "-std=c11", "-Wall", "-Wextra", "-Werror"]
+            command += [f"-I{ROOT}/include", f"{SUITE}/drivers/driver.c", str(library)]
+            subprocess.run([*command, "-o", driver], check=True)
+            return partial(LibraryMember, [driver], {"LD_LIBRARY_PATH": str(directory)})
+        case "asyncio" | "blocking":
+            environment = {
+                "QUORATE_LIBRARY": str(built(arguments.library)),
+                "PYTHONPATH": str(ROOT / "python/src"),
+                # Compiled once for all members, and not into the source tree.
+                "PYTHONPYCACHEPREFIX": str(directory / "bytecode"),
+                "PYTHONDONTWRITEBYTECODE": "",
+            }
+            subprocess.run([sys.executable, "-c", "import quorate"], env=environment, check=True)
+            python = [sys.executable, SUITE / "drivers/driver.py", client]
+            return partial(LibraryMember, python, environment)
+        case "work" | "sub":
+            return partial(WorkMember if client == "work" else SubMember, built(arguments.broker))
+        case _:
+            return {"http": TakeMember, "websocket": SocketMember}[client]
+
+
+def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -> int:
+    """Returns how many have failed."""
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="conformance-")))
+        clients = {client for _, client in plays}
+        starts = {client: prepare(client, arguments, directory) for client in clients}
+        quorate = built(arguments.broker)
+        shared = Cluster(quorate, directory / "shared", 1)
+        stack.callback(shared.stop)
+        cancelled = threading.Event()
+
+        def play(number: int, scenario: Scenario, client: str) -> tuple[bool, str]:
+            began, cluster = time.monotonic(), shared
+            try:
+                if scenario.brokers > 1:
+                    cluster = Cluster(quorate, directory / str(number), scenario.brokers)
+                Play(scenario, cluster, starts[client], f"p{number}-").run(cancelled.is_set)
+            except Failure as failure:
+                return False, f"FAILED {scenario} --client {client}\n    {failure}"
+            finally:
+                if cluster is not shared:
+                    cluster.stop()
+            return True, f"ok {time.monotonic() - began:5.1f} s {scenario} --client {client}"
+
+        threads = ThreadPoolExecutor(arguments.jobs)
+        stack.callback(threads.shutdown, cancel_futures=True)
+        stack.callback(cancelled.set)
+        failed = 0
+        for each in as_completed(threads.submit(play, n, *it) for n, it in enumerate(plays)):
+            passed, line = each.result()
+            failed += not passed
+            if arguments.verbose or not passed:
+                print(line, flush=True)
+        return failed
+
+
+def main() -> int:
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    began = time.monotonic()
+    scenarios, clients = load_scenarios(), load_clients()
+    arguments = parse_arguments(clients)
+    problems = list(gaps(scenarios, clients))
+    if not page.is_current(scenarios, clients):
+        problems += ["docs/CLIENTS.md is stale: UPDATE_CLIENTS=1 tests/conformance/run --check"]
+    for problem in problems:
+        print(problem)
+    if arguments.check:
+        return 1 if problems else 0
+
+    # Client by client, so that the few scenarios that load the broker do not run all at once.
+    chosen = [
+        (scenario, client)
+        for client in clients
+        if client.name in (arguments.client or [client.name])
+        for scenario in scenarios
+        if any(text in str(scenario) for text in arguments.filters or [""])
+    ]
+    plays = [(scenario, each.name) for scenario, each in chosen if not each.reasons(scenario)]
+    if not plays:
+        sys.exit("these clients can play no scenario of this name; see docs/CLIENTS.md")
+    failed = play_all(plays * arguments.repeat, arguments)
+    print(
+        f"conformance: {len(plays) * arguments.repeat - failed} passed, {failed} failed,"
+        f" {len(chosen) - len(plays)} not possible, in {time.monotonic() - began:.0f} s"
+    )
+    return 1 if failed or problems else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,95 @@
+"""A development cluster on this machine, and requests to its HTTP gateways."""
+
+import http.client
+import json
+import os
+import ssl
+import time
+from pathlib import Path
+from typing import Any
+
+from runner.process import DEADLINE_S, Failure, Process
+
+# The gateway closes a connection that is idle for 30 s.
+IDLE_MAX_S = 10.0
+
+
+class Refused(Failure):
+    """The gateway has answered with an error."""
+
+    def __init__(self, status: int, what: str) -> None:
+        super().__init__(f"status {status} for {what}")
+        self.status = status
+
+
+class Cluster:
+    """Runs `quorate dev` on free ports, with data and context in a new directory."""
+
+    def __init__(self, quorate: Path, directory: Path, brokers: int) -> None:
+        inherited = os.environ.items()
+        self.environment = {
+            name: value for name, value in inherited if not name.startswith("QUORATE_")
+        }
+        self.environment["XDG_CONFIG_HOME"] = str(directory / "config")
+        command = [quorate, "dev", "--json", "--base-port", 0, "--respawn", 0, "--nodes", brokers]
+        # As in production, publishing creates no topic.
+        command += ["--set", "limits.auto_create_partitions=0"]
+        self._process = Process([*command, "--data", directory / "data"], self.environment)
+        line = self._process.line(2 * DEADLINE_S)
+        if line is None:
+            self.stop()
+            raise Failure(f"the cluster does not start: {self._process.errors()}")
+        ready = json.loads(line)
+        self.brokers: list[dict[str, Any]] = ready["brokers"]
+        self.authorization = f"Bearer {ready['gateway_token']}"
+        self.tls = ssl.create_default_context(cafile=ready["ca_file"])
+
+    def stop(self) -> None:
+        self._process.terminate()
+        self._process.wait()
+
+
+class Gateway:
+    """One connection to the gateway of a broker."""
+
+    def __init__(self, cluster: Cluster, broker: int = 0) -> None:
+        self._authorization = cluster.authorization
+        self._connection = http.client.HTTPSConnection(
+            cluster.brokers[broker]["gateway"], timeout=3 * DEADLINE_S, context=cluster.tls
+        )
+        self._used = 0.0
+
+    def call(self, method: str, path: str, body: object = None) -> Any:
+        if time.monotonic() - self._used > IDLE_MAX_S:
+            self._connection.close()
+        headers = {"Authorization": self._authorization, "Content-Type": "application/json"}
+        text = None if body is None else json.dumps(body).encode()
+        self._connection.request(method, f"/v1/{path}", text, headers)
+        response = self._connection.getresponse()
+        answer = response.read().decode()
+        self._used = time.monotonic()
+        if response.status not in (200, 201):
+            raise Refused(response.status, f"{method} {path}: {answer[:500]}")
+        return json.loads(answer)
+
+    def insist(self, method: str, path: str, body: object = None) -> Any:
+        """For requests that may be repeated: on a busy machine, the gateway's deadline passes."""
+        deadline = time.monotonic() + DEADLINE_S
+        while True:
+            try:
+                return self.call(method, path, body)
+            except Refused as refused:
+                if refused.status != 504 or time.monotonic() > deadline:
+                    raise
+
+    def describe(self, group: str) -> Any:
+        """As `quorate group describe --json`; None if there is no such group."""
+        try:
+            return self.insist("GET", f"groups/{group}")
+        except Refused as refused:
+            if refused.status != 404:
+                raise
+            return None
+
+    def close(self) -> None:
+        self._connection.close()

@@ -1,0 +1,110 @@
+"""Members that are a process of `quorate work` or `quorate sub --group`."""
+
+import json
+import select
+import socket
+import time
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+
+from runner.cluster import Gateway
+from runner.member import Answer, Delivery, Joining, Member
+from runner.process import DEADLINE_S, Failure, Process
+
+HANDLER = Path(__file__).parent.parent / "drivers/handler.sh"
+EXIT_STATUS = {"ack": 0, "nack": 1, "reject": 65}
+POLL_S = 0.1
+
+
+class CommandMember(Member):
+    def __init__(self, command: Sequence[object], joining: Joining) -> None:
+        self._joining = joining
+        # A member with a name has the id of its predecessor.
+        self._others = set() if "member" in joining.settings else self._connected()
+        self._process = Process(command, joining.cluster.environment)
+
+    def _connected(self) -> set[str]:
+        with closing(Gateway(self._joining.cluster)) as gateway:
+            group = gateway.describe(self._joining.group) or {"members": []}
+        return {member["id"] for member in group["members"] if member["connected"]}
+
+    def join(self) -> None:
+        # The command does not say when it has joined, so the group has to show it.
+        deadline = time.monotonic() + DEADLINE_S
+        while self._connected() <= self._others:
+            self._process.check_running()
+            if time.monotonic() > deadline:
+                raise Failure(f"the command does not join: {self._process.errors()}")
+            time.sleep(POLL_S)
+
+    def close(self) -> None:
+        self._process.terminate()
+        self._process.expect_success()
+
+    def kill(self) -> None:
+        self._process.kill()
+
+
+def _flags(settings: dict[str, str]) -> list[str]:
+    return [f"--set=group.{name}={value}" for name, value in settings.items()]
+
+
+class SubMember(CommandMember):
+    """Acknowledges each record when it has printed it."""
+
+    def __init__(self, quorate: Path, joining: Joining) -> None:
+        command = [quorate, "sub", *joining.topics, "--json", "--group", joining.group]
+        super().__init__([*command, *_flags(joining.settings)], joining)
+
+    def take(self, seconds: float) -> Delivery | None:
+        line = self._process.line(seconds)
+        return None if line is None else Delivery.from_json(json.loads(line))
+
+    def answer(self, delivery: Delivery, answer: Answer) -> bool:
+        if answer.name != "ack":
+            raise NotImplementedError(answer.name)
+        return True
+
+
+class WorkMember(CommandMember):
+    """Each command that `work` starts connects to this object, and waits for its exit status."""
+
+    def __init__(self, quorate: Path, joining: Joining) -> None:
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._handlers: dict[str, socket.socket] = {}
+        settings = dict(joining.settings)
+        command = [quorate, "work", *joining.topics, "--group", joining.group]
+        command += ["--order", settings.pop("order")]
+        command += ["--parallel", settings.pop("in_flight_max", str(joining.holds))]
+        command += [*_flags(settings), "--", HANDLER, str(self._listener.getsockname()[1])]
+        super().__init__(command, joining)
+
+    def take(self, seconds: float) -> Delivery | None:
+        deadline = time.monotonic() + seconds
+        while not select.select([self._listener], [], [], POLL_S)[0]:
+            self._process.check_running()
+            if time.monotonic() > deadline:
+                return None
+        handler, _ = self._listener.accept()
+        handler.settimeout(DEADLINE_S)
+        id = str(handler.fileno())
+        self._handlers[id] = handler
+        with handler.makefile() as lines:
+            fields = lines.readline().rstrip("\n").split("\t")
+        topic, partition, offset, attempt, key, value, text = fields
+        headers = json.loads(text or "{}")
+        return Delivery(id, topic, int(partition), int(offset), int(attempt), key, value, headers)
+
+    def answer(self, delivery: Delivery, answer: Answer) -> bool:
+        with self._handlers.pop(delivery.receipt) as handler:
+            handler.sendall(b"%d\n" % EXIT_STATUS[answer.name])
+            # The command has ended when its side is closed.
+            handler.recv(1)
+        return True
+
+    def kill(self) -> None:
+        super().kill()
+        # Commands end with their connections.
+        for connection in (self._listener, *self._handlers.values()):
+            connection.close()

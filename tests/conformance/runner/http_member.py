@@ -1,0 +1,126 @@
+"""Members that use a gateway: `take` and `settle`, or a WebSocket."""
+
+import itertools
+import json
+import time
+from collections import deque
+from contextlib import closing
+from typing import Any
+
+from runner.cluster import Gateway, Refused
+from runner.member import Answer, Delivery, Joining, Member
+from runner.process import DEADLINE_S, Ended, Failure
+from runner.websocket import WebSocket
+
+# Callers with equal arguments may share a member of the gateway; these keep them apart.
+_holds_ms = itertools.count(600_000)
+
+
+def _create_group(joining: Joining, settings: dict[str, str]) -> None:
+    """Over HTTP, the settings that belong to the group are a request of their own."""
+    with closing(Gateway(joining.cluster)) as gateway:
+        try:
+            gateway.insist("PUT", f"groups/{joining.group}", settings)
+        except Refused as refused:
+            raise Ended(str(refused)) from None
+
+
+def _settlement(delivery: Delivery, answer: Answer) -> dict[str, list[object]]:
+    # The gateway confirms an acknowledgement when it is stored.
+    name = "ack" if answer.name == "ack_wait" else answer.name
+    if name in ("ack", "extend"):
+        return {name: [delivery.receipt]}
+    entry: dict[str, object] = {"receipt": delivery.receipt}
+    if answer.delay_ms is not None:
+        entry["delay_ms"] = answer.delay_ms
+    if answer.reason:
+        entry["why"] = answer.reason
+    return {name: [entry]}
+
+
+class TakeMember(Member):
+    """Takes records at the gateway that the scenario names, and answers at the first one."""
+
+    def __init__(self, joining: Joining) -> None:
+        self._joining = joining
+        self._taking = Gateway(joining.cluster, joining.broker)
+        self._settling = Gateway(joining.cluster)
+        self._shared = dict(joining.settings)
+        self._hold_ms = int(self._shared.pop("handle_timeout_ms", next(_holds_ms)))
+
+    def join(self) -> None:
+        _create_group(self._joining, self._shared)
+
+    def take(self, seconds: float) -> Delivery | None:
+        request = {
+            "topics": self._joining.topics,
+            "order": self._shared["order"],
+            "max": 1,
+            "wait_ms": round(seconds * 1000),
+            "hold_ms": self._hold_ms,
+        }
+        records = self._taking.call("POST", f"groups/{self._joining.group}/take", request)
+        return next(map(Delivery.from_json, records["records"]), None)
+
+    def answer(self, delivery: Delivery, answer: Answer) -> bool:
+        path = f"groups/{self._joining.group}/settle"
+        return not self._settling.call("POST", path, _settlement(delivery, answer))["lost"]
+
+    def close(self) -> None:
+        self._taking.close()
+        self._settling.close()
+
+    def kill(self) -> None:
+        self.close()
+
+
+class SocketMember(Member):
+    def __init__(self, joining: Joining) -> None:
+        self._joining = joining
+        self._socket = WebSocket(joining.cluster, joining.broker)
+        self._ids = itertools.count()
+        # Messages that came while a request waited for its reply.
+        self._events: deque[Any] = deque()
+
+    def _request(self, kind: str, **members: object) -> None:
+        id = next(self._ids)
+        self._socket.send(json.dumps({"type": kind, "request_id": id, **members}))
+        deadline = time.monotonic() + DEADLINE_S
+        while (text := self._socket.receive(deadline - time.monotonic())) is not None:
+            message = json.loads(text)
+            if message.get("request_id") != id:
+                self._events.append(message)
+            elif message["type"] == "ack":
+                return
+            else:
+                raise Ended(text)
+        raise Failure(f"`{kind}` gets no reply")
+
+    def join(self) -> None:
+        shared = dict(self._joining.settings)
+        most = int(shared.pop("in_flight_max", self._joining.holds))
+        _create_group(self._joining, shared)
+        self._request("join", group=self._joining.group, topics=self._joining.topics, max=most)
+
+    def take(self, seconds: float) -> Delivery | None:
+        if self._events:
+            event = self._events.popleft()
+        elif (text := self._socket.receive(seconds)) is not None:
+            event = json.loads(text)
+        else:
+            return None
+        if event["type"] != "event":
+            raise (Ended if event["type"] == "error" else Failure)(json.dumps(event))
+        message = event["message"]
+        return Delivery.from_json({**event, **message, "value": message["payload"]})
+
+    def answer(self, delivery: Delivery, answer: Answer) -> bool:
+        self._request("settle", **_settlement(delivery, answer))
+        return True
+
+    def close(self) -> None:
+        self._request("leave", group=self._joining.group)
+        self._socket.close()
+
+    def kill(self) -> None:
+        self._socket.close()

@@ -1,0 +1,71 @@
+"""A member in a program of ../drivers, which uses the library of Rust, C or Python."""
+
+from collections.abc import Mapping, Sequence
+
+from runner.member import Answer, Delivery, Joining, Member
+from runner.process import DEADLINE_S, Failure, Process
+
+
+class LibraryMember(Member):
+    def __init__(
+        self, command: Sequence[object], environment: Mapping[str, str], joining: Joining
+    ) -> None:
+        settings = [f"{name}={value}" for name, value in joining.settings.items()]
+        self._process = Process(
+            [*command, joining.group, ",".join(joining.topics), *settings],
+            {**joining.cluster.environment, **environment},
+        )
+
+    def _result(self, seconds: float = 0) -> list[str]:
+        line = self._process.line(seconds + DEADLINE_S)
+        if line is None:
+            raise Failure(f"the call does not return: {self._process.errors()}")
+        return line.split("\t")
+
+    def _call(self, *words: str) -> list[str]:
+        self._process.write("\t".join(words))
+        return self._result()
+
+    def _wait_for(self, command: str, seconds: float) -> list[str] | None:
+        self._process.write(f"{command}\t{max(1, round(seconds * 1000))}")
+        result = self._result(seconds)
+        return None if result == ["none"] else result
+
+    def join(self) -> None:
+        self._result()
+
+    def take(self, seconds: float) -> Delivery | None:
+        result = self._wait_for("take", seconds)
+        if result is None:
+            return None
+        _, id, topic, partition, offset, attempt, key, value, *pairs = result
+        headers = dict(pair.split("=", 1) for pair in pairs)
+        return Delivery(id, topic, int(partition), int(offset), int(attempt), key, value, headers)
+
+    def answer(self, delivery: Delivery, answer: Answer) -> bool:
+        delay = "" if answer.delay_ms is None else str(answer.delay_ms)
+        arguments = [] if answer.name == "extend" else [delay, answer.reason]
+        return self._call(answer.name, delivery.receipt, *arguments) == ["ok"]
+
+    def commit(self) -> None:
+        self._call("commit")
+
+    def notice(self, seconds: float) -> tuple[str, set[str]] | None:
+        result = self._wait_for("notice", seconds)
+        return None if result is None else (result[0], set(result[1:]))
+
+    def close(self) -> None:
+        self._process.write("close")
+        self._process.expect_success()
+
+    def leave(self) -> None:
+        self._process.write("leave")
+        self._process.expect_success()
+
+    def raise_error(self) -> None:
+        self._process.write("raise")
+        if self._process.wait() != 1 or "the handler has failed" not in self._process.errors():
+            raise Failure(f"the program did not end with its error: {self._process.errors()}")
+
+    def kill(self) -> None:
+        self._process.kill()

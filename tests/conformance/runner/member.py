@@ -1,0 +1,103 @@
+"""What a scenario can do with a member of a group, in any client."""
+
+from abc import ABC, abstractmethod
+from dataclasses import dataclass
+from typing import Any
+
+from runner.cluster import Cluster
+
+
+@dataclass(frozen=True)
+class Joining:
+    """How a member joins."""
+
+    cluster: Cluster
+    group: str
+    topics: list[str]
+    # Without `group.` before their names.
+    settings: dict[str, str]
+    # How many records the scenario keeps without an answer. It bounds clients that push records.
+    holds: int
+    # The broker whose gateway an HTTP client uses.
+    broker: int
+
+
+@dataclass(frozen=True)
+class Delivery:
+    """A record that a member has got."""
+
+    receipt: str
+    topic: str
+    partition: int
+    offset: int
+    # None if the client does not tell.
+    attempt: int | None
+    key: str
+    value: str
+    headers: dict[str, str]
+
+    @staticmethod
+    def from_json(record: dict[str, Any]) -> "Delivery":
+        return Delivery(
+            record.get("receipt", ""),
+            record["topic"],
+            record["partition"],
+            record["offset"],
+            record.get("attempt"),
+            record.get("key") or "",
+            record["value"],
+            record.get("headers", {}),
+        )
+
+    def __str__(self) -> str:
+        return f"{self.value}#{self.attempt or '?'}"
+
+
+@dataclass(frozen=True)
+class Answer:
+    """One of `scenario.ANSWERS`, with its arguments."""
+
+    name: str
+    delay_ms: int | None = None
+    reason: str = ""
+
+
+class Member(ABC):
+    """A member of a group. Methods raise `Ended` if the client reports that it cannot go on.
+
+    A client that lacks a capability in clients.json needs no method for it.
+    """
+
+    @abstractmethod
+    def join(self) -> None:
+        """Returns once the group has accepted the member."""
+
+    @abstractmethod
+    def take(self, seconds: float) -> Delivery | None:
+        """The next record; None if none comes in time."""
+
+    @abstractmethod
+    def answer(self, delivery: Delivery, answer: Answer) -> bool:
+        """Returns False if the client says that the answer came too late."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Ends in order."""
+
+    @abstractmethod
+    def kill(self) -> None:
+        """Ends at once, without a word to the broker. Also frees a member that has ended."""
+
+    def commit(self) -> None:
+        raise NotImplementedError("commit")
+
+    def leave(self) -> None:
+        raise NotImplementedError("leave")
+
+    def raise_error(self) -> None:
+        """Ends the program by an error that it does not handle."""
+        raise NotImplementedError("raise")
+
+    def notice(self, seconds: float) -> tuple[str, set[str]] | None:
+        """`assigned`, `revoked` or `lost`, and partitions as `topic/number`."""
+        raise NotImplementedError("notices")

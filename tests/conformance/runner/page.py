@@ -1,0 +1,47 @@
+"""The tables of docs/CLIENTS.md: which client plays which scenario, and why not."""
+
+import os
+from itertools import groupby
+
+from runner.scenario import ROOT, Client, Scenario
+
+PAGE = ROOT / "docs/CLIENTS.md"
+MARKER = "<!-- The rest is generated: UPDATE_CLIENTS=1 tests/conformance/run --check -->\n"
+
+
+def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
+    reasons = [*dict.fromkeys(why for client in clients for why in client.lacks.values())]
+
+    def cell(client: Client, variants: list[Scenario]) -> str:
+        played = [each.order for each in variants if not client.reasons(each)]
+        if len(played) == len(variants):
+            return "yes"
+        numbers = {reasons.index(why) + 1 for each in variants for why in client.reasons(each)}
+        return f"{', '.join(played) or 'no'} ({', '.join(map(str, sorted(numbers)))})"
+
+    lines = []
+    for file, in_file in groupby(scenarios, lambda each: each.file):
+        lines += ["", f"## {file.replace('-', ' ').capitalize()}", ""]
+        lines += [f"| scenario | orders | {' | '.join(client.title for client in clients)} |"]
+        lines += ["|---" * (2 + len(clients)) + "|"]
+        for says, found in groupby(in_file, lambda each: each.says):
+            variants = list(found)
+            orders = "all" if len(variants) == 3 else ", ".join(each.order for each in variants)
+            cells = [says, orders, *(cell(client, variants) for client in clients)]
+            lines += [f"| {' | '.join(cells)} |"]
+    lines += ["", "## What clients lack", "", "| | client | reason | lacks |", "|---:|---|---|---|"]
+    for number, reason in enumerate(reasons, 1):
+        having = [client for client in clients if reason in client.lacks.values()]
+        titles = ", ".join(client.title for client in having)
+        lacks = {what for client in having for what, why in client.lacks.items() if why == reason}
+        listed = ", ".join(what if " " in what else f"`{what}`" for what in sorted(lacks))
+        lines += [f"| {number} | {titles} | {reason} | {listed} |"]
+    return "\n".join(lines) + "\n"
+
+
+def is_current(scenarios: list[Scenario], clients: list[Client]) -> bool:
+    """Compares the page with the suite. With UPDATE_CLIENTS, rewrites it first."""
+    page = PAGE.read_text().partition(MARKER)[0] + MARKER + _tables(scenarios, clients)
+    if os.environ.get("UPDATE_CLIENTS"):
+        PAGE.write_text(page)
+    return PAGE.read_text() == page
