@@ -307,14 +307,11 @@ class Play:
     # What the cluster must show.
 
     def _expect(self, look: Callable[[], object], expected: object, at_once: bool = False) -> None:
-        found = look()
-        for _ in _remaining(2 * DEADLINE_S, lambda: f"it is {found}"):
-            if found == expected:
-                return
-            if at_once:
+        deadline = time.monotonic() + 2 * DEADLINE_S
+        while (found := look()) != expected:
+            if at_once or time.monotonic() > deadline:
                 raise Failure(f"it is {found}")
             time.sleep(POLL_S)
-            found = look()
 
     def _totals(self) -> dict[str, int]:
         """The numbers of `group describe`, summed over its partitions, and their `owners`."""
