@@ -51,8 +51,19 @@ static void join(quorate_client_t *client, int argc, char **argv) {
   }
   check(quorate_group_join(client, argv[1], topics, count, config, &member));
   quorate_config_free(config);
+  if (getenv("CONFORMANCE_NOTICES") != NULL) {
+    check(quorate_consumer_enable_notices(member));
+  }
 }
 
+static void print_notice(const quorate_notice_t *notice) {
+  const char *change = notice->change == QUORATE_PARTITION_ASSIGNED  ? "assigned"
+                       : notice->change == QUORATE_PARTITION_REVOKED ? "revoked"
+                                                                     : "lost";
+  printf("%s\t%s/%" PRIu32 "\n", change, notice->topic, notice->partition);
+}
+
+/* Notices come the same way as records. */
 static void take(int32_t wait_ms) {
   if (taken == RECORDS_MAX) {
     fail("too many records");
@@ -63,6 +74,12 @@ static void take(int32_t wait_ms) {
     return;
   }
   check(status);
+  const quorate_notice_t *notice = quorate_batch_notice(batches[taken]);
+  if (notice != NULL) {
+    print_notice(notice);
+    quorate_batch_free(batches[taken]);
+    return;
+  }
   const quorate_record_t *record = quorate_batch_at(batches[taken], 0);
   printf("record\t%zu\t%s\t%" PRIu32 "\t%" PRIu64 "\t%" PRIu32, taken++, record->topic,
          record->partition, record->offset, record->attempt);
@@ -92,7 +109,8 @@ static quorate_status_t answer(const char *name, char *rest) {
   } else if (strcmp(name, "ack_wait") == 0) {
     status = quorate_batch_ack_wait(batch, -1);
   } else if (strcmp(name, "nack") == 0) {
-    status = quorate_batch_nack_at(batch, 0, delay_ms);
+    status = *reason == '\0' ? quorate_batch_nack_at(batch, 0, delay_ms)
+                             : quorate_batch_nack_because_at(batch, 0, reason, delay_ms);
   } else if (strcmp(name, "reject") == 0) {
     status = quorate_batch_reject_at(batch, 0, reason);
   } else if (strcmp(name, "drop") != 0) {
@@ -108,6 +126,7 @@ static quorate_status_t answer(const char *name, char *rest) {
 
 int main(int argc, char **argv) {
   quorate_client_t *client;
+  quorate_status_t (*end)(quorate_consumer_t *, int32_t) = quorate_consumer_close;
   char line[LINE_BYTES_MAX];
   if (argc < 3) {
     fail("usage: driver GROUP TOPIC[,TOPIC]... [SETTING=VALUE]...");
@@ -122,9 +141,12 @@ int main(int argc, char **argv) {
     const char *command = field(&rest);
     if (strcmp(command, "close") == 0) {
       break;
+    } else if (strcmp(command, "leave") == 0) {
+      end = quorate_consumer_leave;
+      break;
     } else if (strcmp(command, "raise") == 0) {
       fail("the handler has failed");
-    } else if (strcmp(command, "take") == 0) {
+    } else if (strcmp(command, "take") == 0 || strcmp(command, "notice") == 0) {
       take(atoi(field(&rest)));
     } else if (strcmp(command, "commit") == 0) {
       check(quorate_consumer_commit(member, -1));
@@ -137,7 +159,7 @@ int main(int argc, char **argv) {
       puts(status == QUORATE_OK ? "ok" : "lost");
     }
   }
-  check(quorate_consumer_close(member, 5000));
+  check(end(member, 5000));
   check(quorate_close(client, 5000, NULL));
   return 0;
 }

@@ -5,13 +5,16 @@ The first argument chooses the interface: `asyncio` or `blocking`.
 
 import asyncio
 import itertools
+import os
 import sys
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 import quorate
 import quorate.blocking
 
 Record = TypeVar("Record", bound=quorate.GroupRecord)
+
+notices: list[str] = []
 
 
 class Records(Generic[Record]):
@@ -23,7 +26,7 @@ class Records(Generic[Record]):
 
     def add(self, record: Record | None) -> str:
         if record is None:
-            return "none"
+            raise RuntimeError("the group has ended")
         id = next(self._ids)
         self.held[id] = record
         fields = ["record", id, record.topic, record.partition, record.offset, record.attempt]
@@ -35,8 +38,9 @@ class Records(Generic[Record]):
         match words:
             case ["ack", id, _, _]:
                 taken = self.held.pop(id).ack()
-            case ["nack", id, delay, _]:
-                taken = self.held.pop(id).nack(int(delay) / 1000 if delay else None)
+            case ["nack", id, delay, reason]:
+                seconds = int(delay) / 1000 if delay else None
+                taken = self.held.pop(id).nack(seconds, why=reason or None)
             case ["reject", id, _, reason]:
                 taken = self.held.pop(id).reject(reason)
             case ["drop", id, _, _]:
@@ -59,52 +63,72 @@ def command() -> list[str]:
     return (sys.stdin.readline().rstrip("\n") or "close").split("\t")
 
 
-async def with_asyncio(name: str, topics: list[str], settings: dict[str, str]) -> None:
+def note(notice: quorate.PartitionNotice) -> None:
+    notices.append(f"{notice.change}\t{notice.topic}/{notice.partition}")
+
+
+def after_timeout(command: str) -> str:
+    """The callbacks for notices run while the program waits for a record."""
+    return notices.pop(0) if command == "notice" and notices else "none"
+
+
+async def with_asyncio(name: str, topics: list[str], options: dict[str, Any]) -> None:
     records = Records[quorate.GroupRecord]()
-    async with quorate.Client() as client, client.group(name, topics, **settings) as group:
+    async with quorate.Client() as client, client.group(name, topics, **options) as group:
         reply("ok")
         while (words := await asyncio.to_thread(command)) != ["close"]:
             match words:
-                case ["take", wait]:
+                case ["take" | "notice", wait]:
                     try:
-                        reply(records.add(await asyncio.wait_for(anext(group), int(wait) / 1000)))
-                    except asyncio.TimeoutError:
-                        reply("none")
+                        reply(records.add(await group.next(timeout=int(wait) / 1000)))
+                    except TimeoutError:
+                        reply(after_timeout(words[0]))
                 case ["ack_wait", id, _, _]:
                     await records.held.pop(id).ack_wait()
                     reply("ok")
                 case ["commit"]:
                     await group.commit()
                     reply("ok")
+                case ["leave"]:
+                    await group.leave()
+                    break
                 case _:
                     reply(records.execute(words))
 
 
-def with_blocking(name: str, topics: list[str], settings: dict[str, str]) -> None:
+def with_blocking(name: str, topics: list[str], options: dict[str, Any]) -> None:
     records = Records[quorate.blocking.GroupRecord]()
-    with quorate.blocking.Client() as client, client.group(name, topics, **settings) as group:
+    with quorate.blocking.Client() as client, client.group(name, topics, **options) as group:
         reply("ok")
         while (words := command()) != ["close"]:
             match words:
-                case ["take", wait]:
-                    reply(records.add(group.next(timeout=int(wait) / 1000)))
+                case ["take" | "notice", wait]:
+                    try:
+                        reply(records.add(group.next(timeout=int(wait) / 1000)))
+                    except TimeoutError:
+                        reply(after_timeout(words[0]))
                 case ["ack_wait", id, _, _]:
                     records.held.pop(id).ack_wait()
                     reply("ok")
                 case ["commit"]:
                     group.commit()
                     reply("ok")
+                case ["leave"]:
+                    group.leave()
+                    break
                 case _:
                     reply(records.execute(words))
 
 
 def main() -> None:
     interface, name, topics, *pairs = sys.argv[1:]
-    settings = dict(pair.split("=", 1) for pair in pairs)
+    options: dict[str, Any] = dict(pair.split("=", 1) for pair in pairs)
+    if "CONFORMANCE_NOTICES" in os.environ:
+        options |= {"on_assigned": note, "on_revoked": note}
     if interface == "asyncio":
-        asyncio.run(with_asyncio(name, topics.split(","), settings))
+        asyncio.run(with_asyncio(name, topics.split(","), options))
     else:
-        with_blocking(name, topics.split(","), settings)
+        with_blocking(name, topics.split(","), options)
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ use std::time::Duration;
 use quorate::Client;
 use quorate::Group;
 use quorate::GroupRecord;
+use quorate::PartitionNotices;
 use tokio::runtime::Handle;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -20,6 +21,7 @@ struct Driver {
     /// Dropped before the group, as the variable of a program's loop is.
     records: BTreeMap<String, GroupRecord>,
     group: Group,
+    notices: Option<PartitionNotices>,
     taken: u64,
 }
 
@@ -35,6 +37,7 @@ fn main() -> Result<()> {
     let mut driver = Driver {
         runtime: handle.clone(),
         records: BTreeMap::new(),
+        notices: std::env::var_os("CONFORMANCE_NOTICES").map(|_| group.notices()),
         group,
         taken: 0,
     };
@@ -72,6 +75,7 @@ impl Driver {
     fn execute(&mut self, words: &[&str]) -> Result<String> {
         match *words {
             ["take", wait] => return self.take(milliseconds(wait)?),
+            ["notice", wait] => return self.notice(milliseconds(wait)?),
             ["commit"] => self.runtime.block_on(self.group.commit())?,
             ["extend", id] => {
                 if !self.records.get(id).ok_or("no such record")?.extend() {
@@ -94,6 +98,17 @@ impl Driver {
             _ => return Err(format!("unknown command {words:?}").into()),
         }
         Ok("ok".to_owned())
+    }
+
+    fn notice(&mut self, wait: Duration) -> Result<String> {
+        let notices = self.notices.as_mut().ok_or("notices were not asked for")?;
+        let next = async { tokio::time::timeout(wait, notices.next()).await };
+        let Ok(next) = self.runtime.block_on(next) else {
+            return Ok("none".to_owned());
+        };
+        let notice = next.ok_or("the group has ended")?;
+        let change = format!("{:?}", notice.change).to_lowercase();
+        Ok(format!("{change}\t{}/{}", notice.topic, notice.partition))
     }
 
     fn take(&mut self, wait: Duration) -> Result<String> {

@@ -136,7 +136,7 @@ def main() -> int:
         for scenario in scenarios
         if any(text in str(scenario) for text in arguments.filters or [""])
     ]
-    plays = [(scenario, each.name) for scenario, each in chosen if not each.reasons(scenario)]
+    plays = [(client.adapt(it), client.name) for it, client in chosen if not client.reasons(it)]
     if not plays:
         sys.exit("these clients can play no scenario of this name; see docs/CLIENTS.md")
     failed = play_all(plays * arguments.repeat, arguments)

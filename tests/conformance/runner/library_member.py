@@ -11,9 +11,10 @@ class LibraryMember(Member):
         self, command: Sequence[object], environment: Mapping[str, str], joining: Joining
     ) -> None:
         settings = [f"{name}={value}" for name, value in joining.settings.items()]
+        notices = {"CONFORMANCE_NOTICES": "1"} if joining.notices else {}
         self._process = Process(
             [*command, joining.group, ",".join(joining.topics), *settings],
-            {**joining.cluster.environment, **environment},
+            {**joining.cluster.environment, **environment, **notices},
         )
 
     def _result(self, seconds: float = 0) -> list[str]:
@@ -50,9 +51,9 @@ class LibraryMember(Member):
     def commit(self) -> None:
         self._call("commit")
 
-    def notice(self, seconds: float) -> tuple[str, set[str]] | None:
+    def notice(self, seconds: float) -> tuple[str, str] | None:
         result = self._wait_for("notice", seconds)
-        return None if result is None else (result[0], set(result[1:]))
+        return None if result is None else (result[0], result[1])
 
     def close(self) -> None:
         self._process.write("close")

@@ -20,6 +20,8 @@ class Joining:
     holds: int
     # The broker whose gateway an HTTP client uses.
     broker: int
+    # Whether the program asks for notices of its partitions.
+    notices: bool
 
 
 @dataclass(frozen=True)
@@ -98,6 +100,6 @@ class Member(ABC):
         """Ends the program by an error that it does not handle."""
         raise NotImplementedError("raise")
 
-    def notice(self, seconds: float) -> tuple[str, set[str]] | None:
-        """`assigned`, `revoked` or `lost`, and partitions as `topic/number`."""
+    def notice(self, seconds: float) -> tuple[str, str] | None:
+        """`assigned`, `revoked` or `lost`, and a partition as `topic/number`."""
         raise NotImplementedError("notices")

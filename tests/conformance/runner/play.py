@@ -53,6 +53,7 @@ class Play:
             written.replace("$", prefix)
         )
         self._topic = next(iter(self._topics))
+        self._notices = "notices" in scenario.needs
         self._cluster, self._start = cluster, start
         self._gateway = Gateway(cluster)
         self._members: dict[str, Member] = {}
@@ -163,7 +164,9 @@ class Play:
         given = {**self._settings, **(settings or {})}
         texts = {key: json.dumps(value).strip('"') for key, value in given.items()}
         topics = topics or [self._topic]
-        self._joinings[name] = Joining(self._cluster, self._group, topics, texts, holds, broker)
+        self._joinings[name] = Joining(
+            self._cluster, self._group, topics, texts, holds, broker, self._notices
+        )
         try:
             self._join(name)
         except Ended as error:
@@ -299,10 +302,10 @@ class Play:
             for name in counts:
                 if (notice := self._members[name].notice(POLL_S)) is None:
                     continue
-                (kind, partitions), owned = notice, self._owned[name]
-                if partitions & owned != {"assigned": set(), "revoked": partitions}.get(kind):
+                (change, partition), owned = notice, self._owned[name]
+                if change != ("revoked" if partition in owned else "assigned"):
                     raise Failure(f"{name} owns {owned}, and is told {notice}")
-                owned ^= partitions
+                owned ^= {partition}
 
     # What the cluster must show.
 

@@ -3,7 +3,7 @@
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +17,7 @@ ACTIONS = [*ANSWERS, "commit", "leave", "kill", "raise", "notices", "ends", "sto
 # Settings whose values are a capability each.
 CHOICES = {"order": ORDERS, "commit": ["on_ack", "on_next", "manual"]}
 OTHER_CAPABILITIES = ["nack with delay", "nack with reason", "reject with reason"]
-OTHER_CAPABILITIES += ["hold", "hold several of a partition", "pull"]
+OTHER_CAPABILITIES += ["hold", "hold several of a partition", "pull", "close without an answer"]
 
 Step = dict[str, Any]
 
@@ -52,6 +52,8 @@ class Scenario:
     says: str
     topics: dict[str, Any]
     settings: dict[str, Any]
+    # Settings that make it faster or stricter, and that a client may lack.
+    if_possible: dict[str, Any]
     steps: list[Step]
     brokers: int
     needs: frozenset[str]
@@ -71,6 +73,12 @@ class Client:
     def reasons(self, scenario: Scenario) -> list[str]:
         """Why the client cannot play the scenario; empty if it can."""
         return [*dict.fromkeys(why for what, why in self.lacks.items() if what in scenario.needs)]
+
+    def adapt(self, scenario: Scenario) -> Scenario:
+        """The scenario with those of its optional settings that the client has."""
+        optional = scenario.if_possible.items()
+        more = {name: value for name, value in optional if f"group.{name}" not in self.lacks}
+        return replace(scenario, settings={**more, **scenario.settings})
 
 
 def _flat(steps: list[Step]) -> Iterator[Step]:
@@ -116,17 +124,16 @@ def _in_orders(
     orders: list[str] = ORDERS,
     topics: dict[str, Any] | None = None,
     settings: dict[str, Any] | None = None,
+    if_possible: dict[str, Any] | None = None,
     brokers: int = 1,
     needs: list[str] | None = None,
 ) -> Iterator[Scenario]:
-    steps = list(_flat(steps))
+    steps, topics, if_possible = list(_flat(steps)), topics or {"$jobs": {}}, if_possible or {}
     for order in orders:
         shared = {"order": order, **(settings or {})}
         derived = {need for step in steps for need in _step_needs(step, order)}
         needed = frozenset({*derived, *_settings_need(shared), *(needs or [])})
-        yield Scenario(
-            file, name, order, says, topics or {"$jobs": {}}, shared, steps, brokers, needed
-        )
+        yield Scenario(file, name, order, says, topics, shared, if_possible, steps, brokers, needed)
 
 
 def load_scenarios() -> list[Scenario]:
