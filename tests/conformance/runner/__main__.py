@@ -86,12 +86,15 @@ def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -
         clients = {client for _, client in plays}
         starts = {client: prepare(client, arguments, directory) for client in clients}
         quorate = built(arguments.broker)
-        shared = Cluster(quorate, directory / "shared", 1)
-        stack.callback(shared.stop)
+        # One broker for all would be busy with hundreds of topics and groups, in a debug build.
+        shared = {}
+        for client in clients:
+            shared[client] = Cluster(quorate, directory / client, 1)
+            stack.callback(shared[client].stop)
         cancelled = threading.Event()
 
         def play(number: int, scenario: Scenario, client: str) -> tuple[bool, str]:
-            began, cluster = time.monotonic(), shared
+            began, cluster = time.monotonic(), shared[client]
             try:
                 if scenario.brokers > 1:
                     cluster = Cluster(quorate, directory / str(number), scenario.brokers)
@@ -99,7 +102,7 @@ def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -
             except Failure as failure:
                 return False, f"FAILED {scenario} --client {client}\n    {failure}"
             finally:
-                if cluster is not shared:
+                if cluster is not shared[client]:
                     cluster.stop()
             return True, f"ok {time.monotonic() - began:5.1f} s {scenario} --client {client}"
 
@@ -128,13 +131,12 @@ def main() -> int:
     if arguments.check:
         return 1 if problems else 0
 
-    # Client by client, so that the few scenarios that load the broker do not run all at once.
     chosen = [
         (scenario, client)
-        for client in clients
-        if client.name in (arguments.client or [client.name])
         for scenario in scenarios
         if any(text in str(scenario) for text in arguments.filters or [""])
+        for client in clients
+        if client.name in (arguments.client or [client.name])
     ]
     plays = [(client.adapt(it), client.name) for it, client in chosen if not client.reasons(it)]
     if not plays:
