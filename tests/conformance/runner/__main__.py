@@ -36,7 +36,7 @@ def parse_arguments(clients: list[Client]) -> argparse.Namespace:
     add("--broker", type=Path, default=debug / "quorate", help="the program `quorate`")
     add("--library", type=Path, default=debug / "libquorate.so", help="for C and Python")
     add("--rust-driver", type=Path, default=debug / "examples/conformance-driver")
-    add("--jobs", type=int, default=32, help="scenarios at a time; they mostly wait")
+    add("--jobs", type=int, default=6, help="scenarios of each client at a time")
     add("--repeat", type=int, default=1, help="play each so often, to find rare failures")
     add("--verbose", action="store_true", help="also print each scenario that passes")
     add("--check", action="store_true", help="only check the coverage and docs/CLIENTS.md")
@@ -94,6 +94,8 @@ def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -
         cancelled = threading.Event()
 
         def play(number: int, scenario: Scenario, client: str) -> tuple[bool, str]:
+            if cancelled.is_set():
+                return False, ""
             began, cluster = time.monotonic(), shared[client]
             try:
                 if scenario.brokers > 1:
@@ -106,11 +108,13 @@ def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -
                     cluster.stop()
             return True, f"ok {time.monotonic() - began:5.1f} s {scenario} --client {client}"
 
-        threads = ThreadPoolExecutor(arguments.jobs)
-        stack.callback(threads.shutdown, cancel_futures=True)
+        threads = {client: ThreadPoolExecutor(arguments.jobs) for client in clients}
+        for pool in threads.values():
+            stack.callback(pool.shutdown)
         stack.callback(cancelled.set)
+        running = [threads[it[1]].submit(play, number, *it) for number, it in enumerate(plays)]
         failed = 0
-        for each in as_completed(threads.submit(play, n, *it) for n, it in enumerate(plays)):
+        for each in as_completed(running):
             passed, line = each.result()
             failed += not passed
             if arguments.verbose or not passed:

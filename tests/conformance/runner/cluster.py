@@ -31,6 +31,8 @@ class Cluster:
             name: value for name, value in inherited if not name.startswith("QUORATE_")
         }
         self.environment["XDG_CONFIG_HOME"] = str(directory / "config")
+        for limit in ("CONNECT", "REQUEST"):
+            self.environment[f"QUORATE_CLIENT__{limit}_TIMEOUT_MS"] = str(int(DEADLINE_S * 1000))
         command = [quorate, "dev", "--json", "--base-port", 0, "--respawn", 0, "--nodes", brokers]
         # As in production, publishing creates no topic.
         command += ["--set", "limits.auto_create_partitions=0"]
