@@ -244,27 +244,32 @@ class Play:
     ) -> None:
         name, missing = self._newest, set(expand(done))
         counts: Counter[str] = Counter()
-
-        def state() -> str:
-            return f"not done: {_brief(sorted(missing))}, deliveries: {dict(counts)}"
-
-        for left in _remaining(2 * DEADLINE_S, state):
-            if not missing and (until or {}).items() <= self._totals().items():
-                return
+        # The time begins anew with each record that is new to the member.
+        seen: set[str] = set()
+        deadline = time.monotonic() + DEADLINE_S
+        while missing or not (until or {}).items() <= self._totals().items():
+            state = f"not done: {_brief(sorted(missing))}; deliveries: {dict(counts)}"
+            if time.monotonic() > deadline:
+                raise Failure(f"no new record for {DEADLINE_S:.0f} s; {state}")
             member = self._members[name]
-            delivery = self._take(member, min(left, DEADLINE_S if missing else 1))
+            delivery = self._take(member, DEADLINE_S if missing else 1)
             if delivery is None:
                 continue
+            if delivery.value not in seen:
+                seen.add(delivery.value)
+                deadline = time.monotonic() + DEADLINE_S
             pattern = next(each for each in actions if fnmatchcase(delivery.value, each))
             counts[pattern] += 1
             if counts[pattern] > (deliveries_max or {}).get(pattern, counts[pattern]):
-                raise Failure(f"got {delivery}, which is one too many; {state()}")
+                raise Failure(f"got {delivery}, which is one too many; {state}")
             if actions[pattern] in ANSWERS:
                 self._answer(member, delivery, Answer(actions[pattern]))
                 missing.discard(delivery.value)
             else:
                 self._step({actions[pattern]: name})
                 self._join(name)
+                seen.clear()
+                deadline = time.monotonic() + DEADLINE_S
 
     def do_commit(self, name: str) -> None:
         self._members[name].commit()

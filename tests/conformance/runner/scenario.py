@@ -16,8 +16,16 @@ ANSWERS = ["ack", "ack_wait", "nack", "reject", "extend", "drop"]
 ACTIONS = [*ANSWERS, "commit", "leave", "kill", "raise", "notices", "ends", "stop_broker"]
 # Settings whose values are a capability each.
 CHOICES = {"order": ORDERS, "commit": ["on_ack", "on_next", "manual"]}
-OTHER_CAPABILITIES = ["nack with delay", "nack with reason", "reject with reason"]
-OTHER_CAPABILITIES += ["hold", "hold several of a partition", "pull", "close without an answer"]
+OTHER_CAPABILITIES = [
+    "nack with delay",
+    "nack with reason",
+    "reject with reason",
+    "hold",
+    "hold several of a partition",
+    "pull",
+    "close without an answer",
+    "first crash counts",
+]
 
 Step = dict[str, Any]
 
