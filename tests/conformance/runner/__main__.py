@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -26,6 +27,9 @@ from runner.scenario import ROOT, SUITE, Client, Scenario, gaps, load_clients, l
 
 Start = Callable[[Joining], Member]
 
+MEMORY = Path("/dev/shm")
+BUILD = "cargo build --workspace --lib --bin quorate --example conformance-driver"
+
 
 def parse_arguments(clients: list[Client]) -> argparse.Namespace:
     debug = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug"
@@ -45,7 +49,7 @@ def parse_arguments(clients: list[Client]) -> argparse.Namespace:
 
 def built(path: Path) -> Path:
     if not path.is_file():
-        sys.exit(f"{path} does not exist; run cargo build --workspace --lib --bins --examples")
+        sys.exit(f"{path} does not exist; run {BUILD}")
     return path.resolve()
 
 
@@ -79,17 +83,24 @@ def prepare(client: str, arguments: argparse.Namespace, directory: Path) -> Star
             return {"http": TakeMember, "websocket": SocketMember}[client]
 
 
+def place_for_data() -> Path | None:
+    """Memory, if there is enough: no scenario depends on a flush, and a busy disk delays all."""
+    return MEMORY if MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 4 << 30 else None
+
+
 def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -> int:
     """Returns how many have failed."""
     with ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="conformance-")))
+        temporary = partial(tempfile.TemporaryDirectory, prefix="conformance-")
+        directory = Path(stack.enter_context(temporary()))
+        data = Path(stack.enter_context(temporary(dir=place_for_data())))
         clients = {client for _, client in plays}
         starts = {client: prepare(client, arguments, directory) for client in clients}
         quorate = built(arguments.broker)
         # One broker for all would be busy with hundreds of topics and groups, in a debug build.
         shared = {}
         for client in clients:
-            shared[client] = Cluster(quorate, directory / client, 1)
+            shared[client] = Cluster(quorate, data / client, 1)
             stack.callback(shared[client].stop)
         cancelled = threading.Event()
 
@@ -99,7 +110,7 @@ def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -
             began, cluster = time.monotonic(), shared[client]
             try:
                 if scenario.brokers > 1:
-                    cluster = Cluster(quorate, directory / str(number), scenario.brokers)
+                    cluster = Cluster(quorate, data / str(number), scenario.brokers)
                 Play(scenario, cluster, starts[client], f"p{number}-").run(cancelled.is_set)
             except Failure as failure:
                 return False, f"FAILED {scenario} --client {client}\n    {failure}"
