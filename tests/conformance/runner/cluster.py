@@ -75,14 +75,15 @@ class Gateway:
         return json.loads(answer)
 
     def insist(self, method: str, path: str, body: object = None) -> Any:
-        """For requests that may be repeated: on a busy machine, the gateway's deadline passes."""
+        """Repeats a request while a new partition has no leader, or the broker is too busy."""
         deadline = time.monotonic() + DEADLINE_S
         while True:
             try:
                 return self.call(method, path, body)
             except Refused as refused:
-                if refused.status != 504 or time.monotonic() > deadline:
+                if refused.status not in (503, 504) or time.monotonic() > deadline:
                     raise
+                time.sleep(0.2)
 
     def describe(self, group: str) -> Any:
         """As `quorate group describe --json`; None if there is no such group."""
