@@ -1,0 +1,135 @@
+"""One member of a consumer group, controlled through standard input; ../README.md has the commands.
+
+The first argument chooses the interface: `asyncio` or `blocking`.
+"""
+
+import asyncio
+import itertools
+import os
+import sys
+from typing import Any, Generic, TypeVar
+
+import quorate
+import quorate.blocking
+
+Record = TypeVar("Record", bound=quorate.GroupRecord)
+
+notices: list[str] = []
+
+
+class Records(Generic[Record]):
+    """The records without an answer, and the commands that both interfaces have in common."""
+
+    def __init__(self) -> None:
+        self.held: dict[str, Record] = {}
+        self._ids = map(str, itertools.count())
+
+    def add(self, record: Record | None) -> str:
+        if record is None:
+            raise RuntimeError("the group has ended")
+        id = next(self._ids)
+        self.held[id] = record
+        fields = ["record", id, record.topic, record.partition, record.offset, record.attempt]
+        fields += [(record.key or b"").decode(), record.text()]
+        fields += [f"{name}={(value or b'').decode()}" for name, value in record.headers]
+        return "\t".join(map(str, fields))
+
+    def execute(self, words: list[str]) -> str:
+        match words:
+            case ["ack", id, _, _]:
+                taken = self.held.pop(id).ack()
+            case ["nack", id, delay, reason]:
+                seconds = int(delay) / 1000 if delay else None
+                taken = self.held.pop(id).nack(seconds, why=reason or None)
+            case ["reject", id, _, reason]:
+                taken = self.held.pop(id).reject(reason)
+            case ["drop", id, _, _]:
+                del self.held[id]
+                taken = True
+            case ["extend", id]:
+                taken = self.held[id].extend()
+            case ["raise"]:
+                raise RuntimeError("the handler has failed")
+            case _:
+                raise ValueError(f"unknown command {words}")
+        return "ok" if taken else "lost"
+
+
+def reply(line: str) -> None:
+    print(line, flush=True)
+
+
+def command() -> list[str]:
+    return (sys.stdin.readline().rstrip("\n") or "close").split("\t")
+
+
+def note(notice: quorate.PartitionNotice) -> None:
+    notices.append(f"{notice.change}\t{notice.topic}/{notice.partition}")
+
+
+def after_timeout(command: str) -> str:
+    """The callbacks for notices run while the program waits for a record."""
+    return notices.pop(0) if command == "notice" and notices else "none"
+
+
+async def with_asyncio(name: str, topics: list[str], options: dict[str, Any]) -> None:
+    records = Records[quorate.GroupRecord]()
+    async with quorate.Client() as client, client.group(name, topics, **options) as group:
+        reply("ok")
+        while (words := await asyncio.to_thread(command)) != ["close"]:
+            match words:
+                case ["take" | "notice", wait]:
+                    try:
+                        reply(records.add(await group.next(timeout=int(wait) / 1000)))
+                    except TimeoutError:
+                        reply(after_timeout(words[0]))
+                case ["ack_wait", id, _, _]:
+                    await records.held.pop(id).ack_wait()
+                    reply("ok")
+                case ["commit"]:
+                    await group.commit()
+                    reply("ok")
+                case ["leave"]:
+                    await group.leave()
+                    break
+                case _:
+                    reply(records.execute(words))
+
+
+def with_blocking(name: str, topics: list[str], options: dict[str, Any]) -> None:
+    records = Records[quorate.blocking.GroupRecord]()
+    with quorate.blocking.Client() as client, client.group(name, topics, **options) as group:
+        reply("ok")
+        while (words := command()) != ["close"]:
+            match words:
+                case ["take" | "notice", wait]:
+                    try:
+                        reply(records.add(group.next(timeout=int(wait) / 1000)))
+                    except TimeoutError:
+                        reply(after_timeout(words[0]))
+                case ["ack_wait", id, _, _]:
+                    records.held.pop(id).ack_wait()
+                    reply("ok")
+                case ["commit"]:
+                    group.commit()
+                    reply("ok")
+                case ["leave"]:
+                    group.leave()
+                    break
+                case _:
+                    reply(records.execute(words))
+
+
+def main() -> None:
+    interface, name, topics, *pairs = sys.argv[1:]
+    options: dict[str, Any] = dict(pair.split("=", 1) for pair in pairs)
+    if "CONFORMANCE_NOTICES" in os.environ:
+        options |= {"on_assigned": note, "on_revoked": note}
+    if interface == "asyncio":
+        asyncio.run(with_asyncio(name, topics.split(","), options))
+    else:
+        with_blocking(name, topics.split(","), options)
+
+
+if __name__ == "__main__":
+    main()
