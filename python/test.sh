@@ -64,6 +64,10 @@ check() {
   "$work/lint/bin/ruff" check --no-cache .
   "$work/lint/bin/ruff" format --no-cache --check .
   "$work/lint/bin/mypy" --cache-dir /dev/null --python-executable "$python"
+  cd "$here/../tests/conformance"
+  "$work/lint/bin/ruff" check --no-cache .
+  "$work/lint/bin/ruff" format --no-cache --check .
+  "$work/lint/bin/mypy" --cache-dir /dev/null
 }
 install venv -r "$here/requirements-test.txt"
 start check check

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use crate::bounded::Bounded;
 use crate::bounded::Text;
+use crate::ids::Generation;
 use crate::ids::MemberId;
 use crate::ids::Offset;
 use crate::ids::PartitionId;
@@ -91,6 +92,8 @@ pub struct LeasesAnswered {
     pub topic: Text<128>,
     /// The dead-letter topic of the group.
     pub dead_letter: Text<128>,
+    /// The generation of the partition, which each reset of a work queue increases. Part of the ids of dead letters.
+    pub generation: Generation,
     /// Failed records for which nothing was changed: the caller publishes their dead letters, and then answers again.
     pub to_copy: Bounded<Offset, 128>,
 }

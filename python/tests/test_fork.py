@@ -6,6 +6,7 @@ import asyncio
 import gc
 import http.client
 import multiprocessing
+import os
 import signal
 import socket
 import subprocess
@@ -156,3 +157,29 @@ def test_workers_of_gunicorn_connect_after_preload(topic: str, tmp_path: Path) -
     assert server.returncode == 0
     with blocking.Client() as client:
         assert len({record.text() for record in client.read(topic).records}) == 4
+
+
+@pytest.mark.parametrize("face", ["blocking", "asyncio"])
+def test_child_that_exits_in_a_handler_leaves_run_alone(topic: str, face: str) -> None:
+    statuses = []
+
+    def handle(_record: object) -> None:
+        child = os.fork()
+        if child == 0:
+            sys.exit(3)
+        statuses.append(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+
+    async def run() -> None:
+        async with quorate.Client() as client, client.group(topic, [topic]) as group:
+            await group.run(lambda record: (handle(record), group.stop()))
+
+    with blocking.Client() as client:
+        client.admin.create_topic(topic)
+        client.publish(topic, "job")
+        if face == "asyncio":
+            asyncio.run(run())
+        else:
+            with client.group(topic, [topic]) as group:
+                group.run(lambda record: (handle(record), group.stop()))
+        assert statuses == [3]
+        assert client.admin.describe_group(topic)["partitions"][0]["lag"] == 0

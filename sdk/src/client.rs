@@ -256,7 +256,7 @@ impl Client {
             .handle
             .core
             .executor
-            .timeout(timeout, unanswered.wait())
+            .timeout(timeout, unanswered.wait(&self.handle.core.executor))
             .await
             .is_ok();
         core.end().await;

@@ -38,7 +38,7 @@ impl Drop for ClientHandle {
         }
         let unanswered = Unanswered::close(&self.producers);
         self.core.executor.spawn(async move {
-            unanswered.wait().await;
+            unanswered.wait(&core.executor).await;
             core.end().await;
         });
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 use quorate_protocol::RangeSet;
 
@@ -15,8 +16,8 @@ struct RetryState {
     attempts: u32,
     /// When the record may be lent again, if it waits.
     due: Option<Duration>,
-    /// The time of the lease, if a program with a receipt has the record for the last of these attempts.
-    lease: Option<Duration>,
+    /// The member in the receipt and the time of the lease, if a program with a receipt has the record for the last of these attempts.
+    lease: Option<Box<(MemberId, Duration)>>,
 }
 
 /// The failed records of one partition.
@@ -53,19 +54,23 @@ impl FailedAttempts {
         offset: Offset,
         attempt: u32,
         due: Duration,
-        time: Duration,
+        lease: (MemberId, Duration),
     ) {
         self.add(offset, attempt, Some(due));
-        self.records.entry(offset).or_default().lease = Some(time);
+        self.records.entry(offset).or_default().lease = Some(Box::new(lease));
     }
 
-    /// The time of a record's lease for this attempt, and whether the record waits for its end.
-    pub(super) fn lease(&self, offset: Offset, attempt: u32) -> Option<(Duration, bool)> {
+    /// The member and the time of a record's lease for this attempt, and whether the record waits for its end.
+    pub(super) fn lease(
+        &self,
+        offset: Offset,
+        attempt: u32,
+    ) -> Option<((MemberId, Duration), bool)> {
         let record = self
             .records
             .get(&offset)
             .filter(|record| record.attempts == attempt)?;
-        Some((record.lease?, record.due.is_some()))
+        Some((**record.lease.as_ref()?, record.due.is_some()))
     }
 
     /// The records that programs with receipts have.

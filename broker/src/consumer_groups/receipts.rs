@@ -18,6 +18,7 @@ use crate::consumer_groups::events::ReceiptAnswers;
 use crate::consumer_groups::events::UnusedAnswers;
 use crate::consumer_groups::service::ConsumerGroups;
 use crate::consumer_groups::service::GroupError;
+use crate::partition::cursors::GroupCursor;
 
 /// The longest lease.
 const HOLD_MAX: Duration = Duration::from_secs(7 * 86_400);
@@ -68,6 +69,18 @@ impl ConsumerGroups {
         let group = self.group(wanted.answers.group.as_str())?;
         let dead_letter = group.settings.dead_letter.as_str();
         let has_leases = self.shared.parts.metadata.feature_level() >= 3;
+        let partition = self
+            .shared
+            .parts
+            .partitions
+            .get(wanted.answers.topic, wanted.answers.partition);
+        let generation = partition.and_then(|partition| {
+            partition
+                .cursors()
+                .read()
+                .get(group.id)
+                .map(GroupCursor::generation)
+        });
         let wanted = ReceiptAnswers {
             answers: wanted.answers,
             held: wanted.held.iter().copied().filter(|_| has_leases).collect(),
@@ -83,6 +96,7 @@ impl ConsumerGroups {
             settled: settled(unused.as_ref()),
             topic: Text::clipped(topic),
             dead_letter: Text::clipped(dead_letter),
+            generation: generation.unwrap_or_default(),
             to_copy: Bounded::clipped(unused.unwrap_or_default().to_copy),
         })
     }

@@ -327,3 +327,57 @@ async fn job_that_waits_for_its_key_holds_back_no_other_key() {
         within(group.close()).await;
     }
 }
+
+#[tokio::test]
+async fn members_that_create_a_group_together_all_get_jobs() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 12).await;
+    for round in 0..20 {
+        let name = format!("group-{round}");
+        let work = || async {
+            let joining = client
+                .group(&name)
+                .topics(["jobs"])
+                .set("group.order", "none");
+            let mut group = within(joining.in_flight_max(1)).await.unwrap();
+            for _ in 0..2 {
+                next(&mut group).await.ack();
+            }
+            (next(&mut group).await, group)
+        };
+        drop(tokio::join!(work(), work(), work()));
+    }
+}
+
+#[tokio::test]
+async fn job_that_fails_again_after_a_reset_gets_another_letter() {
+    let site = Site::new();
+    let (_broker, client) = start(&site, 1).await;
+    within(client.admin().create_topic("failed")).await.unwrap();
+    for letters in 1..=3 {
+        let mut group = within(member(&client, "none").set("group.dead_letter", "failed"))
+            .await
+            .unwrap();
+        let job = next(&mut group).await;
+        match letters {
+            3 => drop(
+                within(
+                    client
+                        .settle("none")
+                        .reject(job.into_receipt().unwrap(), "no"),
+                )
+                .await
+                .unwrap(),
+            ),
+            _ => job.reject("no"),
+        }
+        within(group.close()).await;
+        assert_eq!(
+            within(client.read("failed")).await.unwrap().records.len(),
+            letters
+        );
+        within(client.admin().reset_group("none", quorate::Start::Earliest))
+            .await
+            .unwrap();
+    }
+}

@@ -215,4 +215,22 @@ async fn mistaken_names_are_reported() {
         .post("/v1/groups/other/settle", done.to_string())
         .await;
     assert_eq!(refused.status, 400, "{refused:?}");
+    // This group has the same record in the same attempt.
+    let own = admin
+        .post(
+            "/v1/groups/third/take",
+            r#"{"topics":["jobs"],"wait_ms":30000}"#,
+        )
+        .await
+        .json();
+    let crossed = admin
+        .post("/v1/groups/third/settle", done.to_string())
+        .await;
+    assert_eq!(crossed.json()["lost"], done["ack"]);
+    let own = &own["records"][0]["receipt"];
+    let both = json!({"ack":[own],"reject":[{"receipt":own}]}).to_string();
+    assert_eq!(
+        admin.post("/v1/groups/third/settle", both).await.status,
+        400
+    );
 }

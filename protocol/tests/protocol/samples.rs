@@ -320,7 +320,7 @@ structs! {
     Announce { request record }
     Demand { records untried standby }
     AnswerLeases { answers held hold_ms park }
-    LeasesAnswered { settled topic dead_letter to_copy }
+    LeasesAnswered { settled topic dead_letter generation to_copy }
     PeerHello { min_version max_version features kinds cluster broker storage incarnation starts
         expects purpose feature_level_min feature_level_max now }
     PeerHelloAck { version features kinds broker storage incarnation feature_level_min

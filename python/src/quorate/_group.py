@@ -233,7 +233,8 @@ class Group(Opened):
 
         async def handle(record: GroupRecord) -> None:
             try:
-                result = await _handlers.awaited(handler(record))
+                with _handlers.ForkBoundary():
+                    result = await _handlers.awaited(handler(record))
             except asyncio.CancelledError as error:
                 # If all tasks were cancelled at once, that of `run` has its turn now.
                 await asyncio.sleep(0)

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import inspect
 import logging
+import os
+import sys
+import traceback
+from contextlib import AbstractContextManager, suppress
 
 from quorate import _arguments
 from quorate._group_record import GroupRecord
@@ -49,6 +53,24 @@ def _coroutine(what: str) -> TypeError:
 async def awaited(result: object) -> object:
     """The result of a function that may be a coroutine function."""
     return await result if inspect.isawaitable(result) else result
+
+
+class ForkBoundary(AbstractContextManager[None]):
+    """Ends a forked child that leaves a handler, which would go on in its parent's event loop."""
+
+    def __enter__(self) -> None:
+        self._process = os.getpid()
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if os.getpid() == self._process:
+            return
+        status = error.code if isinstance(error, SystemExit) else error
+        if isinstance(status, BaseException):
+            traceback.print_exception(type(status), status, status.__traceback__)
+        for stream in (sys.stdout, sys.stderr):
+            with suppress(AttributeError, OSError, ValueError):
+                stream.flush()
+        os._exit(status if isinstance(status, int) else int(status is not None))
 
 
 def succeed(record: GroupRecord, result: object) -> None:

@@ -483,7 +483,8 @@ class Group(_Opened):
         def handle(record: GroupRecord) -> None:
             record._portal = self._portal
             try:
-                returned = handler(record)
+                with _handlers.ForkBoundary():
+                    returned = handler(record)
             except BaseException as error:
                 _handlers.fail(record, error)
                 if not isinstance(error, (Exception, asyncio.CancelledError)):

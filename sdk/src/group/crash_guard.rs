@@ -18,7 +18,7 @@ use crate::group::progress::Suspicion;
 /// The first records of a member, which are announced. A program that crashes again and again gets no further.
 const FIRST_RECORDS: u32 = 16;
 /// How long a delivery waits for a broker to confirm an announcement, and an announced record for the program.
-const CONFIRM_TIME_MAX: Duration = Duration::from_secs(1);
+const CONFIRM_TIME_MAX: Duration = Duration::from_secs(3);
 /// After so long without waiting for suspects, the time spent on them is forgotten.
 const SPENT_MEMORY: Duration = Duration::from_secs(60);
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorate_protocol::DELIVER_AT_HEADER;
 use quorate_protocol::EXPIRES_HEADER;
+use quorate_protocol::Generation;
 use quorate_protocol::MessageId;
 use quorate_protocol::TopicId;
 
@@ -54,6 +55,8 @@ pub(super) struct FailedDelivery<'a> {
     pub(super) group: &'a str,
     pub(super) record: &'a Record,
     pub(super) topic_id: TopicId,
+    /// Of a work queue, where it counts the resets: a record that fails again after one gets another letter.
+    pub(super) generation: Generation,
     pub(super) attempts: u32,
     pub(super) reason: &'a str,
 }
@@ -67,7 +70,10 @@ impl FailedDelivery<'_> {
             offset,
             ..
         } = self.record;
-        let place = format!("{}\n{}\n{partition}\n{offset}", self.group, self.topic_id);
+        let mut place = format!("{}\n{}\n{partition}\n{offset}", self.group, self.topic_id);
+        if self.generation != Generation::default() {
+            place = format!("{place}\n{}", self.generation.get());
+        }
         let message = copy(self.record);
         let values = [
             format!("{topic}/{partition}@{offset}"),

@@ -13,6 +13,7 @@ use quorate_protocol::Bounded;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::FailedLoan;
+use quorate_protocol::Generation;
 use quorate_protocol::LeasesAnswered;
 use quorate_protocol::LoansSettled;
 use quorate_protocol::Offset;
@@ -134,6 +135,7 @@ impl SettleRecords {
 
     async fn settle(self) -> Result<SettledRecords> {
         let group = group_name(&self.group)?;
+        refuse_contradictions(&self.answers)?;
         let total = self.answers.len();
         let mut parts: BTreeMap<_, Answers> = BTreeMap::new();
         for (receipt, answer) in self.answers {
@@ -155,6 +157,29 @@ impl SettleRecords {
         let settled = u64::try_from(total.saturating_sub(lost.len())).unwrap_or(u64::MAX);
         Ok(SettledRecords { settled, lost })
     }
+}
+
+/// A record cannot be both done and failed, or both retried and rejected.
+fn refuse_contradictions(answers: &Answers) -> Result<()> {
+    let mut verdicts = BTreeMap::new();
+    for (receipt, answer) in answers {
+        let verdict = match answer {
+            LoanAnswer::Done => "ack",
+            LoanAnswer::Failed { reject: true, .. } => "reject",
+            LoanAnswer::Failed { .. } => "nack",
+            LoanAnswer::Extend | LoanAnswer::Hold(_) => continue,
+        };
+        if let Some(other) = verdicts
+            .insert(receipt.to_string(), verdict)
+            .filter(|other| *other != verdict)
+        {
+            let message = format!(
+                "the receipt {receipt} has both `{other}` and `{verdict}`: give one answer for each record"
+            );
+            return Err(Error::invalid(message));
+        }
+    }
+    Ok(())
 }
 
 /// Runs futures a few at a time, and returns their results in order.
@@ -224,6 +249,7 @@ async fn copy(
             group,
             record: &record,
             topic_id: receipt.topic,
+            generation: reply.generation,
             attempts: receipt.record.attempt,
             reason: &reason,
         };
@@ -348,6 +374,7 @@ async fn ask_broker(
                 settled,
                 topic: Text::default(),
                 dead_letter: Text::default(),
+                generation: Generation::default(),
                 to_copy: Bounded::empty(),
             })
         }

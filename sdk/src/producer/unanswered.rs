@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::runtime::Handle;
 
 use crate::producer::lane::AnswerCounts;
 use crate::producer::lane::Lane;
 use crate::producer::registry::ProducerRegistry;
 use crate::stats::CloseReport;
+use crate::timers::Timers;
 
 /// How long to wait until brokers have received messages of level `none`, which they do not answer.
 const RECEIVED_WITHIN: Duration = Duration::from_secs(1);
@@ -38,7 +39,7 @@ impl Unanswered {
     }
 
     /// Waits until each message is answered or its delivery timeout has passed. Cancel-safe.
-    pub(crate) async fn wait(&self) {
+    pub(crate) async fn wait(&self, executor: &Handle) {
         for (lane, _) in &self.lanes {
             // The report counts the failures.
             let _counted = lane.flush().await.is_err();
@@ -49,7 +50,7 @@ impl Unanswered {
             }
         };
         // Level `none` promises nothing: closing does not wait longer for a broker that is gone.
-        let _received = timeout(RECEIVED_WITHIN, receiving).await.is_ok();
+        let _received = executor.timeout(RECEIVED_WITHIN, receiving).await.is_ok();
     }
 
     /// What became of the messages since the producers were closed.

@@ -42,6 +42,14 @@ impl WorkQueue {
         if let Some(holder) = holder
             && let Some(told) = self.members.assign(id, key)
         {
+            // The member's claim counts its records again.
+            if holder.answered
+                && let Some(worker) = holder
+                    .told
+                    .and_then(|before| self.workers.get_mut(&before.stream))
+            {
+                worker.give_back(holder.held.len());
+            }
             holder.told = Some(told);
             holder.answered = false;
             self.actions.push(Action::Assign {

@@ -24,14 +24,16 @@ impl QueuePartition {
     ) {
         for (offset, failure) in cursor.failed() {
             let due = now + failure.delay.left(wall_start + now);
-            let is_leased = cursor.is_leased(offset);
-            if is_leased || due > now {
+            let lessee = cursor.lessee(offset);
+            if lessee.is_some() || due > now {
                 self.free.remove(offset, offset.next());
             }
             let time = Duration::from_millis(failure.delay.delay_ms);
-            match is_leased {
-                true => self.failed.add_lease(offset, failure.attempts, due, time),
-                false => {
+            match lessee {
+                Some(id) => self
+                    .failed
+                    .add_lease(offset, failure.attempts, due, (id, time)),
+                None => {
                     self.failed
                         .add(offset, failure.attempts, Some(due).filter(|due| *due > now))
                 }
@@ -155,8 +157,8 @@ impl QueuePartition {
         id: MemberId,
         record: &LentRecord,
     ) -> Option<Duration> {
-        let (time, waits) = self.failed.lease(record.offset, record.attempt)?;
-        (waits || self.holds(id, record.offset)).then_some(time)
+        let ((lessee, time), waits) = self.failed.lease(record.offset, record.attempt)?;
+        (lessee == id && (waits || self.holds(id, record.offset))).then_some(time)
     }
 
     /// Begins or extends a lease. Returns 1 if the member had the record.
@@ -170,8 +172,10 @@ impl QueuePartition {
         let LentRecord { offset, attempt } = record;
         let length = Duration::from_millis(time.delay_ms);
         self.drop_records(offset, offset.next());
-        self.failed.add_lease(offset, attempt, now + length, length);
+        self.failed
+            .add_lease(offset, attempt, now + length, (id, length));
         self.changes.push(CursorChange::Lease {
+            member: id,
             offset,
             attempt,
             time,

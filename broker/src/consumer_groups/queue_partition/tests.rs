@@ -264,6 +264,7 @@ fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
     for (attempts_max, again) in [(2, vec![0]), (1, vec![])] {
         let mut partition = lead(&mut log.clone(), hold / 2);
         assert_eq!(partition.lease_of(MEMBER, &record), Some(hold));
+        assert_eq!(partition.lease_of(MemberId::new(8), &record), None);
         assert_eq!(
             (partition.counts().running, partition.counts().delayed),
             (1, 0)

@@ -100,6 +100,8 @@ pub(crate) enum CursorChange {
     /// A program with a receipt has a record. The attempt counts as failed unless it answers before the time is over. From feature
     /// level 3 on.
     Lease {
+        /// The member in the receipt.
+        member: MemberId,
         offset: Offset,
         attempt: u32,
         time: RetryDelay,
@@ -216,10 +218,12 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
             writer.text(reason);
         }
         CursorChange::Lease {
+            member,
             offset,
             attempt,
             time,
         } => {
+            writer.u128(member.get());
             writer.varint(offset.get());
             writer.varint(u64::from(*attempt));
             time.encode(writer);
@@ -297,6 +301,7 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
                 .to_owned(),
         },
         LEASE => CursorChange::Lease {
+            member: MemberId::new(reader.u128()?),
             offset: Offset::new(reader.varint()?),
             attempt: reader.varint_u32()?,
             time: RetryDelay::decode(reader)?,

@@ -133,9 +133,9 @@ impl GroupCursor {
         self.details.reasons.get(&offset)
     }
 
-    /// Whether a program with a receipt has a record of [`Self::failed`], and may answer until its delay is over.
-    pub(crate) fn is_leased(&self, offset: Offset) -> bool {
-        self.details.leases.contains(&offset)
+    /// The member in the receipt, if a program has a record of [`Self::failed`] and may answer until its delay is over.
+    pub(crate) fn lessee(&self, offset: Offset) -> Option<MemberId> {
+        self.details.leases.get(&offset).copied()
     }
 
     /// The blocks whose open records are all delayed, with the earliest time of each.
@@ -182,7 +182,7 @@ impl GroupCursor {
                 aside: false,
                 delay,
                 ..
-            } => self.fail(offset, FailedAttempts { attempts, delay }, false),
+            } => self.fail(offset, FailedAttempts { attempts, delay }, None),
             CursorChange::Fail { offset, .. } => self.park(offset),
             CursorChange::Park {
                 offset,
@@ -193,10 +193,11 @@ impl GroupCursor {
                 self.details.park(offset, ParkReason { attempts, reason });
             }
             CursorChange::Lease {
+                member,
                 offset,
                 attempt: attempts,
                 time: delay,
-            } => self.fail(offset, FailedAttempts { attempts, delay }, true),
+            } => self.fail(offset, FailedAttempts { attempts, delay }, Some(member)),
             CursorChange::Defer { block, due_us } => self.details.defer(block, due_us),
             CursorChange::Hold { member, session_ms } => self.hold(member, session_ms),
             CursorChange::Reopen => self.reopen(),
@@ -253,7 +254,7 @@ impl GroupCursor {
         }
     }
 
-    fn fail(&mut self, offset: Offset, failure: FailedAttempts, is_lease: bool) {
+    fn fail(&mut self, offset: Offset, failure: FailedAttempts, lessee: Option<MemberId>) {
         // An answer that comes late must not open a record again.
         if offset < self.reach && !self.open.contains(offset) {
             return;
@@ -262,9 +263,9 @@ impl GroupCursor {
             let known = self.failed.entry(offset).or_default();
             known.attempts = failure.attempts.max(known.attempts);
             known.delay = failure.delay;
-            match is_lease {
-                true => self.details.leases.insert(offset),
-                false => self.details.leases.remove(&offset),
+            match lessee {
+                Some(member) => self.details.leases.insert(offset, member),
+                None => self.details.leases.remove(&offset),
             };
         }
     }

@@ -2,8 +2,8 @@
 //! delayed records are due.
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 
+use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 
 use crate::partition::codec::CodecError;
@@ -29,8 +29,8 @@ pub(crate) struct ParkReason {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CursorDetails {
     pub(super) reasons: BTreeMap<Offset, ParkReason>,
-    /// A subset of the cursor's failed records.
-    pub(super) leases: BTreeSet<Offset>,
+    /// A subset of the cursor's failed records, each with the member in its receipt.
+    pub(super) leases: BTreeMap<Offset, MemberId>,
     /// Unix times in microseconds, by the number of the block.
     pub(super) deferred: BTreeMap<u64, u64>,
 }
@@ -55,7 +55,9 @@ impl CursorDetails {
             self.reasons
                 .extract_if(start..end, |_, _| true)
                 .for_each(drop);
-            self.leases.extract_if(start..end, |_| true).for_each(drop);
+            self.leases
+                .extract_if(start..end, |_, _| true)
+                .for_each(drop);
         }
     }
 
@@ -73,8 +75,9 @@ impl CursorDetails {
             writer.text(reason);
         }
         writer.count(self.leases.len());
-        for offset in &self.leases {
+        for (offset, member) in &self.leases {
             writer.varint(offset.get());
+            writer.u128(member.get());
         }
         writer.count(self.deferred.len());
         for (block, due_us) in &self.deferred {
@@ -95,7 +98,9 @@ impl CursorDetails {
                 .insert(offset, ParkReason { attempts, reason });
         }
         for _ in 0..reader.count("leases", leases_max)? {
-            details.leases.insert(Offset::new(reader.varint()?));
+            details
+                .leases
+                .insert(Offset::new(reader.varint()?), MemberId::new(reader.u128()?));
         }
         for _ in 0..reader.count("blocks of delayed records", DEFERRED_MAX)? {
             details.deferred.insert(reader.varint()?, reader.varint()?);

@@ -190,6 +190,7 @@ mod tests {
                 reason: "it failed".to_owned(),
             }),
             (offset(), 1_u32..20).prop_map(|(offset, attempt)| CursorChange::Lease {
+                member: MemberId::new(7),
                 offset,
                 attempt,
                 time: RetryDelay::default(),
@@ -354,6 +355,7 @@ mod tests {
                 reason: "no".to_owned(),
             },
             CursorChange::Lease {
+                member: MemberId::new(7),
                 offset: at(3),
                 attempt: 4,
                 time,
@@ -376,13 +378,13 @@ mod tests {
         let (record, cursors) = stored(3);
         assert_eq!(
             record,
-            b"\x01\x04\x01\x01\0\x09\x01\x01\x02\x02no\x0a\x01\x03\x04\x05\x06\x0b\x01\x07\x08"
+            b"\x01\x04\x01\x01\0\x09\x01\x01\x02\x02no\x0a\x01\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x03\x04\x05\x06\x0b\x01\x07\x08"
         );
         let mut writer = Writer::default();
         cursors.encode_details(&mut writer);
         assert_eq!(
             writer.into_bytes(),
-            b"\x01\x01\x02\x02no\x01\x03\x01\x07\x08"
+            b"\x01\x01\x02\x02no\x01\x03\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x07\x08"
         );
     }
 

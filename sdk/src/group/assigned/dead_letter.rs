@@ -99,16 +99,25 @@ impl Assigned {
         topic: Arc<str>,
         reason: String,
     ) -> bool {
-        match self.state.lock().begun(&delivered) {
-            Some(owned) => owned.progress.begin_copy(delivered.record.offset),
-            None => return false,
-        }
+        let generation = {
+            let mut state = self.state.lock();
+            // In partition order each owner has another generation, and must not publish the letter of the one before again.
+            let is_queue = state.is_work_queue();
+            let Some(owned) = state.begun(&delivered) else {
+                return false;
+            };
+            owned.progress.begin_copy(delivered.record.offset);
+            Some(owned.progress.generation)
+                .filter(|_| is_queue)
+                .unwrap_or_default()
+        };
         let (assigned, handle) = (Arc::clone(self), self.handle.upgrade());
         self.core.spawn(async move {
             let failed = FailedDelivery {
                 group: &assigned.name,
                 record: &delivered.record,
                 topic_id: delivered.partition.0,
+                generation,
                 attempts: delivered.attempt,
                 reason: &reason,
             };

@@ -1,6 +1,7 @@
 //! Records that leaders read for members.
 
 use quorate_protocol::GroupOrder;
+use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 
 use crate::consumer_groups::balance::PartitionKey;
@@ -101,4 +102,31 @@ fn members_without_work_get_the_next_records() {
     let held = world.clients.iter().map(|client| client.held.len());
     let held: Vec<usize> = held.collect();
     assert!(held.iter().all(|held| (1..=3).contains(held)), "{held:?}");
+}
+
+#[test]
+fn records_count_once_when_a_partition_is_assigned_again() {
+    let mut world = World::new(GroupOrder::None);
+    world.apply(ModelStep::Start(0));
+    world.apply(ModelStep::Wait(1));
+    world.apply(ModelStep::Freeze(0));
+    world.apply(ModelStep::Wait(3));
+    let (id, held) = (
+        MemberId::new(world.clients[0].id),
+        world.clients[0].held.clone(),
+    );
+    let lent = |world: &World| {
+        world.leaders[0]
+            .state
+            .workers
+            .values()
+            .map(|worker| worker.lent)
+            .sum::<u64>()
+    };
+    assert_eq!((lent(&world), held.len()), (5, 5));
+    world.leaders[0].state.greet(id, None);
+    for action in std::mem::take(&mut world.leaders[0].state.actions) {
+        world.act(0, action);
+    }
+    assert_eq!(lent(&world), 5);
 }
