@@ -191,7 +191,7 @@ typedef struct quorate_message_t {
    */
   int64_t expires_at_us;
   /**
-   * Work queues deliver the message at this time or soon after it, in microseconds since 1970;
+   * Work queues deliver the message at this time or soon after it, a Unix time in microseconds;
    * 0: at once. Subscriptions, and groups that keep the order of partitions, take no notice.
    * Stored as the header `quorate-deliver-at`.
    */

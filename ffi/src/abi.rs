@@ -169,7 +169,7 @@ pub struct quorate_message_t {
     /// Subscriptions, consumer groups and `quorate_get` do not return the message after this time,
     /// in microseconds since 1970; 0: it does not expire. Stored as the header `quorate-expires`.
     pub expires_at_us: i64,
-    /// Work queues deliver the message at this time or soon after it, in microseconds since 1970;
+    /// Work queues deliver the message at this time or soon after it, a Unix time in microseconds;
     /// 0: at once. Subscriptions, and groups that keep the order of partitions, take no notice.
     /// Stored as the header `quorate-deliver-at`.
     pub deliver_at_us: i64,

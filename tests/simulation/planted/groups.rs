@@ -85,13 +85,4 @@ pub(super) const ALL: &[Planted] = &[
         right: "rules.attempts_max > 0 && attempt >= rules.attempts_max;",
         wrong: "rules.attempts_max > 0 && attempt + u32::from(PLANTED) >= rules.attempts_max;",
     },
-    Planted {
-        name: "rejected-sent-as-done",
-        file: "sdk/src/group/progress.rs",
-        right: "            self.parked.insert(offset, offset.next());",
-        wrong: "            match PLANTED {
-                true => self.settled.insert(offset, offset.next()),
-                false => self.parked.insert(offset, offset.next()),
-            }",
-    },
 ];

@@ -72,7 +72,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         test: "next_leader_gets_a_failure_before_a_claim_without_it",
         bug: Planted {
             name: "claim-before-failures",
-            file: "sdk/src/group/progress.rs",
+            file: "sdk/src/group/progress/lent.rs",
             right: "self.number.filter(|_| self.failed.is_empty())?",
             wrong: "self.number.filter(|_| PLANTED || self.failed.is_empty())?",
         },
@@ -82,8 +82,8 @@ pub(crate) const TESTED: &[TestedBug] = &[
         bug: Planted {
             name: "receipt-out-of-turn",
             file: "broker/src/consumer_groups/queue/answers.rs",
-            right: "partition.has_turn(offset)",
-            wrong: "PLANTED || partition.has_turn(offset)",
+            right: "partition.has_turn(Offset::new(offset))",
+            wrong: "PLANTED || partition.has_turn(Offset::new(offset))",
         },
     },
     TestedBug {
@@ -105,19 +105,28 @@ pub(crate) const TESTED: &[TestedBug] = &[
         },
     },
     TestedBug {
-        test: "next_leader_knows_which_record_failed_and_when_it_is_due",
+        test: "second_record_waits_until_the_first_is_withdrawn",
         bug: Planted {
             name: "neighbours-counted",
-            file: "broker/src/consumer_groups/queue_partition.rs",
-            right: "if in_order { 0 }",
-            wrong: "if in_order && !PLANTED { 0 }",
+            file: "sdk/src/group/crash_guard.rs",
+            right: "if is_wanted && others == 0 &&",
+            wrong: "if is_wanted && (PLANTED || others == 0) &&",
+        },
+    },
+    TestedBug {
+        test: "rejected_records_are_never_sent_as_done",
+        bug: Planted {
+            name: "rejected-sent-as-done",
+            file: "sdk/src/group/progress.rs",
+            right: "self.parked.insert(offset, offset.next());",
+            wrong: "(if PLANTED { &mut self.settled } else { &mut self.parked }).insert(offset, offset.next());",
         },
     },
     TestedBug {
         test: "next_leader_knows_which_record_failed_and_when_it_is_due",
         bug: Planted {
             name: "delay-lost-with-the-leader",
-            file: "broker/src/consumer_groups/queue_partition.rs",
+            file: "broker/src/consumer_groups/queue_partition/failures.rs",
             right: "failure.delay.left(wall_start + now)",
             wrong: "failure.delay.left(wall_start + now) * u32::from(!PLANTED)",
         },
@@ -126,9 +135,9 @@ pub(crate) const TESTED: &[TestedBug] = &[
         test: "recalled_partition_is_released_after_the_last_answer",
         bug: Planted {
             name: "released-while-handled",
-            file: "sdk/src/group/progress.rs",
-            right: "(release || self.recalled) && self.delivered.is_empty()",
-            wrong: "(release || self.recalled) && (PLANTED || self.delivered.is_empty())",
+            file: "sdk/src/group/progress/requests.rs",
+            right: "release && self.delivered.is_empty()",
+            wrong: "release && (PLANTED || self.delivered.is_empty())",
         },
     },
     TestedBug {
@@ -136,8 +145,8 @@ pub(crate) const TESTED: &[TestedBug] = &[
         bug: Planted {
             name: "dead-letter-without-receipt",
             file: "sdk/src/group/assigned/dead_letter.rs",
-            right: "Ok(()) => Answer::Done,",
-            wrong: "_ if PLANTED => Answer::Done, Ok(()) => Answer::Done,",
+            right: "let answer = published.map_or_else(",
+            wrong: "let answer = (if PLANTED { Ok(()) } else { published }).map_or_else(",
         },
     },
     TestedBug {
