@@ -163,15 +163,16 @@ def test_workers_of_gunicorn_connect_after_preload(topic: str, tmp_path: Path) -
 def test_child_that_exits_in_a_handler_leaves_run_alone(topic: str, face: str) -> None:
     statuses = []
 
-    def handle(_record: object) -> None:
+    def handle(group: quorate.Group | blocking.Group) -> None:
         child = os.fork()
         if child == 0:
             sys.exit(3)
         statuses.append(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+        group.stop()
 
     async def run() -> None:
         async with quorate.Client() as client, client.group(topic, [topic]) as group:
-            await group.run(lambda record: (handle(record), group.stop()))
+            await group.run(lambda _record: handle(group))
 
     with blocking.Client() as client:
         client.admin.create_topic(topic)
@@ -180,6 +181,6 @@ def test_child_that_exits_in_a_handler_leaves_run_alone(topic: str, face: str) -
             asyncio.run(run())
         else:
             with client.group(topic, [topic]) as group:
-                group.run(lambda record: (handle(record), group.stop()))
+                group.run(lambda _record: handle(group))
         assert statuses == [3]
         assert client.admin.describe_group(topic)["partitions"][0]["lag"] == 0
