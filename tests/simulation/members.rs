@@ -81,8 +81,9 @@ pub(crate) const fn always_fails(offset: u64) -> bool {
     offset % FAILING == FAILING - 1
 }
 
+/// The absence is a fault, so it ends with the others in a short history.
 fn is_absent(shared: &Shared) -> bool {
-    shared.plan.seed % 4 == 1 && ABSENT.contains(&clock::now()) && !shared.stopped()
+    shared.plan.seed % 4 == 1 && ABSENT.contains(&clock::now()) && !*shared.healed.lock()
 }
 
 /// How the handling of a record has ended.

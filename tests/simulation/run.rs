@@ -428,6 +428,7 @@ impl Run {
 
     /// L1: once all faults have ended, a new client is served within [`RECOVERY`]. L: the consumer group continues.
     fn recover(&mut self) -> Option<Client> {
+        *self.shared.as_ref()?.healed.lock() = true;
         let up = |world: &World| world.members().all(BrokerHost::is_ready);
         if !self.world.wait_until(CALM, up) {
             self.violated("L1 not all brokers become ready");

@@ -112,6 +112,8 @@ pub(crate) struct Shared {
     /// Violated guarantees that an application has noticed.
     pub(crate) violations: Arc<Mutex<Vec<String>>>,
     pub(crate) stop: watch::Receiver<bool>,
+    /// Whether all faults have ended.
+    pub(crate) healed: Arc<Mutex<bool>>,
     /// The offset after the last record with a receipt, by partition.
     pub(crate) acked: Arc<Mutex<BTreeMap<u32, u64>>>,
     /// The offset after the last record that the subscriber has received, by partition.
@@ -136,6 +138,7 @@ impl Shared {
             history: Arc::new(History::new()),
             violations: Arc::default(),
             stop,
+            healed: Arc::default(),
             acked: Arc::default(),
             followed: Arc::default(),
             merged: Arc::default(),
