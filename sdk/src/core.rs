@@ -397,7 +397,11 @@ impl Core {
             Err(_) => self.pool.suspect(link.broker),
         }
         let other = match hedging {
-            Hedging::IfLate => self.pool.other_than(link.broker),
+            Hedging::IfLate => tokio::select! {
+                biased;
+                other = self.pool.reach_other_than(link.broker) => other,
+                answer = &mut asked => return answer,
+            },
             Hedging::Never => None,
         };
         let Some(other) = other else {

@@ -149,6 +149,21 @@ impl Pool {
         });
     }
 
+    /// A connection with another broker than this one. Without one, tries to connect once: a new client has only one
+    /// connection, and its broker may be cut off from the metadata's leader. Cancel-safe.
+    pub(crate) async fn reach_other_than(self: &Arc<Self>, broker: BrokerId) -> Option<Arc<Link>> {
+        if let Some(other) = self.other_than(broker) {
+            return Some(other);
+        }
+        let _one_at_a_time = self.dialling.lock().await;
+        if self.other_than(broker).is_none()
+            && let Err(error) = self.connect_another().await
+        {
+            tracing::debug!(%error, "could not connect to another broker");
+        }
+        self.other_than(broker)
+    }
+
     /// Connects to a broker that has no connection yet.
     pub(super) async fn connect_another(self: &Arc<Self>) -> Result<Arc<Link>> {
         let addresses = self.links.lock().addresses_elsewhere();
