@@ -24,9 +24,7 @@ use quorate_protocol::Op;
 use quorate_protocol::PeerFigures;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::AccessRules;
-use crate::auth::Credential;
-use crate::auth::Operation;
+use crate::auth::Authorizer;
 use crate::clock::Clock;
 use crate::clock::offset_of;
 use crate::groups::Groups;
@@ -67,6 +65,7 @@ pub struct Health {
 pub struct Monitor(Arc<MonitorState>);
 
 struct MonitorState {
+    authorizer: Arc<Authorizer>,
     metrics: Arc<Metrics>,
     /// `metrics.enabled`.
     enabled: bool,
@@ -106,6 +105,7 @@ impl Monitor {
         components: Components,
     ) -> Self {
         Self(Arc::new(MonitorState {
+            authorizer: Arc::clone(components.service.authorizer()),
             last_heartbeat: AtomicU64::new(micros(clock.monotonic())),
             was_in_sync: AtomicBool::new(false),
             metrics,
@@ -115,61 +115,10 @@ impl Monitor {
         }))
     }
 
-    /// The rules about which callers of the gateway may do what. After the shutdown, none allows anything.
+    /// Decides what the callers of the gateway may do.
     #[must_use]
-    pub fn access_rules(&self) -> Arc<AccessRules> {
-        let components = self.0.components.lock();
-        let rules = components
-            .as_ref()
-            .map(|parts| parts.metadata.access_rules());
-        rules.unwrap_or_else(|| Arc::new(AccessRules::none()))
-    }
-
-    /// Checks whether a caller of the gateway may perform an operation.
-    ///
-    /// # Errors
-    /// It may not, with the reason.
-    pub fn check_access(
-        &self,
-        caller: Credential<'_>,
-        operation: Operation,
-        topic: Option<&str>,
-    ) -> Result<(), String> {
-        self.check_revocation(caller)?;
-        let principal = caller.principal;
-        let checked = self.access_rules().check(principal, operation, topic);
-        checked.map_err(|denied| denied.to_string())?;
-        if let Some(components) = &*self.0.components.lock() {
-            let used = components.service.used_access();
-            used.note(principal, operation, topic);
-        }
-        Ok(())
-    }
-
-    /// Refuses a caller of the gateway whose credentials were revoked.
-    ///
-    /// # Errors
-    /// They were, with the reason.
-    pub fn check_revocation(&self, caller: Credential<'_>) -> Result<(), String> {
-        let components = self.0.components.lock();
-        let Some(components) = &*components else {
-            return Ok(());
-        };
-        let checked = components.metadata.revocations().check(caller);
-        checked.map_err(|revoked| revoked.to_string())
-    }
-
-    /// Resolves at the next change of the access rules or revocations.
-    pub fn access_changed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let components = self.0.components.lock();
-        let metadata = components.as_ref().map(|parts| parts.metadata.clone());
-        let changed = metadata.map(|metadata| metadata.access_changed());
-        async move {
-            match changed {
-                Some(changed) => changed.await,
-                None => std::future::pending().await,
-            }
-        }
+    pub fn authorizer(&self) -> &Arc<Authorizer> {
+        &self.0.authorizer
     }
 
     /// All metrics as OpenMetrics text. Empty if `metrics.enabled` is false.

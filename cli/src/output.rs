@@ -146,6 +146,22 @@ impl Output {
         }
     }
 
+    /// Names the settings that a member has from its group. The client's log has those that are ignored.
+    pub(crate) fn note_inherited(&self, group: &quorate::Group) {
+        let inherited = group.inherited();
+        let applied = inherited
+            .iter()
+            .filter(|setting| setting.ignored_because.is_none());
+        let settings: Vec<_> = applied.map(ToString::to_string).collect();
+        if !settings.is_empty() {
+            self.note(format_args!(
+                "inherited from group {}: {}",
+                group.name(),
+                settings.join(", ")
+            ));
+        }
+    }
+
     /// Prints a problem that does not stop the command.
     pub(crate) fn warning(&self, failure: &Failure) {
         if self.json {

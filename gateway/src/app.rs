@@ -5,6 +5,8 @@ use std::sync::Arc;
 use quorate::Admin;
 use quorate::Client;
 use quorate::TopicSummary;
+use quorate_protocol::Access;
+use quorate_protocol::Permission;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -12,11 +14,11 @@ use crate::access::LoginCookies;
 use crate::access::LoginLinks;
 use crate::access::RateLimiter;
 use crate::access::Tokens;
+use crate::caller_clients::CallerClients;
 use crate::clock::GatewayClock;
 use crate::config::Limits;
 use crate::host::Caller;
 use crate::host::Host;
-use crate::host::Operation;
 use crate::live::TopicFeeds;
 use crate::problem::Problem;
 use crate::producer_cache::ProducerCache;
@@ -35,7 +37,7 @@ pub(crate) struct App {
 /// The contents of an [`App`].
 #[derive(Debug)]
 pub(crate) struct AppState {
-    pub(crate) client: Client,
+    pub(crate) clients: Arc<CallerClients>,
     pub(crate) host: Arc<dyn Host>,
     pub(crate) limits: Limits,
     pub(crate) topics_in_memory: bool,
@@ -61,14 +63,19 @@ impl App {
         }
     }
 
-    /// The client that publishes, reads and queries the cluster.
-    pub(crate) fn client(&self) -> &Client {
-        &self.shared.client
+    /// The client whose streams and requests the brokers authorize and audit for this caller.
+    pub(crate) fn client_for(&self, caller: &Caller) -> Client {
+        self.shared.clients.of(caller)
     }
 
-    /// Changes the cluster for a caller: its history and audit log name the caller, not this gateway.
+    /// Its administration.
     pub(crate) fn admin_for(&self, caller: &Caller) -> Admin {
-        self.client().admin().on_behalf_of(caller.principal())
+        self.client_for(caller).admin()
+    }
+
+    /// The client with the rights of the broker. What it returns must be filtered for a caller, or not be shown at all.
+    pub(crate) fn unrestricted_client(&self) -> &Client {
+        self.shared.clients.unrestricted()
     }
 
     pub(crate) fn host(&self) -> &dyn Host {
@@ -114,12 +121,12 @@ impl App {
         &self.shared.stop
     }
 
-    /// The producers that all callers share.
+    /// The producers of the callers.
     pub(crate) fn producers(&self) -> &ProducerCache {
         &self.shared.producers
     }
 
-    /// The members of work queues that all callers share.
+    /// The members of work queues that take records for callers.
     pub(crate) fn queue_members(&self) -> &QueueMembers {
         &self.shared.queue_members
     }
@@ -142,23 +149,46 @@ impl App {
     /// Sums over all topics, at most a second old.
     pub(crate) async fn totals(&self) -> Result<Totals, Problem> {
         let shared = &self.shared;
-        Ok(shared.totals.get(&shared.client, shared.clock).await?)
+        Ok(shared
+            .totals
+            .get(self.unrestricted_client(), shared.clock)
+            .await?)
     }
 
-    /// Refuses an operation that this caller may not perform on any topic, or on the cluster.
-    pub(crate) fn authorize(&self, caller: &Caller, operation: Operation) -> Result<(), Problem> {
-        let checked = self.host().check(caller, operation, None);
-        checked.map_err(Problem::forbidden)
-    }
-
-    /// Refuses an operation that this caller may not perform on a topic, or on all topics that a pattern matches.
-    pub(crate) fn authorize_topic(
+    /// Refuses an access that this caller may not have. `action` names it in the audit log.
+    pub(crate) fn authorize(
         &self,
         caller: &Caller,
-        operation: Operation,
-        topic: &str,
+        action: &str,
+        access: Access<'_>,
     ) -> Result<(), Problem> {
-        let checked = self.host().check(caller, operation, Some(topic));
+        self.host()
+            .authorize(caller, action, access)
+            .map_err(Problem::forbidden)
+    }
+
+    /// The same for a stream that is opened for the caller afterwards.
+    pub(crate) fn authorize_stream(
+        &self,
+        caller: &Caller,
+        access: Access<'_>,
+    ) -> Result<(), Problem> {
+        self.authorize(caller, access.permission.name(), access)
+    }
+
+    /// The same for following a topic from the feed that all callers share.
+    pub(crate) fn authorize_feed(&self, caller: &Caller, topic: &str) -> Result<(), Problem> {
+        let access = Access::to(Permission::Subscribe).on(topic);
+        self.host()
+            .authorize_stream(caller, access)
+            .map_err(Problem::forbidden)
+    }
+
+    /// Checks whether a caller may still follow a topic.
+    pub(crate) fn check_following(&self, caller: &Caller, topic: &str) -> Result<(), Problem> {
+        let checked = self
+            .host()
+            .check(caller, Permission::Subscribe, Some(topic));
         checked.map_err(Problem::forbidden)
     }
 
@@ -167,8 +197,10 @@ impl App {
         loop {
             // Created before the check, so that no change is missed.
             let changed = self.host().access_changed();
-            let check = |topic: &String| self.authorize_topic(caller, Operation::Subscribe, topic);
-            if topics.iter().any(|topic| check(topic).is_err()) {
+            if topics
+                .iter()
+                .any(|topic| self.check_following(caller, topic).is_err())
+            {
                 return;
             }
             changed.await;
@@ -180,14 +212,15 @@ impl App {
         &self,
         caller: &Caller,
     ) -> Result<Vec<TopicSummary>, Problem> {
-        let mut topics = self.client().admin().topics().await?;
+        let mut topics = self.admin_for(caller).topics().await?;
+        // A broker of version 0.2 lists all.
         topics.retain(|topic| self.may_see(caller, &topic.name));
         Ok(topics)
     }
 
     /// Whether this caller may know that a topic exists.
     pub(crate) fn may_see(&self, caller: &Caller, topic: &str) -> bool {
-        let checked = self.host().check(caller, Operation::Describe, Some(topic));
+        let checked = self.host().check(caller, Permission::Describe, Some(topic));
         checked.is_ok()
     }
 }

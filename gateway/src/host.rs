@@ -9,6 +9,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate::BrokerId;
+use quorate_protocol::Access;
+use quorate_protocol::Permission;
 use serde::Serialize;
 
 /// The authenticated principal that sent a request.
@@ -75,30 +77,6 @@ impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.principal)
     }
-}
-
-/// An operation that needs permission.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Operation {
-    /// See topics, and where their partitions are.
-    Describe,
-    /// Create a topic.
-    Create,
-    /// Change a topic.
-    Alter,
-    /// Delete a topic.
-    Delete,
-    /// Change the positions of a consumer group, or delete it.
-    ManageGroup,
-    /// Publish to a topic.
-    Publish,
-    /// Follow a topic.
-    Subscribe,
-    /// Read a topic's history.
-    Read,
-    /// See the state of brokers, partitions and consumer groups, and this broker's metrics.
-    DescribeCluster,
 }
 
 /// The health of this process's broker.
@@ -174,17 +152,57 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Checks whether a caller may perform an operation on a topic, or on all topics that a pattern with `*` matches. `None`:
-    /// on some topic, or on the cluster.
+    /// Checks whether a caller has a permission on a topic, or on all topics that a pattern with `*` matches. `None`: on some topic,
+    /// or on the cluster. Leaves no trace, so it suits filters of what a caller sees.
     ///
     /// # Errors
-    /// The caller may not, as a sentence with the reason.
+    /// The caller has not, as a sentence with the reason.
     fn check(
         &self,
         caller: &Caller,
-        operation: Operation,
+        permission: Permission,
         topic: Option<&str>,
     ) -> Result<(), String>;
+
+    /// Decides on a request, and counts and audits a refusal under the name `action`. A host without an audit log and without rules
+    /// for consumer groups need not implement this.
+    ///
+    /// # Errors
+    /// The caller may not, as a sentence with the reason.
+    fn authorize(&self, caller: &Caller, _action: &str, access: Access<'_>) -> Result<(), String> {
+        let (permission, topic) = match access {
+            Access {
+                permission: Permission::DescribeGroup,
+                ..
+            } => (Permission::DescribeCluster, None),
+            Access {
+                permission: Permission::ManageGroup,
+                topic: None,
+                group: Some(_),
+            } => (Permission::ManageGroup, Some("*")),
+            Access {
+                permission: Permission::Connect,
+                ..
+            } => (Permission::Describe, None),
+            Access {
+                permission, topic, ..
+            } => (permission, topic),
+        };
+        self.check(caller, permission, topic)
+    }
+
+    /// The same for records that the gateway delivers from a subscription which callers share, so that no broker learns of the caller.
+    ///
+    /// # Errors
+    /// The caller may not, as a sentence with the reason.
+    fn authorize_stream(&self, caller: &Caller, access: Access<'_>) -> Result<(), String> {
+        self.authorize(caller, access.permission.name(), access)
+    }
+
+    /// Whether every broker authorizes what the gateway does for a caller. If not, the gateway looks up what it needs to decide alone.
+    fn brokers_know_callers(&self) -> bool {
+        false
+    }
 
     /// The next change of what [`check`](Self::check) answers, from now on.
     fn access_changed(&self) -> AccessChange;

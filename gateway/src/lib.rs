@@ -1,13 +1,15 @@
 //! The HTTP gateway: REST, live streams, health, metrics and a dashboard, over HTTPS.
 //!
 //! The gateway is an ordinary client of the cluster: it publishes and reads through
-//! `quorate::Client`, so any broker answers for any partition. Facts that only the surrounding
-//! process knows come from its [`Host`].
+//! `quorate::Client`, so any broker answers for any partition. It names the caller in what it
+//! does, and the brokers authorize that caller. Facts that only the surrounding process knows come
+//! from its [`Host`].
 
 #![forbid(unsafe_code)]
 
 mod access;
 mod app;
+mod caller_clients;
 mod clock;
 mod config;
 mod dashboard;
@@ -21,6 +23,7 @@ mod queue_members;
 mod request_log;
 mod rest;
 mod router;
+mod routes;
 mod settlement;
 mod totals_cache;
 
@@ -44,6 +47,7 @@ use crate::access::RateLimiter;
 use crate::access::Tokens;
 use crate::app::App;
 use crate::app::AppState;
+use crate::caller_clients::CallerClients;
 use crate::clock::GatewayClock;
 use crate::listener::Acceptor;
 use crate::listener::ConnectionHandler;
@@ -67,9 +71,12 @@ pub use crate::host::Caller;
 pub use crate::host::CountersFuture;
 pub use crate::host::Health;
 pub use crate::host::Host;
-pub use crate::host::Operation;
 pub use crate::listener::GatewayCertificate;
 pub use crate::listener::TlsConfigError;
+pub use quorate_protocol::Access;
+pub use quorate_protocol::Permission;
+/// The name of [`Permission`] in version 0.2.
+pub use quorate_protocol::Permission as Operation;
 
 /// Why a gateway did not start.
 #[derive(Debug, Error)]
@@ -128,11 +135,12 @@ impl Gateway {
         let connections_max = config.limits.connections_max;
         let clock = GatewayClock::start();
         let feeds = TopicFeeds::new(client.clone(), clock, &tracker, &stop, &config.limits);
+        let clients = Arc::new(CallerClients::new(client));
         let app = App::new(AppState {
             feeds,
-            producers: ProducerCache::new(client.clone()),
-            queue_members: QueueMembers::new(client.clone(), clock),
-            client,
+            producers: ProducerCache::new(Arc::clone(&clients)),
+            queue_members: QueueMembers::new(Arc::clone(&clients), clock),
+            clients,
             host: Arc::clone(&host),
             rate_limiter: RateLimiter::new(config.limits.requests_per_second_max),
             limits: config.limits,

@@ -1,14 +1,14 @@
-//! Keeps one producer per topic and ack level for all callers, so that their messages share
+//! Keeps one producer per principal, topic and ack level, so that the messages of its requests share
 //! batches.
 //!
 //! Publishing over HTTP never creates a topic, even if the cluster creates topics for native
 //! clients.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate::AckLevel;
-use quorate::Client;
 use quorate::Delivery;
 use quorate::Error;
 use quorate::ErrorCode;
@@ -17,20 +17,26 @@ use quorate::Outcome;
 use quorate::Producer;
 use quorate::Receipt;
 
-/// Largest number of topics with open producers; beyond it, the least recently used topic's are
-/// closed.
+use crate::caller_clients::CallerClients;
+use crate::host::Caller;
+
+/// Largest number of topics with open producers, counted for each principal; beyond it, the least
+/// recently used ones are closed.
 const TOPICS_MAX: usize = 1_000;
+
+/// A principal and a topic.
+type ProducerKey = (String, String);
 
 /// The open producers.
 #[derive(Debug)]
 pub(crate) struct ProducerCache {
-    client: Client,
+    clients: Arc<CallerClients>,
     open: Mutex<OpenProducers>,
 }
 
 #[derive(Debug, Default)]
 struct OpenProducers {
-    topics: BTreeMap<String, TopicProducers>,
+    topics: BTreeMap<ProducerKey, TopicProducers>,
     /// Counts uses; orders topics by their last use.
     uses: u64,
 }
@@ -42,9 +48,9 @@ struct TopicProducers {
 }
 
 impl ProducerCache {
-    pub(crate) fn new(client: Client) -> Self {
+    pub(crate) fn new(clients: Arc<CallerClients>) -> Self {
         Self {
-            client,
+            clients,
             open: Mutex::default(),
         }
     }
@@ -56,20 +62,22 @@ impl ProducerCache {
     /// The topic cannot be published to; no message was published.
     pub(crate) async fn publish(
         &self,
+        caller: &Caller,
         topic: &str,
         ack: Option<AckLevel>,
         messages: &[Message],
     ) -> Result<Vec<Result<Receipt, Error>>, Error> {
-        let producer = match self.find(topic, ack) {
-            None => self.open(topic, ack).await?,
+        let key = &(caller.principal().to_owned(), topic.to_owned());
+        let producer = match self.find(key, ack) {
+            None => self.open(key, ack).await?,
             Some(producer) => {
                 let results = send(&producer, messages).await;
                 if !results.iter().any(was_outdated) {
                     return Ok(results);
                 }
                 // The topic may have been deleted in the meantime, and perhaps created again.
-                self.open.lock().topics.remove(topic);
-                let producer = self.open(topic, ack).await?;
+                self.open.lock().topics.remove(key);
+                let producer = self.open(key, ack).await?;
                 return Ok(resend(&producer, messages, results).await);
             }
         };
@@ -82,24 +90,26 @@ impl ProducerCache {
     /// The topic cannot be published to, or it does not allow this message.
     pub(crate) async fn accept(
         &self,
+        caller: &Caller,
         topic: &str,
         ack: Option<AckLevel>,
         message: Message,
     ) -> Result<Delivery, Error> {
-        if let Some(producer) = self.find(topic, ack) {
+        let key = &(caller.principal().to_owned(), topic.to_owned());
+        if let Some(producer) = self.find(key, ack) {
             match producer.send(message.clone()).await {
                 Err(error) if is_outdated(&error) => {
-                    self.open.lock().topics.remove(topic);
+                    self.open.lock().topics.remove(key);
                 }
                 accepted => return accepted,
             }
         }
-        self.open(topic, ack).await?.send(message).await
+        self.open(key, ack).await?.send(message).await
     }
 
-    fn find(&self, topic: &str, ack: Option<AckLevel>) -> Option<Producer> {
+    fn find(&self, key: &ProducerKey, ack: Option<AckLevel>) -> Option<Producer> {
         let open = &mut *self.open.lock();
-        let known = open.topics.get_mut(topic)?;
+        let known = open.topics.get_mut(key)?;
         open.uses += 1;
         known.used = open.uses;
         let found = known.producers.iter().find(|(level, _)| *level == ack);
@@ -108,40 +118,44 @@ impl ProducerCache {
             .filter(|producer| !producer.is_closed())
     }
 
-    async fn open(&self, topic: &str, ack: Option<AckLevel>) -> Result<Producer, Error> {
-        let _exists = self.client.admin().topic(topic).await?;
-        let mut builder = self.client.producer(topic);
+    async fn open(&self, key: &ProducerKey, ack: Option<AckLevel>) -> Result<Producer, Error> {
+        let (principal, topic) = key;
+        let client = self.clients.named(principal);
+        let _exists = client.admin().topic(topic).await?;
+        let mut builder = client.producer(topic);
         if let Some(level) = ack {
             builder = builder.ack(level);
         }
         let producer = builder.await?;
-        // If two callers opened a producer at the same time, both use the one that was stored
+        // If two requests opened a producer at the same time, both use the one that was stored
         // first.
-        Ok(self.find(topic, ack).unwrap_or_else(|| {
-            self.open.lock().keep(topic, ack, &producer);
+        Ok(self.find(key, ack).unwrap_or_else(|| {
+            self.open.lock().keep(key, ack, &producer);
             producer
         }))
     }
 }
 
 impl OpenProducers {
-    fn keep(&mut self, topic: &str, ack: Option<AckLevel>, producer: &Producer) {
-        if !self.topics.contains_key(topic) && self.topics.len() >= TOPICS_MAX {
+    fn keep(&mut self, key: &ProducerKey, ack: Option<AckLevel>, producer: &Producer) {
+        if !self.topics.contains_key(key) && self.topics.len() >= TOPICS_MAX {
             let oldest = self.topics.iter().min_by_key(|(_, known)| known.used);
             if let Some(name) = oldest.map(|(name, _)| name.clone()) {
                 self.topics.remove(&name);
             }
         }
         self.uses += 1;
-        let known = self.topics.entry(topic.to_owned()).or_default();
+        let known = self.topics.entry(key.clone()).or_default();
         known.used = self.uses;
         known.producers.retain(|(level, _)| *level != ack);
         known.producers.push((ack, producer.clone()));
     }
 }
 
-/// Error codes of a producer whose topic was deleted, or whose state the broker has forgotten.
-const OUTDATED: [ErrorCode; 4] = [
+/// Error codes of a producer whose topic was deleted, whose state the broker has forgotten, or that was
+/// refused under earlier rules.
+const OUTDATED: [ErrorCode; 5] = [
+    ErrorCode::AUTHORIZATION_FAILED,
     ErrorCode::UNKNOWN_TOPIC,
     ErrorCode::TOPIC_MISMATCH,
     ErrorCode::UNKNOWN_PRODUCER,

@@ -1,6 +1,6 @@
 //! Takes records of work queues for callers that keep no connection.
 //!
-//! The gateway is the member. It gives the records out with receipts, with which any gateway takes the answers. The brokers keep
+//! The gateway is the member, for each caller another one. It gives the records out with receipts, with which any gateway takes the answers. The brokers keep
 //! each record for its receipt, so the gateway may end meanwhile. Without an answer in time, the record is delivered again.
 
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use parking_lot::Mutex;
-use quorate::Client;
 use quorate::ErrorCode;
 use quorate::Group;
 use quorate::GroupRecord;
+use quorate::InheritedSetting;
 use quorate::LoanReceipt;
 use quorate::Record;
 use tokio::sync::Mutex as AsyncMutex;
@@ -23,6 +23,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::caller_clients::CallerClients;
 use crate::clock::GatewayClock;
 use crate::problem::Problem;
 
@@ -39,9 +40,11 @@ const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often members without a use are looked for.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What callers must have in common to share a member.
+/// What requests must have in common to share a member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MemberKey {
+    /// The member has the rights of this caller.
+    pub(crate) principal: String,
     pub(crate) group: String,
     /// Names and patterns, sorted.
     pub(crate) topics: Vec<String>,
@@ -70,7 +73,7 @@ struct QueueMember {
 /// The members that this gateway is.
 #[derive(Debug)]
 pub(crate) struct QueueMembers {
-    client: Client,
+    clients: Arc<CallerClients>,
     clock: GatewayClock,
     all: Mutex<BTreeMap<MemberKey, Arc<QueueMember>>>,
     /// For streams, each of which is a member of its own.
@@ -78,9 +81,9 @@ pub(crate) struct QueueMembers {
 }
 
 impl QueueMembers {
-    pub(crate) fn new(client: Client, clock: GatewayClock) -> Self {
+    pub(crate) fn new(clients: Arc<CallerClients>, clock: GatewayClock) -> Self {
         Self {
-            client,
+            clients,
             clock,
             all: Mutex::new(BTreeMap::new()),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
@@ -97,7 +100,8 @@ impl QueueMembers {
         })
     }
 
-    /// Waits at most `wait` for a record, and returns up to `max` of those that are there then.
+    /// Waits at most `wait` for a record, and returns up to `max` of those that are there then, with the settings that the member
+    /// has from its group.
     ///
     /// If this future is dropped while it waits, no record is taken.
     pub(crate) async fn take(
@@ -105,12 +109,13 @@ impl QueueMembers {
         key: &MemberKey,
         max: usize,
         wait: Duration,
-    ) -> Result<Vec<TakenRecord>, Problem> {
-        let mut taken = self.receive(key, max, wait).await?;
+    ) -> Result<(Vec<TakenRecord>, Vec<InheritedSetting>), Problem> {
+        let (mut taken, inherited) = self.receive(key, max, wait).await?;
         let receipts = taken.iter().map(|taken| taken.receipt);
-        let holding = receipts.fold(self.client.settle(&key.group), |all, receipt| {
-            all.hold(receipt, key.hold)
-        });
+        let holding = receipts.fold(
+            self.clients.named(&key.principal).settle(&key.group),
+            |all, receipt| all.hold(receipt, key.hold),
+        );
         match holding.await {
             Ok(held) => taken.retain(|taken| !held.lost.contains(&taken.receipt)),
             // The member still has what the brokers have not taken over, so the receipts hold as long as it lives.
@@ -118,7 +123,7 @@ impl QueueMembers {
                 tracing::warn!(group = key.group, %error, "could not store the leases of taken records")
             }
         }
-        Ok(taken)
+        Ok((taken, inherited))
     }
 
     /// Why a member gets no records of some of its topics.
@@ -141,12 +146,12 @@ impl QueueMembers {
         key: &MemberKey,
         max: usize,
         wait: Duration,
-    ) -> Result<Vec<TakenRecord>, Problem> {
+    ) -> Result<(Vec<TakenRecord>, Vec<InheritedSetting>), Problem> {
         let member = self.member(key)?;
         let until = self.clock.monotonic() + wait;
         // Other callers may wait for records of the same member.
         let Ok(mut group) = tokio::time::timeout(wait, member.group.lock()).await else {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         };
         let joined = match group.take() {
             Some(joined) => group.insert(joined),
@@ -160,11 +165,12 @@ impl QueueMembers {
             Ok(Some(Err(error))) => Err(Problem::from(error)),
             Ok(Some(Ok(first))) => Ok(with_ready(joined, first, max).await),
         };
+        let inherited = joined.inherited();
         if taken.is_err() {
             *group = None;
         }
         *member.used.lock() = self.clock.monotonic();
-        taken
+        Ok((taken?, inherited))
     }
 
     fn member(&self, key: &MemberKey) -> Result<Arc<QueueMember>, Problem> {
@@ -187,7 +193,11 @@ impl QueueMembers {
     /// Joins a group. With `max`, the member has at most so many records without an answer.
     pub(crate) async fn join(&self, key: &MemberKey, max: Option<usize>) -> Result<Group, Problem> {
         let hold = key.hold.as_millis().to_string();
-        let joining = self.client.group(&key.group).topics(&key.topics);
+        let joining = self
+            .clients
+            .named(&key.principal)
+            .group(&key.group)
+            .topics(&key.topics);
         let mut joining = joining.set("group.handle_timeout_ms", &hold);
         if let Some(max) = max {
             joining = joining.in_flight_max(max);

@@ -21,11 +21,11 @@ use crate::rest;
 /// All paths. Of the layers, the one added last sees a request first.
 pub(crate) fn router(app: App, origins: AllowedOrigins) -> Router {
     let log = Arc::new(RequestLog::new(app.clock()));
-    Router::new()
-        .merge(rest::routes())
+    rest::routes()
         .merge(live::routes())
         .merge(dashboard::routes())
         .merge(access::routes())
+        .into_router(&app)
         .fallback(unknown_path)
         .method_not_allowed_fallback(unknown_method)
         .layer(middleware::from_fn_with_state(

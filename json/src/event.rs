@@ -2,6 +2,7 @@
 
 use quorate::Error;
 use quorate::Event;
+use quorate::InheritedSetting;
 use serde::Serialize;
 
 use crate::outcome::outcome_name;
@@ -59,6 +60,10 @@ enum Body {
         partition: u32,
         lag: u64,
     },
+    SettingsInherited {
+        group: String,
+        settings: Vec<InheritedView>,
+    },
     CertificateExpiring {
         address: String,
     },
@@ -72,6 +77,25 @@ enum Body {
     Closed,
     /// An event that this version of the crate does not know.
     Other,
+}
+
+/// A setting that a member has from its consumer group.
+#[derive(Debug, Serialize)]
+pub struct InheritedView {
+    name: String,
+    value: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ignored_because: Option<String>,
+}
+
+impl From<&InheritedSetting> for InheritedView {
+    fn from(setting: &InheritedSetting) -> Self {
+        Self {
+            name: setting.name.clone(),
+            value: setting.value.clone(),
+            ignored_because: setting.ignored_because.clone(),
+        }
+    }
 }
 
 /// An error. Its members are named as those that the `quorate` command prints.
@@ -182,6 +206,10 @@ fn of_client(event: &Event) -> Body {
             topic: topic.to_string(),
             partitions: *partitions,
             similar: similar.to_vec(),
+        },
+        Event::SettingsInherited { group, settings } => Body::SettingsInherited {
+            group: group.to_string(),
+            settings: settings.iter().map(InheritedView::from).collect(),
         },
         Event::CertificateExpiring { address } => Body::CertificateExpiring {
             address: address.to_string(),

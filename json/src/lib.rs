@@ -22,6 +22,7 @@ pub use cluster::MetadataView;
 pub use cluster::PartitionCountsView;
 pub use cluster::PartitionHealthView;
 pub use event::EventView;
+pub use event::InheritedView;
 pub use group::AsideRecordView;
 pub use group::AsideView;
 pub use group::ConfiguredGroupView;

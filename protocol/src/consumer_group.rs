@@ -64,6 +64,24 @@ pub struct GroupJoined {
     pub settings: Bounded<GroupSetting, 16>,
 }
 
+/// Comes before each [`GroupJoined`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inherited {
+    /// The settings that differ from the defaults although the member has not named them, and those that do not apply to it.
+    pub settings: Bounded<InheritedSetting, 16>,
+    /// Whether the member must park records instead of copying them to the dead-letter topic.
+    pub withholds_dead_letters: bool,
+}
+
+/// One setting in [`Inherited`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InheritedSetting {
+    /// The name and the value.
+    pub setting: GroupSetting,
+    /// Why it does not apply to this member; empty if it does.
+    pub ignored_because: Text<512>,
+}
+
 /// Comes before each [`Assign`]. A leader that is cut off may still assign a partition after the next one has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignTerm {
@@ -246,6 +264,7 @@ pub struct Demand {
 }
 
 messages! {
+    Inherited: INHERITED v 1,
     GroupJoin: GROUP_JOIN v 1,
     GroupJoined: GROUP_JOINED v 1,
     Assign: ASSIGN v 1,

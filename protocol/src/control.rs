@@ -14,118 +14,9 @@ use crate::ids::ProducerId;
 use crate::ids::TopicId;
 use crate::message::bodies;
 use crate::message::messages;
+use crate::operation::Op;
 use crate::topology::TopicInfo;
 use crate::wire_code::wire_code;
-
-wire_code! {
-    /// The operation that a request asks for.
-    Op(u16) {
-        /// The topics and brokers. Later changes of the requested topics are pushed.
-        METADATA = 1,
-        /// Id and epoch for a producer.
-        INIT_PRODUCER = 2,
-        /// A new certificate for the client.
-        RENEW_CERTIFICATE = 3,
-        /// Create a topic.
-        CREATE_TOPIC = 16,
-        /// Delete a topic.
-        DELETE_TOPIC = 17,
-        /// List all topics.
-        LIST_TOPICS = 18,
-        /// Describe a topic.
-        DESCRIBE_TOPIC = 19,
-        /// Change a topic.
-        ALTER_TOPIC = 20,
-        /// Delete the oldest records of the partitions that the broker leads.
-        DELETE_RECORDS = 21,
-        /// The newest record of a key in a compacted topic, from the leader of its partition.
-        FIND_NEWEST = 22,
-        /// The consumer groups, as far as the broker leads partitions that they consume.
-        LIST_GROUPS = 24,
-        /// Members and positions of a consumer group in the partitions that the broker leads.
-        DESCRIBE_GROUP = 25,
-        /// Change a consumer group.
-        CHANGE_GROUP = 26,
-        /// Answer for records of a work queue that another program has, by their receipts.
-        SETTLE_LOANS = 27,
-        /// Create a consumer group, or change its settings.
-        SET_GROUP = 28,
-        /// The records that a consumer group has set aside in the partitions that the broker leads.
-        LIST_ASIDE = 29,
-        /// Answers for records of a work queue, and leases that outlast their member.
-        ANSWER_LEASES = 30,
-        /// The topics, which of their partitions the broker leads, and whether a consumer group has positions there.
-        SURVEY_GROUP = 31,
-        /// Status of the cluster.
-        CLUSTER_STATUS = 32,
-        /// Change the cluster.
-        CLUSTER_CHANGE = 33,
-        /// The newest changes of the cluster, with their authors.
-        CLUSTER_HISTORY = 34,
-        /// As `DESCRIBE_GROUP`, without members, and with the numbers of running and delayed records.
-        DESCRIBE_GROUP_WORK = 35,
-        /// The members of a consumer group, in pages.
-        LIST_GROUP_MEMBERS = 36,
-        /// As `LIST_GROUPS`, with pages that end where a frame is full. The page after the last group is empty.
-        LIST_GROUP_PAGE = 37,
-        /// As `LIST_ASIDE`, in pages and with reasons.
-        LIST_PARKED = 38,
-        /// Count parked records as done, in a partition that the broker leads.
-        DROP_PARKED = 39,
-        /// The access rules.
-        LIST_ACCESS_RULES = 40,
-        /// Change the access rules.
-        CHANGE_ACCESS_RULES = 41,
-        /// Whether a principal may do something.
-        TEST_ACCESS = 42,
-        /// A token with which a program joins the cluster.
-        CREATE_JOIN_TOKEN = 43,
-        /// The join tokens.
-        LIST_JOIN_TOKENS = 44,
-        /// Make a join token invalid.
-        WITHDRAW_JOIN_TOKEN = 45,
-        /// The first certificate of a program that has a join token.
-        JOIN_CLUSTER = 46,
-        /// Add a broker that has a join token.
-        JOIN_AS_BROKER = 47,
-        /// Change the access rules for a time.
-        TRY_ACCESS_RULES = 48,
-        /// Keep the access rules that are on trial, or restore the earlier ones.
-        END_ACCESS_TRIAL = 49,
-        /// Until when access rules are on trial.
-        SHOW_ACCESS_TRIAL = 50,
-        /// What clients of the broker have done with topics.
-        LIST_USED_ACCESS = 51,
-        /// Refuse certificates of a principal, or accept them again.
-        CHANGE_REVOCATION = 52,
-        /// The principals whose certificates are refused.
-        LIST_REVOCATIONS = 53,
-        /// Between brokers: a command for the metadata group.
-        PEER_FORWARD = 64,
-        /// Between brokers: the status of the sender.
-        PEER_STATUS = 65,
-        /// Between brokers: the sender joins the cluster.
-        PEER_JOIN = 66,
-        /// Between brokers: a comparison of clocks.
-        PEER_CLOCK = 67,
-        /// Between brokers: a request to transfer a leadership.
-        PEER_TRANSFER = 68,
-        /// Between brokers: the counters of the receiver.
-        PEER_FIGURES = 69,
-        /// Between brokers: the alarms of the sender.
-        PEER_ALARMS = 70,
-        /// Between brokers: the receiver has to restart.
-        PEER_RESTART = 71,
-        /// Between brokers: the newest offsets of partitions that the receiver leads.
-        PEER_RANGES = 72,
-        /// Between brokers: the bytes that other retention limits of a topic would remove.
-        PEER_EXPIRED = 74,
-        /// Between brokers: the receiver reads its configuration again.
-        PEER_RELOAD = 75,
-        /// Between brokers: the consumer groups that have a position in partitions that the receiver leads.
-        PEER_CONSUMERS = 76,
-    }
-}
 
 wire_code! {
     /// Why the client should use another broker.
@@ -144,6 +35,17 @@ pub struct Request {
     pub correlation: u64,
     /// Time limit for the reply; 0 = default.
     pub deadline_ms: u32,
+    /// The requested operation.
+    pub op: Op,
+    /// Parameters, in the layout of the operation.
+    pub body: Blob<65_000>,
+}
+
+/// Body of an [`Op::FOR_CALLER`] request. The reply is that of the request within.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForCaller {
+    /// The principal, such as `client/billing`, that the request is authorized and audited for.
+    pub caller: Text<256>,
     /// The requested operation.
     pub op: Op,
     /// Parameters, in the layout of the operation.
@@ -249,6 +151,7 @@ messages! {
 }
 
 bodies! {
+    ForCaller,
     MetadataRequest,
     MetadataReply,
     InitProducer,

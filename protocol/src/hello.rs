@@ -37,6 +37,10 @@ pub const FEATURE_PATTERNS: u64 = 2;
 /// request `ANSWER_LEASES`. Such a broker also keeps the time of delayed records.
 pub const FEATURE_FAILING_JOBS: u64 = 4;
 
+/// The bit in `features` of a broker that authorizes streams and `FOR_CALLER` requests for the caller that a gateway names, and of a
+/// broker or client that knows the frame `Inherited`.
+pub const FEATURE_CALLERS: u64 = 8;
+
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";
 

@@ -92,6 +92,8 @@ wire_code! {
         ANNOUNCE = 0x5F,
         /// How many records of a work queue a member wants, and which.
         DEMAND = 0x60,
+        /// The settings of a consumer group that a member has not asked for, or that do not apply to it.
+        INHERITED = 0x61,
         /// First frame of a connection between brokers.
         PEER_HELLO = 0x40,
         /// The dialled broker accepts the connection.

@@ -174,6 +174,15 @@ impl Client {
         requester::reply(self, request, message.into())
     }
 
+    /// A client on the same connections, whose streams and requests brokers authorize and audit for this principal. Only the HTTP
+    /// gateway in a broker may use it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_behalf_of(&self, caller: &str) -> Self {
+        let handle = self.handle.with_caller(caller);
+        Self { handle }
+    }
+
     pub(crate) fn core(&self) -> &Core {
         &self.handle.core
     }

@@ -15,6 +15,8 @@ pub(crate) struct ClientHandle {
     pub(crate) core: Arc<Core>,
     pub(crate) producers: Mutex<ProducerRegistry>,
     pub(crate) issued_positions: Mutex<IssuedPositions>,
+    /// The handle whose connections this one uses for a caller. That one ends them.
+    owner: Option<Arc<Self>>,
 }
 
 impl ClientHandle {
@@ -23,6 +25,17 @@ impl ClientHandle {
             core,
             producers: Mutex::default(),
             issued_positions: Mutex::default(),
+            owner: None,
+        })
+    }
+
+    /// A handle with producers of its own, whose streams and requests are authorized for a caller of the HTTP gateway.
+    pub(crate) fn with_caller(self: &Arc<Self>, caller: &str) -> Arc<Self> {
+        Arc::new(Self {
+            core: self.core.with_caller(caller),
+            producers: Mutex::default(),
+            issued_positions: Mutex::default(),
+            owner: Some(Arc::clone(self)),
         })
     }
 }
@@ -37,9 +50,12 @@ impl Drop for ClientHandle {
             return;
         }
         let unanswered = Unanswered::close(&self.producers);
+        let owner = self.owner.take();
         self.core.executor.spawn(async move {
             unanswered.wait(&core.executor).await;
-            core.end().await;
+            if owner.is_none() {
+                core.end().await;
+            }
         });
     }
 }

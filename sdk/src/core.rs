@@ -17,15 +17,15 @@ use quorate_protocol::InstanceId;
 use quorate_protocol::ListTopics;
 use quorate_protocol::MetadataReply;
 use quorate_protocol::MetadataRequest;
-use quorate_protocol::Op;
 use quorate_protocol::Outcome;
 use quorate_protocol::ProducerGranted;
+use quorate_protocol::Rpc;
 use quorate_protocol::Text;
-use quorate_protocol::TopicDescription;
 use quorate_protocol::TopicId;
 use quorate_protocol::TopicInfo;
 use quorate_protocol::TopicList;
 use quorate_protocol::TopicName;
+use quorate_protocol::rpc;
 use quorate_protocol::similar_names;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -59,12 +59,14 @@ pub(crate) const PROBE_LIMIT: Duration = Duration::from_secs(1);
 const LOOKUPS_MAX: usize = 32;
 
 /// The options, connections, topology and tasks of one client.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Core {
-    pub(crate) options: Options,
+    /// The caller of the HTTP gateway that brokers authorize streams and requests for.
+    pub(crate) caller: Option<Arc<Text<256>>>,
+    pub(crate) options: Arc<Options>,
     pub(crate) clock: Clock,
     pub(crate) events: EventBus,
-    pub(crate) counters: Counters,
+    pub(crate) counters: Arc<Counters>,
     pub(crate) topology: Arc<Topology>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) tracker: TaskTracker,
@@ -73,11 +75,11 @@ pub(crate) struct Core {
     pub(crate) cancel: CancellationToken,
     pub(crate) budget: Arc<MemoryBudget>,
     /// Allows one metadata request per topic at a time. The other callers wait for its answer.
-    asking: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    asking: Arc<Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>>,
     /// Lookups of keys at a time: brokers limit the requests of a connection.
-    pub(crate) lookups: Semaphore,
+    pub(crate) lookups: Arc<Semaphore>,
     /// Topics whose leader another broker is being asked for.
-    pub(crate) probing: Mutex<BTreeSet<String>>,
+    pub(crate) probing: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Core {
@@ -112,19 +114,49 @@ impl Core {
         ));
         Arc::new(Self {
             budget: MemoryBudget::new(options.client.in_flight_bytes_max),
-            options,
+            caller: None,
+            options: Arc::new(options),
             clock,
             events,
-            counters: Counters::default(),
+            counters: Arc::default(),
             topology,
             pool,
             tracker,
             executor: Handle::current(),
             cancel,
-            asking: Mutex::default(),
-            lookups: Semaphore::new(LOOKUPS_MAX),
-            probing: Mutex::default(),
+            asking: Arc::default(),
+            lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
+            probing: Arc::default(),
         })
+    }
+
+    /// The same connections, topology and tasks for a caller of the HTTP gateway.
+    pub(crate) fn with_caller(&self, caller: &str) -> Arc<Self> {
+        let caller = Some(Arc::new(Text::clipped(caller)));
+        Arc::new(Self {
+            caller,
+            ..self.clone()
+        })
+    }
+
+    /// Sends a request on one connection, for the caller if there is one.
+    pub(crate) async fn request<Question: Body, Answer: Body>(
+        &self,
+        link: &Link,
+        op: Rpc<Question, Answer>,
+        question: &Question,
+        timeout: Duration,
+    ) -> Result<Answer> {
+        link.request_for(self.caller.as_deref(), op, question, timeout)
+            .await
+    }
+
+    /// The client without a caller. It keeps the topology, which all callers share.
+    fn own(&self) -> Self {
+        Self {
+            caller: None,
+            ..self.clone()
+        }
     }
 
     /// Ends every task and closes the connections. Takes at most one second.
@@ -178,7 +210,10 @@ impl Core {
             topics: Bounded::clipped(patterns.iter().map(|name| Text::clipped(name))),
             create: false,
         };
-        let reply: MetadataReply = self.ask(Op::METADATA, &question, Hedging::IfLate).await?;
+        let reply = self
+            .own()
+            .ask(rpc::METADATA, &question, Hedging::IfLate)
+            .await?;
         self.pool.learn_brokers(&reply.brokers);
         self.topology.learn(&reply);
         self.pool.wake_maintainer();
@@ -191,7 +226,14 @@ impl Core {
             topics: Bounded::clipped([name.to_text()]),
             create,
         };
-        let reply = self.ask(Op::METADATA, &question, Hedging::IfLate).await;
+        let reply = match create {
+            true => self.ask(rpc::METADATA, &question, Hedging::IfLate).await,
+            false => {
+                self.own()
+                    .ask(rpc::METADATA, &question, Hedging::IfLate)
+                    .await
+            }
+        };
         // Without an answer the caller has no topic, so it publishes nothing.
         let reply: MetadataReply =
             reply.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
@@ -210,7 +252,7 @@ impl Core {
     /// meant.
     async fn report_created(&self, topic: &TopicInfo) {
         let question = ListTopics { internal: false };
-        let listing = self.ask(Op::LIST_TOPICS, &question, Hedging::IfLate);
+        let listing = self.ask(rpc::LIST_TOPICS, &question, Hedging::IfLate);
         let listed: Option<TopicList> = match self.executor.timeout(PROBE_LIMIT, listing).await {
             Ok(listed) => listed.ok(),
             Err(_) => None,
@@ -241,7 +283,7 @@ impl Core {
         let question = DescribeTopic {
             name: name.to_text(),
         };
-        let asking = self.ask::<TopicDescription>(Op::DESCRIBE_TOPIC, &question, Hedging::IfLate);
+        let asking = self.ask(rpc::DESCRIBE_TOPIC, &question, Hedging::IfLate);
         let message = match self.executor.timeout(PROBE_LIMIT, asking).await {
             Ok(Err(error)) if error.code() == ErrorCode::UNKNOWN_TOPIC => error.to_string(),
             _ => format!("there is no topic {}", name.as_str()),
@@ -304,7 +346,10 @@ impl Core {
             topics: Bounded::clipped([Text::clipped("__brokers")]),
             create: false,
         };
-        let reply: MetadataReply = self.ask(Op::METADATA, &question, Hedging::IfLate).await?;
+        let reply = self
+            .own()
+            .ask(rpc::METADATA, &question, Hedging::IfLate)
+            .await?;
         self.pool.learn_brokers(&reply.brokers);
         Ok(())
     }
@@ -312,12 +357,14 @@ impl Core {
     /// Gets a producer id and epoch.
     pub(crate) async fn init_producer(&self, question: &InitProducer) -> Result<ProducerGranted> {
         let Some(name) = &question.name else {
-            let granted = self.ask(Op::INIT_PRODUCER, question, Hedging::IfLate).await;
+            let granted = self
+                .ask(rpc::INIT_PRODUCER, question, Hedging::IfLate)
+                .await;
             // A producer id whose reply was lost is never used.
             return granted.map_err(|error| error.with_outcome(Outcome::NotApplied));
         };
         // A second request would fence the producer that the first one opened.
-        let granted = self.ask(Op::INIT_PRODUCER, question, Hedging::Never).await;
+        let granted = self.ask(rpc::INIT_PRODUCER, question, Hedging::Never).await;
         granted.map_err(|error| match error.outcome() {
             Outcome::Unknown => error.with_unknown_outcome(
                 &format!(
@@ -332,10 +379,10 @@ impl Core {
 
     /// Asks any broker, and retries within the request timeout while that may help. The outcome of an error
     /// is `Unknown` if a broker may have carried out the request.
-    async fn ask<Answer: Body>(
+    async fn ask<Question: Body, Answer: Body>(
         &self,
-        op: Op,
-        question: &impl Body,
+        op: Rpc<Question, Answer>,
+        question: &Question,
         hedging: Hedging,
     ) -> Result<Answer> {
         let limit = self.options.client.request_timeout;
@@ -382,15 +429,15 @@ impl Core {
     }
 
     /// Sends a request to one broker and, if it is late and `hedging` allows it, to another one too.
-    async fn exchange<Answer: Body>(
+    async fn exchange<Question: Body, Answer: Body>(
         &self,
         link: &Link,
-        op: Op,
-        question: &impl Body,
+        op: Rpc<Question, Answer>,
+        question: &Question,
         hedging: Hedging,
     ) -> Result<Answer> {
         let limit = self.options.client.request_timeout;
-        let asked = link.request(op, question, limit);
+        let asked = self.request(link, op, question, limit);
         tokio::pin!(asked);
         match self.executor.timeout(ANSWER_WAIT, &mut asked).await {
             Ok(answer) => return answer,
@@ -407,7 +454,7 @@ impl Core {
         let Some(other) = other else {
             return asked.await;
         };
-        let also = other.request(op, question, limit);
+        let also = self.request(&other, op, question, limit);
         tokio::pin!(also);
         tokio::select! {
             answer = &mut asked => match answer {

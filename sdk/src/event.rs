@@ -15,6 +15,7 @@ use quorate_protocol::Term;
 use tokio::sync::broadcast;
 
 use crate::error::Error;
+use crate::group::InheritedSetting;
 
 /// Something that a client did or noticed by itself.
 #[derive(Debug, Clone)]
@@ -99,6 +100,13 @@ pub enum Event {
         partition: PartitionId,
         /// How many records were skipped.
         lag: u64,
+    },
+    /// A member has joined a consumer group with settings that it has not asked for, or that have no effect for it.
+    SettingsInherited {
+        /// The group.
+        group: Arc<str>,
+        /// These settings.
+        settings: Arc<[InheritedSetting]>,
     },
     /// The connection ends soon, because this client's certificate expires.
     CertificateExpiring {

@@ -10,10 +10,10 @@ use quorate_protocol::Blob;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::FindNewest;
 use quorate_protocol::NewestFound;
-use quorate_protocol::Op;
 use quorate_protocol::PartitionId;
 use quorate_protocol::RecordBatch;
 use quorate_protocol::partition_of_key;
+use quorate_protocol::rpc;
 
 use crate::client_handle::ClientHandle;
 use crate::connection::Rejected;
@@ -100,7 +100,7 @@ impl Get {
         let link = core.pool.connection_to(leader).await.ok()?;
         let _turn = core.lookups.acquire().await.ok()?;
         let asking = async {
-            let answer = link.request(Op::FIND_NEWEST, &question, ANSWER_LIMIT);
+            let answer = core.request(&link, rpc::FIND_NEWEST, &question, ANSWER_LIMIT);
             Ok::<NewestFound, Rejected>(answer.await?)
         };
         let found = core.while_leader_unchanged(place, leader, asking).await;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use quorate_protocol::Bounded;
 use quorate_protocol::BrokerId;
 use quorate_protocol::MetadataRequest;
-use quorate_protocol::Op;
 use quorate_protocol::Text;
+use quorate_protocol::rpc;
 
 use crate::backoff::random;
 use crate::connection::Rejected;
@@ -130,7 +130,7 @@ impl Core {
             topics: Bounded::clipped([Text::clipped(name)]),
             create: false,
         };
-        let reply = link.request(Op::METADATA, &question, PROBE_LIMIT).await?;
+        let reply = link.request(rpc::METADATA, &question, PROBE_LIMIT).await?;
         self.learn(name, &reply);
         Ok(())
     }

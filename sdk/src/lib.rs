@@ -119,6 +119,7 @@ pub use event::Events;
 pub use get::Get;
 pub use group::Group;
 pub use group::GroupRecord;
+pub use group::InheritedSetting;
 pub use group::JoinGroup;
 pub use group::LoanReceipt;
 pub use group::PartitionChange;

@@ -350,7 +350,7 @@ impl Read {
             partition,
             topology_epoch: core.topology.epoch(),
             deadline_ms: milliseconds(core.options.client.request_timeout),
-            on_behalf_of: None,
+            on_behalf_of: core.caller.as_deref().cloned(),
             params,
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::time::SystemTime;
 
 use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
+use quorate_protocol::rpc;
 
 use crate::backoff::random;
 use crate::clock::Clock;
@@ -102,7 +102,7 @@ impl CertificateRenewer {
         let question = quorate_protocol::RenewCertificate {
             lifetime_s: u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX),
         };
-        let renewed = link.request(Op::RENEW_CERTIFICATE, &question, limit);
+        let renewed = link.request(rpc::RENEW_CERTIFICATE, &question, limit);
         let renewed = renewed.await?;
         let not_after = file.install(&renewed)?;
         let micros = u64::try_from(not_after.as_micros()).unwrap_or(u64::MAX);

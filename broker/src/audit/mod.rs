@@ -4,7 +4,36 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use quorate_protocol::Access;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::Permission;
+
+/// What a principal does, in the words of the audit log and the cluster's history.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AuditedAction {
+    /// Such as `topic.delete`.
+    pub name: String,
+    /// The topic, consumer group, broker or principal; empty: the cluster.
+    pub on: String,
+    /// Details for people.
+    pub detail: String,
+}
+
+impl AuditedAction {
+    /// The action of this name on the topic or the consumer group of an access.
+    #[must_use]
+    pub fn new(name: &str, access: Access<'_>) -> Self {
+        let (on, detail) = match access.permission {
+            Permission::ManageGroup | Permission::DescribeGroup => (access.group, access.topic),
+            _ => (access.topic, access.group),
+        };
+        Self {
+            name: name.to_owned(),
+            on: on.unwrap_or_default().to_owned(),
+            detail: detail.unwrap_or_default().to_owned(),
+        }
+    }
+}
 
 /// One line of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]

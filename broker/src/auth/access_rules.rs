@@ -2,89 +2,25 @@
 //!
 //! A rule that denies wins over all that allow, and what no rule allows is refused.
 
-use std::fmt;
+use quorate_protocol::Access;
+use quorate_protocol::Permission;
 
+use crate::auth::actions::ALL;
+use crate::auth::actions::Actions;
+use crate::auth::actions::CONSUME;
+use crate::auth::actions::MONITOR;
+use crate::auth::actions::SEE;
+use crate::auth::actions::needed;
 use crate::auth::identity::Principal;
 use crate::auth::identity::Role;
-use crate::auth::permission::Operation;
 use crate::auth::permission::permits;
 
 /// The most rules of a cluster.
 pub const ACCESS_RULES_MAX: usize = 1_000;
 /// Stands for any characters at the end of a name.
 const ANY: char = '*';
-
-const PUBLISH: u16 = 1;
-const CONSUME: u16 = 1 << 1;
-const SEE: u16 = 1 << 2;
-const CREATE: u16 = 1 << 3;
-const ALTER: u16 = 1 << 4;
-const DELETE: u16 = 1 << 5;
-const MONITOR: u16 = 1 << 6;
-/// Everything that concerns a topic.
-const ALL: u16 = PUBLISH | CONSUME | SEE | CREATE | ALTER | DELETE;
-
-const NAMES: [(&str, u16); 8] = [
-    ("all", ALL),
-    ("publish", PUBLISH),
-    ("consume", CONSUME),
-    ("see", SEE),
-    ("create", CREATE),
-    ("alter", ALTER),
-    ("delete", DELETE),
-    ("monitor", MONITOR),
-];
-
-/// What a rule allows or denies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Actions(u16);
-
-impl Actions {
-    /// Reads names such as `publish,consume`.
-    ///
-    /// # Errors
-    /// There is no name, or one is not known.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let mut actions = 0;
-        for name in text.split(',').map(str::trim) {
-            let known = NAMES.iter().find(|(known, _)| *known == name);
-            let (_, action) = known.ok_or_else(|| {
-                let names: Vec<_> = NAMES.iter().map(|(name, _)| *name).collect();
-                let name = name.escape_debug();
-                format!("`{name}` is not one of {}", names.join(", "))
-            })?;
-            actions |= action;
-        }
-        Ok(Self(actions))
-    }
-
-    /// The stored value.
-    #[must_use]
-    pub const fn get(self) -> u16 {
-        self.0
-    }
-
-    /// The actions with this stored value; `None` if this version does not know one of them.
-    #[must_use]
-    pub fn new(stored: u16) -> Option<Self> {
-        (stored != 0 && stored & !(ALL | MONITOR) == 0).then_some(Self(stored))
-    }
-}
-
-impl fmt::Display for Actions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut left = self.0;
-        let mut separator = "";
-        for (name, actions) in NAMES {
-            if left & actions == actions {
-                write!(f, "{separator}{name}")?;
-                separator = ",";
-                left &= !actions;
-            }
-        }
-        Ok(())
-    }
-}
+/// How `on` begins in a rule about the names of consumer groups. No topic has such a name. Needs feature level 3.
+pub(crate) const GROUP_PREFIX: &str = "group:";
 
 /// One rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,7 +33,7 @@ pub struct AccessRule {
     pub principals: String,
     /// What it is about.
     pub actions: Actions,
-    /// The topics: a name, a beginning such as `orders.*`, or `*`.
+    /// The topics: a name, a beginning such as `orders.*`, or `*`. After `group:`, the names of consumer groups.
     pub on: String,
     /// A note of the administrator.
     pub note: String,
@@ -138,52 +74,13 @@ impl Default for AccessRules {
 #[error("{0}")]
 pub struct AccessDenied(String);
 
-/// The actions that an operation needs: one of `allowed` and none of `denied`.
-struct NeededActions {
-    allowed: u16,
-    denied: u16,
-}
-
-/// `None` if only the role decides.
-const fn needed(operation: Operation) -> Option<NeededActions> {
-    let action = match operation {
-        Operation::Connect | Operation::InitProducer | Operation::ManageCluster => return None,
-        Operation::Describe => {
-            return Some(NeededActions {
-                allowed: SEE | PUBLISH | CONSUME,
-                denied: SEE,
-            });
-        }
-        Operation::Create => CREATE,
-        Operation::Alter => ALTER,
-        Operation::Delete => DELETE,
-        Operation::Publish => PUBLISH,
-        Operation::Subscribe | Operation::Read | Operation::ManageGroup => CONSUME,
-        Operation::DescribeCluster => MONITOR,
-    };
-    Some(NeededActions {
-        allowed: action,
-        denied: action,
-    })
-}
-
-/// The name of the action that allows an operation; `None` if only the role decides.
-pub(crate) fn action_of(operation: Operation) -> Option<&'static str> {
-    let needed = needed(operation)?;
-    let named = NAMES.iter().find(|(_, actions)| *actions == needed.denied);
-    named.map(|(name, _)| *name)
+impl AccessDenied {
+    pub(super) fn with_hint(self, hint: &str) -> Self {
+        Self(format!("{self}; {hint}"))
+    }
 }
 
 impl AccessRules {
-    /// No rules: only administrators can use topics.
-    pub(crate) const fn none() -> Self {
-        Self {
-            version: 0,
-            last_id: 0,
-            rules: Vec::new(),
-        }
-    }
-
     /// The rules that concern a principal such as `client/billing`; all rules for an empty text.
     pub fn concerning(&self, principal: &str) -> impl Iterator<Item = &AccessRule> {
         let concerns = move |rule: &&AccessRule| {
@@ -192,73 +89,174 @@ impl AccessRules {
         self.rules.iter().filter(concerns)
     }
 
-    /// Checks whether a principal may perform an operation. `topic` is a name, or a pattern in which `*` stands for any
-    /// characters: then all topics that it matches must be allowed. `None`: some topic, or the cluster.
+    fn about_topics(&self, principal: &str) -> impl Iterator<Item = &AccessRule> {
+        self.concerning(principal)
+            .filter(|rule| rule.groups().is_none())
+    }
+
+    /// Checks whether a principal may use a permission.
     ///
     /// # Errors
     /// It may not, with the reason.
+    pub fn decide(&self, principal: &Principal, access: Access<'_>) -> Result<(), AccessDenied> {
+        if access.permission == Permission::DescribeGroup && self.monitors(principal) {
+            return Ok(());
+        }
+        self.check(principal, access.permission, access.topic)?;
+        let group = access.group;
+        group.map_or(Ok(()), |group| {
+            self.check_group(principal, access.permission, group)
+        })
+    }
+
+    /// Whether a principal sees the whole cluster, with all consumer groups.
+    #[must_use]
+    pub fn monitors(&self, principal: &Principal) -> bool {
+        self.check(principal, Permission::DescribeCluster, None)
+            .is_ok()
+    }
+
+    /// Checks whether a principal has a permission. `topic` is a name, or a pattern in which `*` stands for any
+    /// characters: then all topics that it matches must be allowed. `None`: some topic, or the cluster.
+    ///
+    /// # Errors
+    /// It has not, with the reason.
     pub fn check(
         &self,
         principal: &Principal,
-        operation: Operation,
+        permission: Permission,
         topic: Option<&str>,
     ) -> Result<(), AccessDenied> {
-        if !permits(principal, operation) {
-            return Err(denied(
-                principal,
-                operation,
-                topic,
-                "its role does not allow it",
-            ));
+        let refuse = |reason: &str| Err(denied(principal, permission, topic, reason));
+        if !permits(principal, permission) {
+            return refuse("its role does not allow it");
         }
-        let Some(needed) = needed(operation) else {
+        let Some(needed) = needed(permission) else {
             return Ok(());
         };
         if principal.role() == Role::Broker {
-            // The gateway in the broker's process has checked its caller.
+            // The gateway's own streams, which several callers share.
             return Ok(());
         }
-        let of_cluster = operation == Operation::DescribeCluster;
-        let name = format!("{}/{}", principal.role(), principal.name());
-        let denying = self.concerning(&name).find(|rule| {
+        let of_cluster = permission == Permission::DescribeCluster;
+        let name = principal.short_name();
+        let denying = self.about_topics(&name).find(|rule| {
             let on = of_cluster || topic.map_or(rule.on == "*", |topic| overlaps(&rule.on, topic));
-            rule.denies && rule.actions.0 & needed.denied != 0 && on
+            rule.denies && rule.has(needed.denied) && on
         });
         let is_admin = principal.role() == Role::Admin;
         match denying {
             // Administrators cannot lock themselves out: they still see the status and change the rules.
             Some(rule) if !(is_admin && of_cluster) => {
-                let reason = format!("rule {} denies it", rule.id);
-                return Err(denied(principal, operation, topic, &reason));
+                return refuse(&format!("rule {} denies it", rule.id));
             }
             _ if is_admin => return Ok(()),
             _ => {}
         }
-        let allowed = self.concerning(&name).any(|rule| {
+        let allowed = self.about_topics(&name).any(|rule| {
             let on = of_cluster || topic.is_none_or(|topic| is_covered(&rule.on, topic));
-            !rule.denies && rule.actions.0 & needed.allowed != 0 && on
+            !rule.denies && rule.has(needed.allowed) && on
         });
         match allowed {
             true => Ok(()),
-            false => Err(denied(principal, operation, topic, "no rule allows it")),
+            false => refuse("no rule allows it"),
         }
+    }
+
+    /// Checks whether a principal may use the name of a consumer group. A name is open to all until a rule allows `consume` on it.
+    pub(crate) fn check_group(
+        &self,
+        principal: &Principal,
+        permission: Permission,
+        group: &str,
+    ) -> Result<(), AccessDenied> {
+        if principal.role() != Role::Client {
+            return Ok(());
+        }
+        let (allowed, denied) = match permission {
+            Permission::DescribeGroup | Permission::Describe => (SEE | CONSUME, SEE),
+            _ => (CONSUME, CONSUME),
+        };
+        let name = principal.short_name();
+        let names_group = |rule: &&AccessRule| {
+            rule.groups()
+                .is_some_and(|groups| is_covered(groups, group))
+        };
+        let own = || self.concerning(&name).filter(names_group);
+        let reserves = |rule: &&AccessRule| !rule.denies && rule.has(CONSUME);
+        let reason = if let Some(rule) = own().find(|rule| rule.denies && rule.has(denied)) {
+            format!("rule {} denies it", rule.id)
+        } else if own().any(|rule| !rule.denies && rule.has(allowed)) {
+            return Ok(());
+        } else if let Some(rule) = self.rules.iter().filter(names_group).find(reserves) {
+            format!(
+                "rule {} reserves its name for others; use another name",
+                rule.id
+            )
+        } else {
+            return Ok(());
+        };
+        let group = group.escape_debug();
+        Err(AccessDenied(format!(
+            "{name} may not use the consumer group {group}: {reason}"
+        )))
+    }
+
+    /// Whether every principal has a permission on a topic.
+    pub(crate) fn allow_everyone(&self, permission: Permission, topic: &str) -> bool {
+        needed(permission).is_some_and(|needed| {
+            let about = || {
+                self.about_topics("")
+                    .filter(|rule| rule.has(needed.denied) && is_covered(&rule.on, topic))
+            };
+            about().all(|rule| !rule.denies)
+                && about().any(|rule| is_covered(&rule.principals, "client/*"))
+        })
+    }
+
+    /// Whether rules allow a principal to consume everything that they allow another one, as they do within a team.
+    pub(crate) fn consumes_as_much(&self, principal: &Principal, other: &Principal) -> bool {
+        let allowing = |name| {
+            self.about_topics(name)
+                .filter(|rule| !rule.denies && rule.has(CONSUME))
+        };
+        let (name, other_name) = (principal.short_name(), other.short_name());
+        let covers = |topics: &str| allowing(&name).any(|rule| is_covered(&rule.on, topics));
+        match other.role() {
+            _ if principal.role() != Role::Client => true,
+            Role::Client => allowing(&other_name).all(|rule| covers(&rule.on)),
+            _ => covers("*"),
+        }
+    }
+}
+
+impl AccessRule {
+    /// The names of the consumer groups that the rule is about; `None` if it is about topics.
+    fn groups(&self) -> Option<&str> {
+        self.on.strip_prefix(GROUP_PREFIX)
+    }
+
+    const fn has(&self, any_of: u16) -> bool {
+        self.actions.0 & any_of != 0
     }
 }
 
 fn denied(
     principal: &Principal,
-    operation: Operation,
+    permission: Permission,
     topic: Option<&str>,
     reason: &str,
 ) -> AccessDenied {
-    let of_topic = needed(operation).is_some() && operation != Operation::DescribeCluster;
+    let of_topic = needed(permission).is_some() && permission != Permission::DescribeCluster;
     let what = match topic {
-        _ if !of_topic => operation.verb().to_owned(),
-        Some(topic) => format!("{} {}", operation.verb(), topic.escape_debug()),
-        None => format!("{} any topic", operation.verb()),
+        _ if !of_topic => permission.verb().to_owned(),
+        Some(topic) => format!("{} {}", permission.verb(), topic.escape_debug()),
+        None => format!("{} any topic", permission.verb()),
     };
-    let (role, name) = (principal.role(), principal.name());
-    AccessDenied(format!("{role}/{name} may not {what}: {reason}"))
+    AccessDenied(format!(
+        "{} may not {what}: {reason}",
+        principal.short_name()
+    ))
 }
 
 /// Whether a pattern with an optional `*` at its end matches everything that `asked` does.
@@ -335,7 +333,7 @@ mod tests {
         }
     }
 
-    fn may(rules: &AccessRules, name: &str, operation: Operation, topic: &str) -> bool {
+    fn may(rules: &AccessRules, name: &str, operation: Permission, topic: &str) -> bool {
         rules
             .check(&principal(name), operation, Some(topic))
             .is_ok()
@@ -344,7 +342,7 @@ mod tests {
     #[test]
     fn default_allows_clients_what_version_0_1_did() {
         let open = AccessRules::default();
-        for operation in Operation::ALL {
+        for operation in Permission::ALL {
             for name in ["client/a", "admin/a", "gateway/a", "broker/a"] {
                 let principal = principal(name);
                 let allowed = open.check(&principal, operation, Some("orders")).is_ok();
@@ -365,26 +363,36 @@ mod tests {
             "allow * consume prices",
         ]);
         for (name, operation, topic, expected) in [
-            ("client/team-a/till", Operation::Publish, "orders.eu", true),
-            ("client/team-a/till", Operation::Describe, "orders.eu", true),
+            ("client/team-a/till", Permission::Publish, "orders.eu", true),
             (
                 "client/team-a/till",
-                Operation::Subscribe,
+                Permission::Describe,
+                "orders.eu",
+                true,
+            ),
+            (
+                "client/team-a/till",
+                Permission::Subscribe,
                 "orders.eu",
                 false,
             ),
-            ("client/team-a/till", Operation::Delete, "orders.eu", false),
-            ("client/team-a/till", Operation::Publish, "orders", false),
-            ("client/team-a/test", Operation::Publish, "orders.eu", false),
+            ("client/team-a/till", Permission::Delete, "orders.eu", false),
+            ("client/team-a/till", Permission::Publish, "orders", false),
             (
                 "client/team-a/test",
-                Operation::Describe,
+                Permission::Publish,
                 "orders.eu",
                 false,
             ),
-            ("client/team-a/test", Operation::Publish, "orders.us", true),
-            ("client/team-b/crm", Operation::Publish, "orders.eu", false),
-            ("client/team-b/crm", Operation::Read, "prices", true),
+            (
+                "client/team-a/test",
+                Permission::Describe,
+                "orders.eu",
+                false,
+            ),
+            ("client/team-a/test", Permission::Publish, "orders.us", true),
+            ("client/team-b/crm", Permission::Publish, "orders.eu", false),
+            ("client/team-b/crm", Permission::Read, "prices", true),
         ] {
             assert_eq!(
                 may(&rules, name, operation, topic),
@@ -402,15 +410,15 @@ mod tests {
             refused.unwrap_err().to_string()
         };
         assert_eq!(
-            reason("client/a", Operation::Publish, Some("orders.eu")),
+            reason("client/a", Permission::Publish, Some("orders.eu")),
             "client/a may not publish to orders.eu: rule 1 denies it"
         );
         assert_eq!(
-            reason("client/a", Operation::Read, Some("prices")),
+            reason("client/a", Permission::Read, Some("prices")),
             "client/a may not read prices: no rule allows it"
         );
         assert_eq!(
-            reason("client/a", Operation::ManageCluster, None),
+            reason("client/a", Permission::ManageCluster, None),
             "client/a may not change the cluster: its role does not allow it"
         );
     }
@@ -419,11 +427,11 @@ mod tests {
     fn administrators_are_bound_by_denials_of_topics_only() {
         let rules = rules(&["deny * all,monitor *"]);
         let admin = principal("admin/a");
-        assert!(!may(&rules, "admin/a", Operation::Publish, "orders"));
-        for operation in [Operation::DescribeCluster, Operation::ManageCluster] {
+        assert!(!may(&rules, "admin/a", Permission::Publish, "orders"));
+        for operation in [Permission::DescribeCluster, Permission::ManageCluster] {
             assert_eq!(rules.check(&admin, operation, None), Ok(()));
         }
-        assert!(!may(&rules, "client/a", Operation::DescribeCluster, "*"));
+        assert!(!may(&rules, "client/a", Permission::DescribeCluster, "*"));
     }
 
     #[test]
@@ -441,25 +449,75 @@ mod tests {
             ("client/a", "*", false),
             ("client/b", "orders*", false),
         ] {
-            let allowed = may(&rules, name, Operation::Subscribe, pattern);
+            let allowed = may(&rules, name, Permission::Subscribe, pattern);
             assert_eq!(allowed, expected, "{name} {pattern}");
         }
     }
 
     #[test]
-    fn actions_are_read_and_printed() {
-        for (text, printed) in [
-            ("publish", "publish"),
-            ("consume, publish", "publish,consume"),
-            ("monitor,all", "all,monitor"),
-            ("publish,consume,see,create,alter,delete", "all"),
+    fn group_name_is_open_until_a_rule_reserves_it() {
+        let rules = rules(&[
+            "allow * consume *",
+            "allow client/a/* consume group:a.*",
+            "allow client/ops see group:*",
+            "deny client/a/test consume group:a.billing",
+        ]);
+        for (name, permission, group, expected) in [
+            ("client/a/till", Permission::Subscribe, "a.billing", true),
+            ("client/a/test", Permission::Subscribe, "a.billing", false),
+            (
+                "client/a/test",
+                Permission::DescribeGroup,
+                "a.billing",
+                true,
+            ),
+            ("client/b", Permission::Subscribe, "a.billing", false),
+            ("client/b", Permission::DescribeGroup, "a.billing", false),
+            ("client/b", Permission::ManageGroup, "workers", true),
+            ("client/ops", Permission::DescribeGroup, "a.billing", true),
+            ("client/ops", Permission::ManageGroup, "a.billing", false),
+            ("admin/root", Permission::ManageGroup, "a.billing", true),
         ] {
-            assert_eq!(Actions::parse(text).unwrap().to_string(), printed);
+            let decided = rules.decide(&principal(name), Access::to(permission).in_group(group));
+            assert_eq!(decided.is_ok(), expected, "{name} {permission:?} {group}");
         }
-        assert!(Actions::parse("write").unwrap_err().contains("publish"));
-        assert!(Actions::parse("").is_err());
-        assert_eq!(Actions::new(0), None);
-        assert_eq!(Actions::new(1 << 9), None);
+    }
+
+    #[test]
+    fn rule_about_groups_says_nothing_about_topics() {
+        let rules = rules(&[
+            "allow client/a all,monitor group:*",
+            "allow client/b consume *",
+            "deny client/b consume group:x",
+        ]);
+        for permission in [Permission::Subscribe, Permission::DescribeCluster] {
+            assert!(
+                rules
+                    .check(&principal("client/a"), permission, None)
+                    .is_err()
+            );
+        }
+        assert!(may(&rules, "client/b", Permission::Subscribe, "*"));
+    }
+
+    #[test]
+    fn team_consumes_as_much_as_each_of_its_members() {
+        let rules = rules(&[
+            "allow client/a/* consume a.*",
+            "allow client/a/ops consume b.*",
+            "allow client/b consume b.*",
+        ]);
+        let covers = |one, other| rules.consumes_as_much(&principal(one), &principal(other));
+        assert!(covers("client/a/ops", "client/a/till") && covers("client/a/crm", "client/a/till"));
+        assert!(!covers("client/a/till", "client/a/ops") && !covers("client/b", "client/a/till"));
+        assert!(covers("admin/root", "client/b") && !covers("client/a/ops", "admin/root"));
+    }
+
+    #[test]
+    fn one_denial_keeps_a_topic_from_being_open_to_everyone() {
+        let rules = rules(&["allow * all *", "deny client/a delete ledger"]);
+        assert!(rules.allow_everyone(Permission::Delete, "orders"));
+        assert!(!rules.allow_everyone(Permission::Delete, "ledger"));
     }
 
     #[test]

@@ -195,6 +195,20 @@ impl Principal {
         })
     }
 
+    /// The principal with a name such as `client/billing`.
+    ///
+    /// # Errors
+    /// The name is not of that form.
+    pub fn named(name: &str, domain: &TrustDomain) -> Result<Self, IdentityError> {
+        Self::parse(&format!("{SCHEME}{domain}/{name}"), domain)
+    }
+
+    /// The principal as access rules name it, such as `client/billing`.
+    #[must_use]
+    pub fn short_name(&self) -> String {
+        format!("{}/{}", self.role, self.name)
+    }
+
     /// The cluster of the principal.
     #[must_use]
     pub const fn trust_domain(&self) -> &TrustDomain {

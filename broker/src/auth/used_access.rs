@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
+use quorate_protocol::Permission;
 
-use crate::auth::access_rules::action_of;
+use crate::auth::actions::action_of;
 use crate::auth::identity::Principal;
 use crate::auth::identity::Role;
-use crate::auth::permission::Operation;
 
 /// The most entries. Further ones are not remembered.
 const ENTRIES_MAX: usize = 65_536;
@@ -31,9 +31,10 @@ pub struct Use {
 pub struct AccessRecorder(Mutex<BTreeSet<Use>>);
 
 impl AccessRecorder {
-    /// Remembers an operation that was allowed. Administrators need no rules.
-    pub fn note(&self, principal: &Principal, operation: Operation, topic: Option<&str>) {
-        let Some(action) = action_of(operation).filter(|_| principal.role() == Role::Client) else {
+    /// Remembers the use of a permission. Administrators need no rules.
+    pub fn note(&self, principal: &Principal, permission: Permission, topic: Option<&str>) {
+        let Some(action) = action_of(permission).filter(|_| principal.role() == Role::Client)
+        else {
             return;
         };
         let on = match topic {
@@ -42,10 +43,10 @@ impl AccessRecorder {
                 Some((start, _)) => format!("{start}{ANY}"),
                 None => topic.to_owned(),
             },
-            None if operation == Operation::DescribeCluster => ANY.to_string(),
+            None if permission == Permission::DescribeCluster => ANY.to_string(),
             None => return,
         };
-        let principal = format!("{}/{}", principal.role(), principal.name());
+        let principal = principal.short_name();
         let mut used = self.0.lock();
         if used.len() < ENTRIES_MAX {
             let action = Cow::Borrowed(action);
@@ -80,12 +81,12 @@ mod tests {
         let (client, admin) = (principal("client/a"), principal("admin/a"));
         let used = AccessRecorder::default();
         for topic in ["orders", "orders", "eu.*.x*"] {
-            used.note(&client, Operation::Subscribe, Some(topic));
+            used.note(&client, Permission::Subscribe, Some(topic));
         }
-        used.note(&client, Operation::Publish, Some("orders"));
-        used.note(&client, Operation::Connect, None);
-        used.note(&client, Operation::DescribeCluster, None);
-        used.note(&admin, Operation::Publish, Some("orders"));
+        used.note(&client, Permission::Publish, Some("orders"));
+        used.note(&client, Permission::Connect, None);
+        used.note(&client, Permission::DescribeCluster, None);
+        used.note(&admin, Permission::Publish, Some("orders"));
         let all = used.behind(None, 10);
         let seen: Vec<_> = all
             .iter()

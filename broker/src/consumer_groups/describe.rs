@@ -30,6 +30,7 @@ use crate::consumer_groups::lag::positions;
 use crate::consumer_groups::lag::range;
 use crate::consumer_groups::service::ConsumerGroups;
 use crate::consumer_groups::service::GroupError;
+use crate::consumer_groups::viewer::Viewer;
 use crate::consumer_groups::work_counts::OpenRecords;
 use crate::consumer_groups::work_counts::is_queue;
 use crate::metadata::ConsumerGroup;
@@ -42,9 +43,14 @@ const PAGE_BYTES: usize = 512 << 10;
 
 impl ConsumerGroups {
     /// The groups after a name, in the order of their names. `fit`: the page may end early, so that it fits a frame.
-    pub(crate) async fn list(&self, wanted: &ListGroups, fit: bool) -> GroupList {
+    pub(crate) async fn list(
+        &self,
+        wanted: &ListGroups,
+        fit: bool,
+        viewer: &Viewer<'_>,
+    ) -> GroupList {
         let topology = self.shared.parts.metadata.topology();
-        let led = self.shared.parts.partitions.led();
+        let led = self.led_for(viewer, "");
         let mut consumed = BTreeMap::<ConsumerGroupId, (BTreeSet<&str>, u64)>::new();
         for partition in &led {
             for (group, position) in positions(partition) {
@@ -57,9 +63,16 @@ impl ConsumerGroups {
         let after = topology
             .consumer_groups()
             .filter(|group| group.name.as_str() > wanted.name.as_str());
-        for group in after.take(PAGE) {
+        let is_seen = |group: &&Arc<ConsumerGroup>| {
+            viewer.sees_name(group)
+                && (viewer.sees_all
+                    || consumed.contains_key(&group.id)
+                    || viewer.shares_author(group))
+        };
+        let seen: Vec<_> = after.filter(is_seen).take(PAGE).collect();
+        for group in seen {
             let (topics, lag) = consumed.remove(&group.id).unwrap_or_default();
-            let members = self.members(group).await.len();
+            let members = self.members_for(viewer, group).await.len();
             groups.push(GroupSummary {
                 name: Text::clipped(&group.name),
                 members: u32::try_from(members).unwrap_or(u32::MAX),
@@ -82,11 +95,13 @@ impl ConsumerGroups {
     pub(crate) async fn describe(
         &self,
         wanted: &DescribeGroup,
+        viewer: &Viewer<'_>,
     ) -> Result<GroupDescription, GroupError> {
-        let mut group = self.describe_work(wanted).await?.group;
+        let mut group = self.describe_work(wanted, viewer).await?.group;
         let (name, after) = (wanted.name.clone(), None);
-        let GroupMembers { members, more } =
-            self.list_members(&ListGroupMembers { name, after }).await?;
+        let GroupMembers { members, more } = self
+            .list_members(&ListGroupMembers { name, after }, viewer)
+            .await?;
         if more {
             // The reply has no field that could say so.
             tracing::warn!(
@@ -106,11 +121,12 @@ impl ConsumerGroups {
     pub(crate) async fn describe_work(
         &self,
         wanted: &DescribeGroup,
+        viewer: &Viewer<'_>,
     ) -> Result<GroupWork, GroupError> {
         let group = self.group(wanted.name.as_str())?;
         let after = wanted.after.as_ref();
         let after = after.map(|last| (last.topic.as_str(), last.partition));
-        let mut led = self.led_in("");
+        let mut led = self.led_for(viewer, "");
         led.retain(|partition| after.is_none_or(|after| place(partition) > after));
         let lags = |partition| position(partition, &group).is_some_and(|at| at.lag > 0);
         let counts = match led.iter().any(lags) {
@@ -159,12 +175,17 @@ impl ConsumerGroups {
     pub(crate) async fn list_members(
         &self,
         wanted: &ListGroupMembers,
+        viewer: &Viewer<'_>,
     ) -> Result<GroupMembers, GroupError> {
         let group = self.group(wanted.name.as_str())?;
-        let members = self.members(&group).await.into_iter();
+        let members = self.members_for(viewer, &group).await.into_iter();
         let members = members.filter(|(joining, _)| Some(joining.member) > wanted.after);
         let members = members.map(|(joining, connected)| {
-            let topics = joining.topics.as_slice().iter();
+            let topics = joining
+                .topics
+                .as_slice()
+                .iter()
+                .filter(|topic| viewer.sees_topic(topic));
             GroupMember {
                 id: joining.member,
                 client: Text::clipped(&joining.client),
@@ -187,13 +208,37 @@ impl ConsumerGroups {
         led
     }
 
-    pub(super) fn group(&self, name: &str) -> Result<Arc<ConsumerGroup>, GroupError> {
+    /// The same in the topics that a principal sees.
+    pub(super) fn led_for(&self, viewer: &Viewer<'_>, topic: &str) -> Vec<Partition> {
+        let mut led = self.led_in(topic);
+        led.retain(|partition| viewer.sees_topic(place(partition).0));
+        led
+    }
+
+    pub(crate) fn group(&self, name: &str) -> Result<Arc<ConsumerGroup>, GroupError> {
         let topology = self.shared.parts.metadata.topology();
         let group = topology.consumer_group(name).cloned();
         group.ok_or_else(|| {
             let detail = format!("there is no consumer group {name}");
             GroupError::new(ErrorCode::UNKNOWN_GROUP, detail)
         })
+    }
+
+    /// The members that consume a topic which a principal sees.
+    async fn members_for(
+        &self,
+        viewer: &Viewer<'_>,
+        group: &Arc<ConsumerGroup>,
+    ) -> Vec<KnownMember> {
+        let mut members = self.members(group).await;
+        members.retain(|(joining, _)| {
+            joining
+                .topics
+                .as_slice()
+                .iter()
+                .any(|topic| viewer.sees_topic(topic))
+        });
+        members
     }
 
     /// The members that this broker knows.

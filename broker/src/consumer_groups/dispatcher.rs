@@ -243,7 +243,8 @@ impl Dispatcher {
         let topology = self.groups.shared.parts.metadata.topology();
         let current = topology.consumer_group(&self.group.name);
         let is_changed = |group: &&Arc<ConsumerGroup>| {
-            group.id == self.group.id && group.settings != self.group.settings
+            group.id == self.group.id
+                && (&group.settings, &group.author) != (&self.group.settings, &self.group.author)
         };
         let Some(group) = current.filter(is_changed) else {
             return;

@@ -33,8 +33,10 @@ mod service;
 mod session_left;
 mod settled_records;
 mod sharing;
+mod side_effects;
 mod state;
 mod survey;
+mod viewer;
 mod work_counts;
 mod workers;
 
@@ -42,3 +44,4 @@ pub use service::ConsumerGroups;
 pub use service::GroupError;
 pub use service::GroupParts;
 pub(crate) use service::Membership;
+pub(crate) use viewer::Viewer;

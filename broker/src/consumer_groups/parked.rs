@@ -26,6 +26,7 @@ use crate::consumer_groups::describe::position;
 use crate::consumer_groups::lag::range;
 use crate::consumer_groups::service::ConsumerGroups;
 use crate::consumer_groups::service::GroupError;
+use crate::consumer_groups::viewer::Viewer;
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
@@ -36,9 +37,13 @@ impl ConsumerGroups {
     ///
     /// # Errors
     /// There is no such group.
-    pub(crate) fn list_aside(&self, wanted: ListAside) -> Result<AsideList, GroupError> {
+    pub(crate) fn list_aside(
+        &self,
+        wanted: ListAside,
+        viewer: &Viewer<'_>,
+    ) -> Result<AsideList, GroupError> {
         let (ListAside { name, topic }, after) = (wanted, None);
-        let list = self.list_parked(&ListParked { name, topic, after })?;
+        let list = self.list_parked(&ListParked { name, topic, after }, viewer)?;
         let records = list.records.into_vec().into_iter();
         Ok(AsideList {
             records: Bounded::clipped(records.map(|record| (record.at, record.offset))),
@@ -50,12 +55,16 @@ impl ConsumerGroups {
     ///
     /// # Errors
     /// There is no such group.
-    pub(crate) fn list_parked(&self, wanted: &ListParked) -> Result<ParkedList, GroupError> {
+    pub(crate) fn list_parked(
+        &self,
+        wanted: &ListParked,
+        viewer: &Viewer<'_>,
+    ) -> Result<ParkedList, GroupError> {
         let group = self.group(wanted.name.as_str())?;
         let after = wanted.after.as_ref();
         let after = after.map(|(at, offset)| ((at.topic.as_str(), at.partition), *offset));
         let (mut records, mut total) = (Vec::new(), 0);
-        for partition in self.led_in(wanted.topic.as_str()) {
+        for partition in self.led_for(viewer, wanted.topic.as_str()) {
             total += position(&partition, &group).map_or(0, |known| known.aside);
             let first = match after {
                 Some((at, _)) if place(&partition) < at => continue,

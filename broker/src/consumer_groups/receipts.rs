@@ -10,14 +10,17 @@ use quorate_protocol::LeasesAnswered;
 use quorate_protocol::LoansSettled;
 use quorate_protocol::SettleLoans;
 use quorate_protocol::Text;
+use quorate_protocol::TopicPatterns;
 use tokio::sync::oneshot;
 
+use crate::auth::Principal;
 use crate::consumer_groups::dispatcher::Input;
 use crate::consumer_groups::events::DeadLetterWriter;
 use crate::consumer_groups::events::ReceiptAnswers;
 use crate::consumer_groups::events::UnusedAnswers;
 use crate::consumer_groups::service::ConsumerGroups;
 use crate::consumer_groups::service::GroupError;
+use crate::consumer_groups::side_effects::Participant;
 use crate::partition::cursors::GroupCursor;
 
 /// The longest lease.
@@ -48,14 +51,14 @@ impl ConsumerGroups {
         Ok(settled(self.take_receipts(wanted).await?.as_ref()))
     }
 
-    /// The same with leases, for a caller that publishes dead letters. `topic` is the name of the records' topic.
+    /// The same with leases, for a principal that publishes dead letters. `topic` is the name of the records' topic.
     ///
     /// # Errors
     /// There is no such group, the lease is too long, or the log could not be written.
     pub(crate) async fn answer_leases(
         &self,
         wanted: AnswerLeases,
-        topic: &str,
+        (principal, topic): (&Principal, &str),
     ) -> Result<LeasesAnswered, GroupError> {
         let hold = Duration::from_millis(wanted.hold_ms);
         if hold > HOLD_MAX {
@@ -68,6 +71,20 @@ impl ConsumerGroups {
         }
         let group = self.group(wanted.answers.group.as_str())?;
         let dead_letter = group.settings.dead_letter.as_str();
+        let caller = Participant {
+            principal: principal.clone(),
+            topics: TopicPatterns::new([topic].into_iter()).unwrap_or_default(),
+            named: Vec::new(),
+        };
+        let withholds = || {
+            caller
+                .inherited(&self.shared.parts.metadata.access_rules(), &group)
+                .withholds_dead_letters
+        };
+        // A group may consume its own dead-letter topic.
+        let parks = wanted.park
+            || dead_letter == topic
+            || (!wanted.answers.failed.is_empty() && withholds());
         let has_leases = self.shared.parts.metadata.feature_level() >= 3;
         let partition = self
             .shared
@@ -85,8 +102,7 @@ impl ConsumerGroups {
             answers: wanted.answers,
             held: wanted.held.iter().copied().filter(|_| has_leases).collect(),
             hold,
-            // A group may consume its own dead-letter topic.
-            dead_letters: match wanted.park || dead_letter == topic {
+            dead_letters: match parks {
                 true => DeadLetterWriter::None,
                 false => DeadLetterWriter::Caller,
             },

@@ -7,6 +7,7 @@ mod blocked;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_protocol::ConsumerGroupId;
 use quorate_protocol::DELIVER_AT_HEADER;
 use quorate_protocol::Offset;
@@ -19,6 +20,8 @@ use crate::clock::Clock;
 use crate::consumer_groups::release::blocked::Blockage;
 use crate::consumer_groups::release::blocked::BlockageAlarms;
 use crate::consumer_groups::release::blocked::BlockageCause;
+use crate::consumer_groups::side_effects::NoRelease;
+use crate::consumer_groups::side_effects::Participants;
 use crate::metadata::ConsumerGroup;
 use crate::metadata::Metadata;
 use crate::metadata::TopicConsumers;
@@ -34,15 +37,24 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const PARTITION_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Releases records in the partitions that this broker leads. Never returns.
-pub(super) async fn run(metadata: &Metadata, clock: &dyn Clock, metrics: &Metrics) {
+pub(super) async fn run(
+    metadata: &Metadata,
+    participants: &Mutex<Participants>,
+    clock: &dyn Clock,
+    metrics: &Metrics,
+) {
     let registry = metadata.registry();
     let mut alarms = BlockageAlarms::default();
     loop {
         tokio::time::sleep(registry.space().pause(INTERVAL)).await;
         let topology = metadata.topology();
+        participants
+            .lock()
+            .prune(|group| topology.has_consumer_group(group));
         let groups = topology.consumer_groups();
         let mut round = ReleaseRound {
             metadata,
+            participants,
             groups: groups.map(|group| (group.id, &**group)).collect(),
             consumers: BTreeMap::new(),
             now_micros: clock.now_micros(),
@@ -60,6 +72,7 @@ pub(super) async fn run(metadata: &Metadata, clock: &dyn Clock, metrics: &Metric
 /// One round over the partitions.
 struct ReleaseRound<'a> {
     metadata: &'a Metadata,
+    participants: &'a Mutex<Participants>,
     groups: BTreeMap<ConsumerGroupId, &'a ConsumerGroup>,
     /// Of the topics that have records to delete.
     consumers: BTreeMap<TopicId, TopicConsumers>,
@@ -71,6 +84,17 @@ impl ReleaseRound<'_> {
     async fn release(&mut self, partition: &Partition) -> Option<Blockage> {
         let status = partition.describe();
         let (_, need) = self.first_need(partition, &status)?;
+        if let Err(forbidden) = self.check_rights(partition) {
+            let finished = need.offset.distance_from(status.log_start);
+            let (group, reason) = forbidden?;
+            let blockage = Blockage::of(
+                partition,
+                group,
+                (status.log_start, BlockageCause::Forbidden),
+                finished,
+            );
+            return blockage.map(|blockage| blockage.because(reason));
+        }
         if need.offset > status.log_start
             && let Some((group, cause)) = self.awaited(partition).await
         {
@@ -78,10 +102,10 @@ impl ReleaseRound<'_> {
             let group = group.map(|group| self.name(group)).unwrap_or_default();
             return Blockage::of(partition, group, (status.log_start, cause), finished);
         }
-        // A group may have been reset while other brokers were asked. Its later progress waits for the next round.
+        // A group may have been reset, or have got another member, while other brokers were asked. Its later progress waits for the next round.
         let (group, now) = self.first_need(partition, &status)?;
         let done = now.offset.min(need.offset);
-        if done > status.log_start {
+        if done > status.log_start && self.check_rights(partition).is_ok() {
             delete_below(partition, done).await;
         }
         let cause = match now.parked {
@@ -99,6 +123,23 @@ impl ReleaseRound<'_> {
             blockage.cause = BlockageCause::Delayed;
         }
         Some(blockage)
+    }
+
+    /// Checks that one of the groups with `release` may delete records of the partition. The error has a group that is forbidden to,
+    /// and the reason.
+    fn check_rights(&self, partition: &Partition) -> Result<(), Option<(String, String)>> {
+        let (rules, topic) = (self.metadata.access_rules(), partition.spec().name.as_str());
+        let ids: Vec<_> = partition.cursors().read().groups().collect();
+        let groups = ids.iter().filter_map(|id| self.groups.get(id));
+        let mut forbidden = None;
+        for group in groups.filter(|group| group.settings.release) {
+            match self.participants.lock().check_release(&rules, group, topic) {
+                Ok(()) => return Ok(()),
+                Err(NoRelease::NoMember) => {}
+                Err(NoRelease::Forbidden(reason)) => forbidden = Some((group.name.clone(), reason)),
+            }
+        }
+        Err(forbidden)
     }
 
     /// The group that needs the oldest record; `None` unless one of the partition's groups releases records.
@@ -136,7 +177,7 @@ impl ReleaseRound<'_> {
         };
         if !self.consumers.contains_key(&spec.topic) {
             let level = self.metadata.feature_level();
-            let found = self.metadata.leaders().consumers(topic, level).await;
+            let found = self.metadata.leaders().consumers(&[topic], level).await;
             self.consumers.insert(spec.topic, found);
         }
         let Some(consumers) = self.consumers.get(&spec.topic) else {

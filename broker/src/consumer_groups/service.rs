@@ -34,6 +34,8 @@ use crate::consumer_groups::events::Joining;
 use crate::consumer_groups::events::QueueEvent;
 use crate::consumer_groups::events::StreamNumber;
 use crate::consumer_groups::release;
+use crate::consumer_groups::side_effects::Participant;
+use crate::consumer_groups::side_effects::Participants;
 use crate::metadata::ConsumerGroup;
 use crate::metadata::Metadata;
 use crate::metadata::MetadataError;
@@ -85,6 +87,7 @@ pub struct ConsumerGroups {
 pub(super) struct GroupsInner {
     pub(super) parts: GroupParts,
     dispatchers: Mutex<BTreeMap<ConsumerGroupId, mpsc::Sender<Input>>>,
+    pub(super) participants: Mutex<Participants>,
     /// For each partition that this broker leads: the term, and when it began to lead.
     leaderships: Mutex<BTreeMap<GroupId, (u64, Duration)>>,
 }
@@ -133,6 +136,7 @@ pub(crate) struct Membership {
     stream: StreamNumber,
     inputs: mpsc::Sender<Input>,
     finished: bool,
+    pub(crate) participant: Arc<Participant>,
 }
 
 impl ConsumerGroups {
@@ -143,6 +147,7 @@ impl ConsumerGroups {
             shared: Arc::new(GroupsInner {
                 parts,
                 dispatchers: Mutex::default(),
+                participants: Mutex::default(),
                 leaderships: Mutex::default(),
             }),
         };
@@ -162,8 +167,13 @@ impl ConsumerGroups {
         });
         let (stop, releaser) = (parts.stop.clone(), groups.clone());
         parts.tracker.spawn(async move {
-            let parts = &releaser.shared.parts;
-            let releasing = release::run(&parts.metadata, &*parts.clock, &parts.metrics);
+            let GroupsInner {
+                parts,
+                participants,
+                ..
+            } = &*releaser.shared;
+            let releasing =
+                release::run(&parts.metadata, participants, &*parts.clock, &parts.metrics);
             // Ends with the broker.
             let _stopped = stop.run_until_cancelled(releasing).await;
         });
@@ -200,12 +210,18 @@ impl ConsumerGroups {
             topics.map_err(|detail| GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))?;
         let metadata = &self.shared.parts.metadata;
         let group = metadata
-            .consumer_group(params.group.as_str(), &join.settings)
+            .consumer_group(params.group.as_str(), &join.settings, principal)
             .await?;
         if group.settings.order != GroupOrder::Partition {
             self.refuse_compacted(&topics)?;
         }
         self.refuse_full_partitions(&group, &topics)?;
+        let participant = Participant {
+            principal: principal.clone(),
+            topics: topics.clone(),
+            named: join.settings.to_vec(),
+        };
+        let participant = self.shared.participants.lock().add(group.id, participant);
         let joining = Joining {
             member: params.member,
             epoch: params.epoch,
@@ -234,7 +250,20 @@ impl ConsumerGroups {
             stream,
             inputs,
             finished: false,
+            participant,
         })
+    }
+
+    /// Whether a group deletes the records of a topic that it is done with.
+    pub(crate) fn releases(&self, group: &ConsumerGroup, topic: &str) -> bool {
+        let rules = self.shared.parts.metadata.access_rules();
+        group.settings.release
+            && self
+                .shared
+                .participants
+                .lock()
+                .check_release(&rules, group, topic)
+                .is_ok()
     }
 
     /// A group would get no records of a partition that has the positions of too many others.

@@ -8,6 +8,7 @@ use quorate_protocol::TopicSurvey;
 use crate::consumer_groups::describe::place;
 use crate::consumer_groups::service::ConsumerGroups;
 use crate::consumer_groups::service::GroupError;
+use crate::consumer_groups::viewer::Viewer;
 
 /// A page ends once it has this many topics and led partitions together.
 const ENTRIES_MAX: usize = 4_096;
@@ -17,7 +18,11 @@ impl ConsumerGroups {
     ///
     /// # Errors
     /// There is no such group.
-    pub(crate) fn survey(&self, wanted: &SurveyGroup) -> Result<GroupSurvey, GroupError> {
+    pub(crate) fn survey(
+        &self,
+        wanted: &SurveyGroup,
+        viewer: &Viewer<'_>,
+    ) -> Result<GroupSurvey, GroupError> {
         let topology = self.shared.parts.metadata.topology();
         let group = (!wanted.name.is_empty()).then(|| self.group(wanted.name.as_str()));
         let group = group.transpose()?;
@@ -38,6 +43,7 @@ impl ConsumerGroups {
             let name = topic.name.as_str();
             name > wanted.after.as_str()
                 && (wanted.topic.is_empty() || name == wanted.topic.as_str())
+                && viewer.sees_topic(name)
         });
         all.sort_by(|one, other| one.name.as_str().cmp(other.name.as_str()));
         let all_led = self.led_in(wanted.topic.as_str());

@@ -10,11 +10,16 @@ use quorate_protocol::Bounded;
 use quorate_protocol::ChangeAccessRules;
 use quorate_protocol::Text;
 use quorate_protocol::TopicName;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::auth::AccessRule;
 use crate::auth::AccessRules;
 use crate::auth::Actions;
+use crate::auth::GROUP_PREFIX;
+use crate::auth::Policy;
+use crate::auth::PolicyChange;
+use crate::auth::Revocations;
 use crate::auth::check_principals;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
@@ -34,22 +39,11 @@ impl Metadata {
         Arc::clone(self.topology().access_rules())
     }
 
-    /// Resolves at the next change of the access rules or revocations.
-    pub fn access_changed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut topology = self.watch();
-        let versions = |topology: &Topology| {
-            (
-                topology.access_rules().version,
-                topology.revocations().version,
-            )
-        };
-        let seen = versions(&topology.borrow_and_update());
-        async move {
-            let changed = topology.wait_for(|now| versions(now) != seen);
-            if changed.await.is_err() {
-                // The broker has stopped, and the rules do not change any more.
-                std::future::pending().await
-            }
+    /// The rules and revocations, for the authorizer. They stay as they are when the broker stops.
+    pub(crate) fn policy(&self) -> impl Policy + use<> {
+        AppliedPolicy {
+            topology: self.watch(),
+            feature_level: self.watch_feature_level(),
         }
     }
 
@@ -80,7 +74,12 @@ impl Metadata {
         change: &ChangeAccessRules,
         command: impl FnOnce(AccessCommand) -> Command,
     ) -> Result<AccessRulesChanged, MetadataError> {
-        self.require_feature_level(2).await?;
+        let names_groups = change
+            .add
+            .iter()
+            .any(|rule| rule.on.as_str().starts_with(GROUP_PREFIX));
+        self.require_feature_level(if names_groups { 3 } else { 2 })
+            .await?;
         let added = change.add.iter().map(parse).collect::<Result<_, _>>()?;
         let command = command(AccessCommand {
             version: change.version,
@@ -109,6 +108,46 @@ impl Metadata {
     }
 }
 
+struct AppliedPolicy {
+    topology: watch::Receiver<Arc<Topology>>,
+    feature_level: watch::Receiver<u16>,
+}
+
+impl Policy for AppliedPolicy {
+    fn rules(&self) -> Arc<AccessRules> {
+        Arc::clone(self.topology.borrow().access_rules())
+    }
+
+    fn revocations(&self) -> Arc<Revocations> {
+        Arc::clone(self.topology.borrow().revocations())
+    }
+
+    fn feature_level(&self) -> u16 {
+        *self.feature_level.borrow()
+    }
+
+    fn changed(&self) -> PolicyChange {
+        let mut topology = self.topology.clone();
+        let versions = |topology: &Topology| {
+            (
+                topology.access_rules().version,
+                topology.revocations().version,
+            )
+        };
+        let seen = versions(&topology.borrow_and_update());
+        Box::pin(async move {
+            if topology
+                .wait_for(|now| versions(now) != seen)
+                .await
+                .is_err()
+            {
+                // The broker has stopped, and the rules do not change any more.
+                std::future::pending().await
+            }
+        })
+    }
+}
+
 /// The newest rules of the cluster are those that were just added.
 fn changed(rules: &AccessRules, change: &ChangeAccessRules) -> AccessRulesChanged {
     let first = rules.rules.len().saturating_sub(change.add.len());
@@ -133,15 +172,25 @@ fn to_text(rule: &AccessRule) -> AccessRuleText {
 fn parse(text: &AccessRuleText) -> Result<AccessRule, MetadataError> {
     check_principals(text.principals.as_str()).map_err(MetadataError::invalid)?;
     let on = text.on.as_str();
+    let actions = Actions::parse(text.actions.as_str()).map_err(MetadataError::invalid)?;
+    let (names, what) = match on.strip_prefix(GROUP_PREFIX) {
+        Some(_) if !actions.concern_groups() => {
+            return Err(MetadataError::invalid(format!(
+                "`{actions}` says nothing about consumer groups: a rule for their names has `consume` or `see`"
+            )));
+        }
+        Some(groups) => (groups, "consumer group"),
+        None => (on, "topic"),
+    };
     // `*` may stand for a letter, so the rest follows the rules of names.
-    let name = on.strip_suffix('*').map(|start| format!("{start}x"));
-    TopicName::try_from(name.as_deref().unwrap_or(on))
-        .map_err(|error| MetadataError::invalid(error.to_string()))?;
+    let name = names.strip_suffix('*').map(|start| format!("{start}x"));
+    TopicName::try_from(name.as_deref().unwrap_or(names))
+        .map_err(|error| MetadataError::invalid(error.to_string().replacen("topic", what, 1)))?;
     Ok(AccessRule {
         id: 0,
         denies: text.denies,
         principals: text.principals.as_str().to_owned(),
-        actions: Actions::parse(text.actions.as_str()).map_err(MetadataError::invalid)?,
+        actions,
         on: on.to_owned(),
         note: text.note.as_str().to_owned(),
     })

@@ -9,6 +9,7 @@ use quorate_protocol::GroupSettings;
 use quorate_protocol::SetGroup;
 use quorate_protocol::TopicName;
 
+use crate::auth::Principal;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
@@ -28,6 +29,7 @@ impl Metadata {
         &self,
         name: &str,
         expected: &[GroupSetting],
+        by: &Principal,
     ) -> Result<Arc<ConsumerGroup>, MetadataError> {
         self.require_feature_level(2).await?;
         check_name(name)?;
@@ -44,6 +46,7 @@ impl Metadata {
                     name: name.to_owned(),
                     created_us: self.shared.clock.now_micros(),
                     settings,
+                    author: self.author(by),
                 });
                 self.propose(command).await?;
                 let mut topology = self.watch();
@@ -63,12 +66,19 @@ impl Metadata {
     /// # Errors
     /// A setting is not valid or cannot change, the group to change does not exist, the one to create exists with other settings, or
     /// the change was not committed.
-    pub async fn set_consumer_group(&self, wanted: &SetGroup) -> Result<GroupSet, MetadataError> {
+    pub async fn set_consumer_group(
+        &self,
+        wanted: &SetGroup,
+        by: &Principal,
+    ) -> Result<GroupSet, MetadataError> {
         let name = wanted.name.as_str();
         let before = self.topology().consumer_group(name).cloned();
         let after = match wanted.create {
-            true => self.consumer_group(name, &wanted.settings).await?,
-            false => self.alter_consumer_group(name, &wanted.settings).await?,
+            true => self.consumer_group(name, &wanted.settings, by).await?,
+            false => {
+                self.alter_consumer_group(name, &wanted.settings, by)
+                    .await?
+            }
         };
         Ok(GroupSet {
             changed: before.as_ref() != Some(&after),
@@ -76,15 +86,23 @@ impl Metadata {
         })
     }
 
+    fn author(&self, principal: &Principal) -> Option<String> {
+        (self.feature_level() >= 3).then(|| principal.short_name())
+    }
+
     async fn alter_consumer_group(
         &self,
         name: &str,
         changes: &[GroupSetting],
+        by: &Principal,
     ) -> Result<Arc<ConsumerGroup>, MetadataError> {
         self.require_feature_level(2).await?;
         let command = Command::Group(GroupCommand::Alter {
             name: name.to_owned(),
             changes: changes.to_vec(),
+            author: self
+                .author(by)
+                .filter(|_| GroupSettings::affect_topics(changes)),
         });
         if let Effect::Applied { epoch } = self.propose(command).await? {
             let mut topology = self.watch();

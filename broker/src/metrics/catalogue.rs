@@ -123,7 +123,7 @@ catalogue! {
     stream_opens: Labelled<Counter> = Labelled::default(),
     /// Client streams and connections that the broker closed because of an error, by `code`.
     frame_errors: Labelled<Counter> = Labelled::default(),
-    /// Operations refused because the client's role does not permit them, by `op`.
+    /// Requests and streams that a role or the access rules refuse, over QUIC or HTTP, by `op`.
     authz_denied: Labelled<Counter> = Labelled::default(),
     /// Memory in use or reserved, by `pool`: producers, memory_topics.
     memory_bytes: Labelled<Gauge> = Labelled::default(),

@@ -1,83 +1,110 @@
-//! Checks what a client may do by its role and the access rules, again whenever the rules change.
+//! Asks the authorizer for a session, and again for its streams whenever the rules change.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_protocol::Access;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::Permission;
 
-use crate::auth::AccessRules;
-use crate::auth::Operation;
+use crate::auth::AccessDenied;
+use crate::auth::Principal;
+use crate::auth::Role;
 use crate::metadata::Topic;
 use crate::metadata::Topology;
 use crate::session::connection::Session;
 use crate::session::stream::Refusal;
 
-/// What the streams of a session were allowed to do.
+/// What the streams of a session were allowed to do, on which topic and in which consumer group.
 #[derive(Debug, Default)]
-pub(super) struct GrantedAccess(Mutex<BTreeSet<(Operation, String)>>);
+pub(super) struct GrantedAccess(Mutex<BTreeSet<Grant>>);
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Grant {
+    permission: Permission,
+    topic: Option<String>,
+    group: Option<String>,
+}
+
+impl From<AccessDenied> for Refusal {
+    fn from(denied: AccessDenied) -> Self {
+        Self::new(ErrorCode::AUTHORIZATION_FAILED, denied.to_string())
+    }
+}
+
+impl Refusal {
+    /// The refusal of an access that a setting of a consumer group needs.
+    pub(super) fn needed_by(self, setting: &str) -> Self {
+        let detail = format!("{}; group.{setting} needs that right", self.detail);
+        Self::new(self.code, detail)
+    }
+}
 
 impl Session {
-    /// Refuses an operation that this client may not perform on any topic, or on the cluster.
-    pub(super) fn check_permission(&self, operation: Operation) -> Result<(), Refusal> {
-        self.check(operation, None)
+    /// The session for a caller that the gateway in a broker names.
+    pub(super) fn acting_for(&self, caller: &str) -> Result<Arc<Self>, Refusal> {
+        let gateway = self.identity();
+        if gateway.role() != Role::Broker {
+            let detail = "this principal may not act on behalf of another one";
+            return Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail));
+        }
+        let caller = Principal::named(caller, gateway.trust_domain());
+        let caller =
+            caller.map_err(|error| Refusal::new(ErrorCode::INVALID_ARGUMENT, error.to_string()))?;
+        Ok(self.with_caller(caller))
     }
 
-    /// Refuses an operation that this client may not perform on a topic, or on all topics that a pattern matches.
-    pub(super) fn check_topic(&self, operation: Operation, topic: &str) -> Result<(), Refusal> {
-        self.check(operation, Some(topic))
+    /// Refuses an access of a request. The audit log gets the outcome of the whole request.
+    pub(super) fn check(&self, access: Access<'_>) -> Result<(), Refusal> {
+        Ok(self.service().authorizer().check(self.identity(), access)?)
     }
 
-    /// The same for a stream. If a change of the rules forbids the operation later, the session ends.
-    pub(super) fn check_stream(&self, operation: Operation, topic: &str) -> Result<(), Refusal> {
-        let checked = self.check(operation, Some(topic));
-        self.audit_stream(operation.name(), topic, checked.as_ref().err());
-        checked?;
-        let mut granted = self.granted().0.lock();
-        granted.insert((operation, topic.to_owned()));
+    /// Refuses an access of a stream. If a change of the rules forbids it later, the session ends.
+    pub(super) fn check_stream(&self, access: Access<'_>) -> Result<(), Refusal> {
+        self.service()
+            .authorizer()
+            .authorize_stream(self.requester(), access)?;
+        self.granted().0.lock().insert(Grant {
+            permission: access.permission,
+            topic: access.topic.map(str::to_owned),
+            group: access.group.map(str::to_owned),
+        });
         Ok(())
     }
 
-    /// Whether this client may perform an operation on a topic, without a refusal in the metrics.
-    pub(super) fn may(&self, rules: &AccessRules, operation: Operation, topic: &str) -> bool {
-        let checked = rules.check(self.identity(), operation, Some(topic));
-        checked.is_ok()
+    /// Whether this client has a permission on a topic. Leaves no trace.
+    pub(super) fn may(&self, topology: &Topology, permission: Permission, topic: &str) -> bool {
+        let rules = topology.access_rules();
+        rules
+            .check(self.identity(), permission, Some(topic))
+            .is_ok()
     }
 
     /// Whether this client may know that a topic exists.
     pub(super) fn may_see(&self, topology: &Topology, topic: &Topic) -> bool {
-        let rules = topology.access_rules();
-        self.may(rules, Operation::Describe, topic.name.as_str())
-    }
-
-    fn check(&self, operation: Operation, topic: Option<&str>) -> Result<(), Refusal> {
-        let rules = self.service().metadata().access_rules();
-        match rules.check(self.identity(), operation, topic) {
-            Ok(()) => {
-                let used = self.service().used_access();
-                used.note(self.identity(), operation, topic);
-                Ok(())
-            }
-            Err(denied) => {
-                self.service().metrics().handle_denial(operation);
-                let detail = denied.to_string();
-                Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail))
-            }
-        }
+        self.may(topology, Permission::Describe, topic.name.as_str())
     }
 
     /// Resolves when the client's certificate is revoked, or the access rules forbid something that an open stream does. In
     /// the second case the client connects again, and is refused what it may not do any more.
     pub(super) async fn access_withdrawn(&self) -> Refusal {
-        let metadata = self.service().metadata();
+        let authorizer = self.service().authorizer();
         loop {
             // Created before the check, so that no change is missed.
-            let changed = metadata.access_changed();
+            let changed = authorizer.changed();
             if let Err(revoked) = self.service().check_revocation(self.connection()) {
                 return Refusal::new(ErrorCode::REVOKED, revoked.to_string());
             }
-            let rules = metadata.access_rules();
-            let allowed =
-                |(operation, topic): &(Operation, String)| self.may(&rules, *operation, topic);
+            let rules = authorizer.rules();
+            let allowed = |grant: &Grant| {
+                let access = Access {
+                    permission: grant.permission,
+                    topic: grant.topic.as_deref(),
+                    group: grant.group.as_deref(),
+                };
+                rules.decide(self.identity(), access).is_ok()
+            };
             if !self.granted().0.lock().iter().all(allowed) {
                 let detail = "the access rules have changed: connect again";
                 return Refusal::new(ErrorCode::SESSION_EXPIRED, detail);

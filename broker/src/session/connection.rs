@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::future::Future;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::auth::Principal;
 use crate::auth::PrincipalKey;
+use crate::auth::Requester;
 use crate::session::access::GrantedAccess;
 use crate::session::credit::CreditBudget;
 use crate::session::credit::CreditLease;
@@ -54,12 +54,15 @@ pub(super) struct SessionParams {
     pub(super) lifetime: Lifetime,
 }
 
-/// One established client connection.
+/// One established client connection, or the part of a gateway's connection that serves one of its callers.
 pub(super) struct Session {
     service: Arc<Service>,
-    connection: Connection,
-    params: SessionParams,
+    connection: Arc<Connection>,
+    params: Arc<SessionParams>,
+    /// The principal in the certificate, which owns producer ids.
     principal: PrincipalKey,
+    /// The principal that a gateway acts for.
+    caller: Option<Principal>,
     budget: Arc<CreditBudget>,
     /// The tasks of all streams but the control stream.
     streams: TaskTracker,
@@ -108,8 +111,9 @@ impl Session {
             principal: connection.principal().key(),
             budget: CreditBudget::new(service.limits().connection_credit_bytes.get()),
             service,
-            connection,
-            params,
+            connection: Arc::new(connection),
+            params: Arc::new(params),
+            caller: None,
             streams: TaskTracker::new(),
             ending: CancellationToken::new(),
             over: CancellationToken::new(),
@@ -118,8 +122,25 @@ impl Session {
         })
     }
 
+    /// The same connection for a stream or a request that is authorized and audited for a caller of the gateway.
+    pub(super) fn with_caller(&self, caller: Principal) -> Arc<Self> {
+        Arc::new(Self {
+            service: Arc::clone(&self.service),
+            connection: Arc::clone(&self.connection),
+            params: Arc::clone(&self.params),
+            principal: self.principal,
+            caller: Some(caller),
+            budget: Arc::clone(&self.budget),
+            streams: self.streams.clone(),
+            ending: self.ending.clone(),
+            over: self.over.clone(),
+            go_away: self.go_away.clone(),
+            granted: GrantedAccess::default(),
+        })
+    }
+
     /// Whether the client has an optional feature.
-    pub(super) const fn has_feature(&self, feature: u64) -> bool {
+    pub(super) fn has_feature(&self, feature: u64) -> bool {
         self.params.features & feature != 0
     }
 
@@ -296,23 +317,32 @@ impl Session {
         self.service.metrics().handle_ping(round_trip);
     }
 
-    /// The name of the client's program.
-    pub(super) fn program(&self) -> &str {
-        &self.params.program
+    /// The client as the audit log names it.
+    pub(super) fn requester(&self) -> Requester<'_> {
+        let session = Some(self.id());
+        match &self.caller {
+            Some(caller) => Requester {
+                session,
+                ..Requester::over_http(caller)
+            },
+            None => Requester {
+                principal: self.connection.principal(),
+                from: Some(self.connection.remote()),
+                via: &self.params.program,
+                session,
+            },
+        }
     }
 
-    /// The client's address.
-    pub(super) fn remote(&self) -> SocketAddr {
-        self.connection.remote()
-    }
-
-    pub(super) const fn connection(&self) -> &Connection {
+    pub(super) fn connection(&self) -> &Connection {
         &self.connection
     }
 
-    /// The identity in the client's certificate.
+    /// The identity that is authorized: the one in the client's certificate, or the caller of a gateway.
     pub(super) fn identity(&self) -> &Principal {
-        self.connection.principal()
+        self.caller
+            .as_ref()
+            .unwrap_or_else(|| self.connection.principal())
     }
 
     /// The client's certificate, as DER.

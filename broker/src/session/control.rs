@@ -162,7 +162,7 @@ impl Control {
         self.running += 1;
         let (session, reply) = (Arc::clone(&self.session), self.reply.clone());
         self.session.spawn(async move {
-            let answer = requests::answer(&session, &request, None).await;
+            let answer = requests::answer(&session, &request).await;
             // The queue holds a reply for each running request, so this fails only after a
             // disconnect.
             drop(reply.send(Box::new(answer)).await);

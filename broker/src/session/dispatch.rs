@@ -86,31 +86,60 @@ impl Session {
             return Err(self.expiry_reason().into());
         }
         self.service().metrics().handle_stream(open.stream);
+        match &open.on_behalf_of {
+            Some(caller) => {
+                Box::pin(
+                    self.acting_for(caller.as_str())?
+                        .serve_caller(&open, stream),
+                )
+                .await
+            }
+            None => self.serve_typed(&open, stream).await,
+        }
+    }
+
+    /// A gateway has one connection for all its callers, so a change of the rules ends only the streams that it forbids.
+    async fn serve_caller(
+        self: Arc<Self>,
+        open: &StreamOpen,
+        stream: &mut Stream,
+    ) -> Result<(), StreamError> {
+        tokio::select! {
+            served = self.serve_typed(open, stream) => served,
+            refusal = self.access_withdrawn() => Err(StreamError::fault(refusal.code, refusal.detail)),
+        }
+    }
+
+    async fn serve_typed(
+        self: &Arc<Self>,
+        open: &StreamOpen,
+        stream: &mut Stream,
+    ) -> Result<(), StreamError> {
         // With the boxes, a stream takes the memory of its own type and not that of the largest one.
         match open.stream {
             StreamType::PRODUCE => {
                 stream.sender.set_priority(PRODUCE_PRIORITY);
-                Box::pin(produce::serve(self, &open, stream)).await
+                Box::pin(produce::serve(self, open, stream)).await
             }
             StreamType::SUBSCRIBE => {
                 stream.sender.set_priority(SUBSCRIBE_PRIORITY);
-                Box::pin(subscribe::serve(self, &open, stream)).await
+                Box::pin(subscribe::serve(self, open, stream)).await
             }
             StreamType::READ => {
                 stream.sender.set_priority(READ_PRIORITY);
-                Box::pin(read::serve(self, &open, stream)).await
+                Box::pin(read::serve(self, open, stream)).await
             }
             StreamType::NEWEST => {
                 stream.sender.set_priority(READ_PRIORITY);
-                Box::pin(newest::serve(self, &open, stream)).await
+                Box::pin(newest::serve(self, open, stream)).await
             }
             StreamType::GROUP => {
                 stream.sender.set_priority(GROUP_PRIORITY);
-                Box::pin(group::serve(self, &open, stream)).await
+                Box::pin(group::serve(self, open, stream)).await
             }
             StreamType::ADMIN => {
                 stream.sender.set_priority(ADMIN_PRIORITY);
-                Box::pin(admin::serve(self, &open, stream)).await
+                Box::pin(admin::serve(self, stream)).await
             }
             other => {
                 let detail = format!("unknown stream type {other:?}");

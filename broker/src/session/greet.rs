@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
+use quorate_protocol::FEATURE_CALLERS;
 use quorate_protocol::FEATURE_CERTIFICATES;
 use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
@@ -136,6 +137,7 @@ fn negotiate(
             cluster: service.cluster(),
             features: FEATURE_PATTERNS
                 | FEATURE_FAILING_JOBS
+                | FEATURE_CALLERS
                 | if renews { FEATURE_CERTIFICATES } else { 0 },
             batch_bytes_max,
         },

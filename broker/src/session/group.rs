@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use quorate_protocol::Access;
 use quorate_protocol::Announce;
 use quorate_protocol::Capacity;
 use quorate_protocol::Claim;
@@ -10,12 +12,19 @@ use quorate_protocol::Credit;
 use quorate_protocol::Demand;
 use quorate_protocol::End;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::FEATURE_CALLERS;
 use quorate_protocol::FEATURE_FAILING_JOBS;
+use quorate_protocol::FRAME_HEADER_LEN;
+use quorate_protocol::FrameHeader;
 use quorate_protocol::GroupJoin;
+use quorate_protocol::GroupJoined;
 use quorate_protocol::GroupParams;
+use quorate_protocol::GroupSettings;
 use quorate_protocol::Kind;
+use quorate_protocol::Limits;
 use quorate_protocol::Message;
 use quorate_protocol::Offset;
+use quorate_protocol::Permission;
 use quorate_protocol::Ping;
 use quorate_protocol::Pong;
 use quorate_protocol::ProducerId;
@@ -25,7 +34,6 @@ use quorate_protocol::StreamOpen;
 use quorate_protocol::Text;
 use tokio::sync::mpsc;
 
-use crate::auth::Operation;
 use crate::consumer_groups::GroupError;
 use crate::consumer_groups::Membership;
 use crate::session::connection::Session;
@@ -41,6 +49,11 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const FRAMES_MAX: usize = 16_384;
 /// Frames that are sent together.
 const FRAMES_AT_ONCE: usize = 64;
+/// Enough to recognize the frames without records.
+const SMALL_FRAMES: Limits = Limits {
+    batch_bytes_max: 0,
+    established: true,
+};
 
 /// Serves a member until either side ends the stream.
 pub(super) async fn serve(
@@ -49,7 +62,8 @@ pub(super) async fn serve(
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let params: GroupParams = open::params(opened)?;
-    session.check_permission(Operation::Subscribe)?;
+    let group = params.group.as_str();
+    let consume = Access::to(Permission::Subscribe).in_group(group);
     // A member with a name has a producer id, which belongs to one principal.
     if let Ok(id) = u64::try_from(params.member.get()) {
         session.check_owner(ProducerId::new(id)).await?;
@@ -72,10 +86,10 @@ pub(super) async fn serve(
     let join = GroupJoin::decode_frame(&frame.header, &frame.body)?;
     // The stream would keep this memory until it ends.
     drop(frame);
-    for topic in join.topics.iter() {
-        if let Err(refusal) = session.check_stream(Operation::Subscribe, topic.as_str()) {
-            return end(stream, &refusal).await;
-        }
+    let mut topics = join.topics.iter();
+    let checked = topics.try_for_each(|topic| session.check_stream(consume.on(topic.as_str())));
+    if let Err(refusal) = checked.and_then(|()| check_new_group(session, group, &join)) {
+        return end(stream, &refusal).await;
     }
     let (frames, received) = mpsc::channel(FRAMES_MAX);
     let groups = session.service().consumer_groups();
@@ -85,16 +99,89 @@ pub(super) async fn serve(
     let joined = joining.await;
     drop(join);
     match joined {
-        Ok(membership) => run(session, stream, membership, received).await,
+        Ok(membership) => run(session, stream, (group, membership), received).await,
         Err(GroupError { code, detail }) => end(stream, &Refusal::new(code, detail)).await,
+    }
+}
+
+/// The first member creates a group, with `release` and `dead_letter` only if it may do what they do.
+fn check_new_group(session: &Session, group: &str, join: &GroupJoin) -> Result<(), Refusal> {
+    let mut settings = GroupSettings::default();
+    // Joining reports a setting that is not valid.
+    if session.service().topology().consumer_group(group).is_some()
+        || settings.apply(&join.settings).is_err()
+    {
+        return Ok(());
+    }
+    let topics = join.topics.iter().map(Text::as_str);
+    side_effects(&settings, topics).try_for_each(|(setting, access)| {
+        let authorizer = session.service().authorizer();
+        let checked = authorizer.authorize(session.requester(), "group.create", access);
+        checked.map_err(|denied| Refusal::from(denied).needed_by(setting))
+    })
+}
+
+/// What a member with these topics does because of a setting.
+fn side_effects<'a>(
+    settings: &'a GroupSettings,
+    topics: impl Iterator<Item = &'a str>,
+) -> impl Iterator<Item = (&'static str, Access<'a>)> {
+    let released = topics.filter(|_| settings.release);
+    let deletes = released.map(|topic| ("release", Access::to(Permission::Delete).on(topic)));
+    let letters = Some(settings.dead_letter.as_str()).filter(|topic| !topic.is_empty());
+    deletes.chain(letters.map(|topic| ("dead_letter", Access::to(Permission::Publish).on(topic))))
+}
+
+/// Replaces each frame with the group's settings by what holds for this member.
+fn adapt_settings(
+    session: &Session,
+    (name, membership): (&str, &Membership),
+    frames: &mut [Bytes],
+) {
+    let kind_of = |frame: &Bytes| {
+        Some(
+            FrameHeader::parse(frame.first_chunk::<FRAME_HEADER_LEN>()?, &SMALL_FRAMES)
+                .ok()?
+                .kind,
+        )
+    };
+    for frame in frames
+        .iter_mut()
+        .filter(|frame| kind_of(frame) == Some(Kind::GROUP_JOINED))
+    {
+        let topology = session.service().topology();
+        let Some(group) = topology.consumer_group(name) else {
+            // The next frame ends the stream.
+            continue;
+        };
+        let (member, rules) = (&membership.participant, topology.access_rules());
+        let inherited = member.inherited(rules, group);
+        // Suggested rules have to allow these too.
+        let topics = member.topics.as_slice().iter().map(String::as_str);
+        for (_, access) in side_effects(&group.settings, topics) {
+            if rules.decide(&member.principal, access).is_ok() {
+                let used = session.service().authorizer().used();
+                used.note(&member.principal, access.permission, access.topic);
+            }
+        }
+        let mut settings = group.settings.clone();
+        let mut adapted = Vec::new();
+        if session.has_feature(FEATURE_CALLERS) {
+            adapted.extend_from_slice(&inherited.to_frame());
+        } else if inherited.withholds_dead_letters {
+            settings.dead_letter = Text::default();
+        }
+        let settings = settings.to_texts();
+        adapted.extend_from_slice(&GroupJoined { settings }.to_frame());
+        *frame = adapted.into();
     }
 }
 
 async fn run(
     session: &Arc<Session>,
     stream: &mut Stream,
-    membership: Membership,
-    mut frames: mpsc::Receiver<bytes::Bytes>,
+    (group, membership): (&str, Membership),
+    mut frames: mpsc::Receiver<Bytes>,
 ) -> Result<(), StreamError> {
     let mut waiting = Vec::new();
     loop {
@@ -102,13 +189,17 @@ async fn run(
             received = frames.recv_many(&mut waiting, FRAMES_AT_ONCE) => match received {
                 // The last frame was an End, or the member does not read.
                 0 => return stream.finish().await,
-                _ => stream.sender.send_all(&mut waiting).await?,
+                _ => {
+                    adapt_settings(session, (group, &membership), &mut waiting);
+                    stream.sender.send_all(&mut waiting).await?;
+                }
             },
             frame = stream.receiver.next() => match frame? {
                 Some(frame) => {
                     if !take(stream, &membership, &frame).await? {
                         // If the group was deleted, the frame that says so is among the last ones.
                         while frames.recv_many(&mut waiting, FRAMES_AT_ONCE).await > 0 {
+                            adapt_settings(session, (group, &membership), &mut waiting);
                             stream.sender.send_all(&mut waiting).await?;
                         }
                         let detail = "the broker is shutting down";

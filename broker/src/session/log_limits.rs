@@ -38,8 +38,6 @@ pub(super) struct LogLimits {
     pub(super) refused: LogLimit,
     /// Connections that were closed for a violation of the protocol.
     pub(super) protocol_errors: LogLimit,
-    /// Requests and streams that the access rules refuse, in the audit log.
-    pub(super) denied: LogLimit,
     /// Reads that failed because the log is damaged or its disk has errors.
     pub(super) unreadable: LogLimit,
 }
@@ -51,7 +49,6 @@ impl Default for LogLimits {
             disconnected: LogLimit::of(CONNECTS_PER_SECOND),
             refused: LogLimit::of(1),
             protocol_errors: LogLimit::of(1),
-            denied: LogLimit::of(1),
             unreadable: LogLimit::of(1),
         }
     }

@@ -9,7 +9,6 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::Outcome;
 use quorate_protocol::StreamType;
 
-use crate::auth::Operation;
 use crate::metrics::Counter;
 use crate::metrics::Metrics;
 use crate::metrics::TopicMeter;
@@ -119,14 +118,6 @@ impl SessionMetrics {
     pub(super) fn handle_fault(&self, code: ErrorCode) {
         let code = code.to_string();
         self.metrics.frame_errors.of("code", &code).increment();
-    }
-
-    /// Counts an operation that the client's role does not permit.
-    pub(super) fn handle_denial(&self, operation: Operation) {
-        self.metrics
-            .authz_denied
-            .of("op", operation.name())
-            .increment();
     }
 
     /// Records the round trip of a connection.

@@ -5,10 +5,7 @@
 //! in its memory are the batch that is being appended and the page that is being sent.
 
 mod access;
-mod access_requests;
 mod admin;
-mod audited;
-mod changes;
 mod connection;
 mod contact;
 mod control;
@@ -19,9 +16,7 @@ mod dispatch;
 mod filter;
 mod greet;
 mod group;
-mod group_requests;
 mod hello;
-mod join_requests;
 mod leader_changes;
 mod leader_watch;
 mod lifetime;
@@ -32,7 +27,6 @@ mod open;
 mod page;
 mod produce;
 mod read;
-mod request_body;
 mod requests;
 mod service;
 mod stream;

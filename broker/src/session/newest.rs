@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_protocol::Blob;
-use quorate_protocol::Body;
 use quorate_protocol::Credit;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::FindNewest;
@@ -17,7 +16,7 @@ use quorate_protocol::StreamAccept;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::StreamType;
 
-use crate::auth::Operation;
+use crate::auth::Permission;
 use crate::partition::Partition;
 use crate::partition::PartitionStatus;
 use crate::session::connection::Session;
@@ -31,7 +30,10 @@ use crate::session::stream::StreamError;
 const LEADER_WAIT_MS: u32 = 1_000;
 
 /// Answers one request.
-pub(super) async fn find(session: &Arc<Session>, wanted: FindNewest) -> Result<Bytes, Refusal> {
+pub(super) async fn find(
+    session: &Arc<Session>,
+    wanted: &FindNewest,
+) -> Result<NewestFound, Refusal> {
     let opened = StreamOpen {
         stream: StreamType::NEWEST,
         topic: wanted.topic,
@@ -41,13 +43,12 @@ pub(super) async fn find(session: &Arc<Session>, wanted: FindNewest) -> Result<B
         on_behalf_of: None,
         params: Blob::empty(),
     };
-    let (_, found) = search(session, &opened, wanted.key.into_bytes()).await?;
+    let (_, found) = search(session, &opened, wanted.key.clone().into_bytes()).await?;
     let batch = found.map(|batch| Blob::new(batch.into_bytes()));
-    let reply = NewestFound {
+    Ok(NewestFound {
         is_long: matches!(batch, Some(Err(_))),
         batch: batch.and_then(Result::ok),
-    };
-    Ok(reply.to_bytes())
+    })
 }
 
 /// The partition of a key, and its newest record.
@@ -56,7 +57,7 @@ async fn search(
     opened: &StreamOpen,
     key: Bytes,
 ) -> Result<(Partition, Option<RecordBatch>), Refusal> {
-    let partition = open::target(session, opened, Operation::Read)?;
+    let partition = open::target(session, opened, Permission::Read)?;
     if !partition.is_compacted() {
         let detail = format!(
             "topic {} is not compacted, so it has no newest record of a key: create a topic with storage = compacted",

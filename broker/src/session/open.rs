@@ -3,14 +3,15 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::Access;
 use quorate_protocol::Body;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::PartitionId;
+use quorate_protocol::Permission;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::TopicId;
 
-use crate::auth::Operation;
 use crate::partition::Leadership;
 use crate::partition::Partition;
 use crate::replication::RaftRole;
@@ -24,22 +25,18 @@ pub(super) fn params<B: Body>(open: &StreamOpen) -> Result<B, Refusal> {
         .map_err(|error| Refusal::new(error.code(), error.to_string()))
 }
 
-/// The partition of a stream, if the client may use it for this operation.
+/// The partition of a stream, if the client has this permission on it.
 pub(super) fn target(
     session: &Session,
     open: &StreamOpen,
-    operation: Operation,
+    permission: Permission,
 ) -> Result<Partition, Refusal> {
-    if open.on_behalf_of.is_some() {
-        let detail = "this principal may not act on behalf of another one";
-        return Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail));
-    }
     let topology = session.service().topology();
     let name = topology.topic(open.topic).map(|topic| topic.name.as_str());
-    match name {
-        Some(name) => session.check_stream(operation, name)?,
-        None => session.check_permission(operation)?,
-    }
+    session.check_stream(Access {
+        topic: name,
+        ..Access::to(permission)
+    })?;
     let found = session.service().partition(open.topic, open.partition);
     found.ok_or_else(|| {
         let refusal = missing_partition(session, open.topic, open.partition);

@@ -14,7 +14,7 @@ use quorate_protocol::StreamAccept;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::Until;
 
-use crate::auth::Operation;
+use crate::auth::Permission;
 use crate::partition;
 use crate::partition::Partition;
 use crate::partition::PartitionReadError;
@@ -74,7 +74,7 @@ pub(super) async fn serve(
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let params: ReadParams = open::params(opened)?;
-    let partition = open::target(session, opened, Operation::Read)?;
+    let partition = open::target(session, opened, Permission::Read)?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     let mut range = resolve(&partition, &params).await?;
     let PartitionStatus {

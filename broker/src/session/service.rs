@@ -18,7 +18,7 @@ use quorate_protocol::TopicId;
 use tokio::sync::watch;
 
 use crate::audit::Audit;
-use crate::auth::AccessRecorder;
+use crate::auth::Authorizer;
 use crate::auth::CertificateAuthority;
 use crate::auth::PrincipalKey;
 use crate::auth::Revoked;
@@ -81,7 +81,7 @@ pub struct Service {
     refuses_publishing: AtomicBool,
     /// This broker has had no contact to the metadata's leader for too long.
     cut_off: watch::Sender<bool>,
-    used_access: AccessRecorder,
+    authorizer: Arc<Authorizer>,
     metrics: Arc<SessionMetrics>,
     log_limits: LogLimits,
 }
@@ -98,6 +98,12 @@ impl Service {
     /// A service that accepts clients.
     #[must_use]
     pub fn new(parts: ServiceParts) -> Arc<Self> {
+        let authorizer = Authorizer::new(
+            parts.metadata.policy(),
+            parts.audit.clone(),
+            Arc::clone(&parts.metrics),
+            Arc::clone(&parts.clock),
+        );
         Arc::new(Self {
             memory: CreditBudget::new(parts.memory.get()),
             metrics: SessionMetrics::new(Arc::clone(&parts.metrics)),
@@ -109,7 +115,7 @@ impl Service {
             leader_changes: watch::Sender::default(),
             refuses_publishing: AtomicBool::new(false),
             cut_off: watch::Sender::new(false),
-            used_access: AccessRecorder::default(),
+            authorizer: Arc::new(authorizer),
         })
     }
 
@@ -130,15 +136,9 @@ impl Service {
         self.memory.promised()
     }
 
-    /// What clients have done since the start of the broker.
-    #[must_use]
-    pub fn used_access(&self) -> &AccessRecorder {
-        &self.used_access
-    }
-
-    /// The audit log.
-    pub(super) fn audit(&self) -> &Audit {
-        &self.parts.audit
+    /// Decides what clients may do.
+    pub(crate) const fn authorizer(&self) -> &Arc<Authorizer> {
+        &self.authorizer
     }
 
     pub(super) fn set_cut_off(&self, cut_off: bool) {
@@ -164,7 +164,7 @@ impl Service {
 
     /// Refuses a client whose certificate was revoked.
     pub(super) fn check_revocation(&self, connection: &Connection) -> Result<(), Revoked> {
-        self.metadata().revocations().check(connection.credential())
+        self.authorizer.check_revocation(connection.credential())
     }
 
     /// Records traces of single batches; `None` if traces are switched off.

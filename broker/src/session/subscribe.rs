@@ -29,7 +29,7 @@ use quorate_protocol::Text;
 use quorate_protocol::TimeMark;
 use tokio::sync::watch;
 
-use crate::auth::Operation;
+use crate::auth::Permission;
 use crate::metrics::Trace;
 use crate::partition::Leadership;
 use crate::partition::Partition;
@@ -63,7 +63,7 @@ pub(super) async fn serve(
     let slow = slow_policy(params.slow)?;
     let start = Start::try_from(params.start)
         .map_err(|error| Refusal::new(ErrorCode::INVALID_ARGUMENT, error.to_string()))?;
-    let partition = open::target(session, opened, Operation::Subscribe)?;
+    let partition = open::target(session, opened, Permission::Subscribe)?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     // Subscribed before the start is resolved, which needs a leader: a loss of leadership is not
     // missed.

@@ -1,6 +1,6 @@
 //! The two planes: which principals may connect to each, and how TLS tells them apart.
 
-use crate::auth::Operation;
+use crate::auth::Permission;
 use crate::auth::Principal;
 use crate::auth::Role;
 use crate::auth::permits;
@@ -26,7 +26,7 @@ impl Plane {
     /// Whether this principal may connect.
     pub(crate) fn admits(self, principal: &Principal) -> bool {
         match self {
-            Self::Client => permits(principal, Operation::Connect),
+            Self::Client => permits(principal, Permission::Connect),
             Self::Peer => principal.role() == Role::Broker,
         }
     }

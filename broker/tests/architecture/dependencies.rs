@@ -31,7 +31,13 @@ const DIRECTIONS: [(&str, &[&str]); 14] = [
     ("bench", &["quorate", "quorate-net"]),
     (
         "gateway",
-        &["quorate", "quorate-json", "quorate-net", "quorate-pem"],
+        &[
+            "quorate",
+            "quorate-json",
+            "quorate-net",
+            "quorate-pem",
+            "quorate-protocol",
+        ],
     ),
     (
         "testing",

@@ -4,15 +4,15 @@ use crate::source;
 
 /// Modules by layer; the files beside them are the top layer.
 const LAYERS: [(&str, u8); 12] = [
-    ("session", 7),
-    ("consumer_groups", 6),
-    ("metadata", 5),
-    ("partition", 4),
-    ("replication", 3),
-    ("peers", 2),
-    ("transport", 1),
+    ("session", 8),
+    ("consumer_groups", 7),
+    ("metadata", 6),
+    ("partition", 5),
+    ("replication", 4),
+    ("peers", 3),
+    ("transport", 2),
     ("audit", 0),
-    ("auth", 0),
+    ("auth", 1),
     ("config", 0),
     ("clock", 0),
     ("metrics", 0),

@@ -40,7 +40,7 @@ pub(crate) async fn client(site: &Site, address: SocketAddr, name: &str) -> Clie
     within(builder).await.unwrap()
 }
 
-fn assert_denied(error: &Error, reason: &str) {
+pub(crate) fn assert_denied(error: &Error, reason: &str) {
     assert_eq!(error.code(), ErrorCode::AUTHORIZATION_FAILED, "{error}");
     assert!(error.to_string().contains(reason), "{error}");
 }
@@ -134,8 +134,18 @@ async fn group_consumes_only_topics_that_rules_allow() {
         Err(refused) => refused,
     };
     assert_denied(&refused, "client/team-b/crm may not subscribe to *");
+    let mut both = within(admin.group("billing").topics(["prices"]))
+        .await
+        .unwrap();
+    within(admin.publish("prices", "second")).await.unwrap();
+    within(within(both.next()).await.unwrap().unwrap().ack_wait())
+        .await
+        .unwrap();
     let refused = within(crm.admin().delete_group("billing")).await;
-    assert_denied(&refused.unwrap_err(), "consumer groups of *");
+    assert_denied(
+        &refused.unwrap_err(),
+        "a topic that this client may not consume",
+    );
 }
 
 #[tokio::test]

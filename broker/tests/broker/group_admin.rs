@@ -211,7 +211,7 @@ async fn dead_letters_of_a_group_are_moved_back_once() {
     assert_eq!(within(letters().dry_run()).await.unwrap(), 0);
     assert_eq!(within(letters()).await.unwrap(), 0);
     // As after a run that ended before it stored a position.
-    within(admin.delete_topic("quorate.redrives"))
+    within(admin.delete_topic("quorate.redrives.failed"))
         .await
         .unwrap();
     assert_eq!(within(letters()).await.unwrap(), 0);

@@ -151,6 +151,7 @@ async fn subscribe(
             let result = match &arguments.group {
                 Some(name) => {
                     let mut group = client.group(name).topics(&arguments.topics).await?;
+                    output.note_inherited(&group);
                     let result = tokio::select! {
                         result = printer.print_group(&mut group) => result.map(|()| false),
                         timed_out = &mut ending => Ok(timed_out),

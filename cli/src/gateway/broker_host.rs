@@ -5,19 +5,22 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 
 use quorate_broker::Monitor;
+use quorate_broker::auth::AccessDenied;
+use quorate_broker::auth::Authorizer;
 use quorate_broker::auth::Certificate;
 use quorate_broker::auth::Credential;
-use quorate_broker::auth::Operation as Asked;
 use quorate_broker::auth::Principal;
+use quorate_broker::auth::Requester;
 use quorate_broker::auth::Role;
 use quorate_broker::auth::TrustDomain;
+use quorate_gateway::Access;
 use quorate_gateway::AccessChange;
 use quorate_gateway::BrokerCounters;
 use quorate_gateway::Caller;
 use quorate_gateway::CountersFuture;
 use quorate_gateway::Health;
 use quorate_gateway::Host;
-use quorate_gateway::Operation;
+use quorate_gateway::Permission;
 
 /// The broker in this process, as the gateway sees it.
 #[derive(Clone, Debug)]
@@ -41,14 +44,30 @@ impl BrokerHost {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    fn principal(&self, name: &str) -> Result<Principal, String> {
-        principal(&self.cluster, name)
+    /// Asks the broker's authorizer about a caller whose credentials are not revoked.
+    fn ask(
+        &self,
+        caller: &Caller,
+        question: impl FnOnce(&Authorizer, Requester<'_>) -> Result<(), AccessDenied>,
+    ) -> Result<(), String> {
+        let (authorizer, principal) = (
+            self.monitor.authorizer(),
+            &principal(&self.cluster, caller.principal())?,
+        );
+        let credential = Credential {
+            principal,
+            issued: caller.issued(),
+            serial: caller.serial().unwrap_or_default(),
+        };
+        authorizer
+            .check_revocation(credential)
+            .map_err(|revoked| revoked.to_string())?;
+        question(authorizer, Requester::over_http(principal)).map_err(|denied| denied.to_string())
     }
 }
 
 fn principal(cluster: &TrustDomain, name: &str) -> Result<Principal, String> {
-    let uri = format!("spiffe://{cluster}/{name}");
-    Principal::parse(&uri, cluster).map_err(|error| error.to_string())
+    Principal::named(name, cluster).map_err(|error| error.to_string())
 }
 
 /// The caller with a name such as `client/alice`.
@@ -61,16 +80,7 @@ fn caller(principal: &Principal, until: Option<std::time::Duration>) -> Result<C
     if principal.role() == Role::Broker {
         return Err(format!("{principal} is a broker, not a caller"));
     }
-    let name = format!("{}/{}", principal.role(), principal.name());
-    Ok(Caller::new(&name, until))
-}
-
-fn credential<'a>(caller: &'a Caller, principal: &'a Principal) -> Credential<'a> {
-    Credential {
-        principal,
-        issued: caller.issued(),
-        serial: caller.serial().unwrap_or_default(),
-    }
+    Ok(Caller::new(&principal.short_name(), until))
 }
 
 impl Host for BrokerHost {
@@ -91,34 +101,40 @@ impl Host for BrokerHost {
     fn check(
         &self,
         caller: &Caller,
-        operation: Operation,
+        permission: Permission,
         topic: Option<&str>,
     ) -> Result<(), String> {
-        let asked = match operation {
-            Operation::Describe => Asked::Describe,
-            Operation::Create => Asked::Create,
-            Operation::Alter => Asked::Alter,
-            Operation::Delete => Asked::Delete,
-            Operation::ManageGroup => Asked::ManageGroup,
-            Operation::Publish => Asked::Publish,
-            Operation::Subscribe => Asked::Subscribe,
-            Operation::Read => Asked::Read,
-            Operation::DescribeCluster => Asked::DescribeCluster,
-            _ => return Err(format!("{caller} may not do this")),
+        let access = Access {
+            topic,
+            ..Access::to(permission)
         };
-        let principal = self.principal(caller.principal())?;
-        let credential = credential(caller, &principal);
-        self.monitor.check_access(credential, asked, topic)
+        self.ask(caller, |authorizer, who| {
+            authorizer.decide(who.principal, access)
+        })
+    }
+
+    fn authorize(&self, caller: &Caller, action: &str, access: Access<'_>) -> Result<(), String> {
+        self.ask(caller, |authorizer, who| {
+            authorizer.authorize(who, action, access)
+        })
+    }
+
+    fn authorize_stream(&self, caller: &Caller, access: Access<'_>) -> Result<(), String> {
+        self.ask(caller, |authorizer, who| {
+            authorizer.authorize_stream(who, access)
+        })
+    }
+
+    fn brokers_know_callers(&self) -> bool {
+        self.monitor.authorizer().brokers_know_callers()
     }
 
     fn check_revocation(&self, caller: &Caller) -> Result<(), String> {
-        let principal = self.principal(caller.principal())?;
-        let credential = credential(caller, &principal);
-        self.monitor.check_revocation(credential)
+        self.ask(caller, |_, _| Ok(()))
     }
 
     fn access_changed(&self) -> AccessChange {
-        AccessChange::new(self.monitor.access_changed())
+        AccessChange::new(self.monitor.authorizer().changed())
     }
 
     fn health(&self) -> Health {

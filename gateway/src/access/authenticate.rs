@@ -4,7 +4,6 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::extract::FromRequestParts;
 use axum::http::HeaderMap;
 use axum::http::HeaderName;
 use axum::http::header;
@@ -24,34 +23,31 @@ pub(crate) struct ConnectionInfo {
     pub(crate) certificate: Option<Arc<Result<Caller, String>>>,
 }
 
-impl FromRequestParts<App> for Caller {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
-        let remote = parts.extensions.get::<ConnectionInfo>();
-        let refused = |problem: Problem| {
-            let address = remote.map(|remote| remote.address);
-            tracing::debug!(?address, reason = problem.detail(), "authentication failed");
-            problem
-        };
-        let caller = match bearer(&parts.headers)? {
-            Some(token) => by_token(token, app).map_err(refused)?,
-            None => match app.login_cookies().caller(&parts.headers, app.host()) {
-                Some(caller) => caller,
-                None => by_certificate(remote).map_err(refused)?,
-            },
-        };
-        if caller
-            .until()
-            .is_some_and(|until| until < app.clock().wall())
-        {
-            return Err(Problem::unauthorized("these credentials have expired"));
-        }
-        let checked = app.host().check_revocation(&caller);
-        checked.map_err(|revoked| refused(Problem::unauthorized(revoked)))?;
-        app.rate_limiter().count(&caller, app.clock().monotonic())?;
-        Ok(caller)
+/// The sender of a request, if its credentials are valid and it is within its rate of requests.
+pub(crate) fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Problem> {
+    let remote = parts.extensions.get::<ConnectionInfo>();
+    let refused = |problem: Problem| {
+        let address = remote.map(|remote| remote.address);
+        tracing::debug!(?address, reason = problem.detail(), "authentication failed");
+        problem
+    };
+    let caller = match bearer(&parts.headers)? {
+        Some(token) => by_token(token, app).map_err(refused)?,
+        None => match app.login_cookies().caller(&parts.headers, app.host()) {
+            Some(caller) => caller,
+            None => by_certificate(remote).map_err(refused)?,
+        },
+    };
+    if caller
+        .until()
+        .is_some_and(|until| until < app.clock().wall())
+    {
+        return Err(Problem::unauthorized("these credentials have expired"));
     }
+    let checked = app.host().check_revocation(&caller);
+    checked.map_err(|revoked| refused(Problem::unauthorized(revoked)))?;
+    app.rate_limiter().count(&caller, app.clock().monotonic())?;
+    Ok(caller)
 }
 
 /// Prefix of a token among the subprotocols of a WebSocket. Web pages cannot set the

@@ -1,21 +1,21 @@
 //! `GET /login`: exchanges the token of a one-time link for a login cookie.
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::http::header;
 use axum::response::IntoResponse;
 use axum::response::Redirect;
 use axum::response::Response;
-use axum::routing::get;
 use serde::Deserialize;
 
 use crate::app::App;
 use crate::problem::Problem;
 use crate::rest::QueryParameters;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
-pub(crate) fn routes() -> Router<App> {
-    Router::new().route("/login", get(login))
+pub(crate) fn routes() -> Routes {
+    Routes::default().get("/login", Guard::Public, login)
 }
 
 #[derive(Deserialize)]

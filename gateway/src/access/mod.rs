@@ -12,6 +12,7 @@ mod rate_limiter;
 mod tokens;
 
 pub(crate) use crate::access::authenticate::ConnectionInfo;
+pub(crate) use crate::access::authenticate::authenticate;
 pub(crate) use crate::access::authenticate::list_items;
 pub(crate) use crate::access::login::routes;
 pub(crate) use crate::access::login_cookie::LoginCookies;

@@ -6,17 +6,16 @@ use std::hash::Hash;
 use std::hash::Hasher;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::Path;
 use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::http::header;
 use axum::response::IntoResponse;
 use axum::response::Response;
-use axum::routing::get;
 
-use crate::app::App;
 use crate::problem::Problem;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
 /// Allows only files of this gateway, and no inline scripts or styles.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
@@ -103,15 +102,17 @@ impl DashboardPage {
     }
 }
 
-pub(super) fn routes() -> Router<App> {
+pub(super) fn routes() -> Routes {
     let page = Arc::new(DashboardPage::new());
     let files = Arc::clone(&page);
     let index = async move |headers: HeaderMap| page.response(&headers);
     let file =
         async move |Path((version, name)): Path<(String, String)>| files.file(&version, &name);
-    Router::new()
-        .route("/", get(index))
-        .route("/dashboard/{version}/{*name}", get(file))
+    Routes::default().get("/", Guard::Public, index).get(
+        "/dashboard/{version}/{*name}",
+        Guard::Public,
+        file,
+    )
 }
 
 /// Links that preload all modules; without them a browser finds each module only after loading the

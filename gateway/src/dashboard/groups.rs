@@ -5,23 +5,22 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::response::Response;
-use axum::routing::get;
 use quorate::Error;
 use quorate::ErrorCode;
 use quorate::GroupDescription;
 use quorate_json::GroupView;
 use quorate_json::GroupsView;
+use quorate_protocol::rpc;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::dashboard::snapshot::Snapshot;
-use crate::host::Caller;
-use crate::host::Operation;
 use crate::problem::Problem;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
 /// Groups that one answer describes, and partitions in these descriptions: each takes a request to every broker,
 /// which reads a record of each partition.
@@ -66,25 +65,23 @@ impl GroupLine {
     }
 }
 
-pub(super) fn routes() -> Router<App> {
+pub(super) fn routes() -> Routes {
     let last = Arc::<Snapshot<GroupLines>>::default();
-    let groups =
-        async move |State(app): State<App>, caller: Caller| groups(&app, &caller, &last).await;
-    Router::new().route("/dashboard/groups", get(groups))
+    let groups = async move |State(app): State<App>| groups(&app, &last).await;
+    Routes::default().get(
+        "/dashboard/groups",
+        Guard::request(rpc::CLUSTER_STATUS),
+        groups,
+    )
 }
 
-async fn groups(
-    app: &App,
-    caller: &Caller,
-    last: &Snapshot<GroupLines>,
-) -> Result<Response, Problem> {
-    app.authorize(caller, Operation::DescribeCluster)?;
+async fn groups(app: &App, last: &Snapshot<GroupLines>) -> Result<Response, Problem> {
     let groups = last.get(app.clock(), query(app)).await?;
     Ok(Json(&*groups).into_response())
 }
 
 async fn query(app: &App) -> Result<GroupLines, Error> {
-    let admin = app.client().admin();
+    let admin = app.unrestricted_client().admin();
     let GroupsView {
         groups,
         mut incomplete,

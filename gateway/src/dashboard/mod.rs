@@ -8,14 +8,11 @@ mod groups;
 mod pulse;
 mod snapshot;
 
-use axum::Router;
-
-use crate::app::App;
+use crate::routes::Routes;
 
 /// The paths of the dashboard.
-pub(crate) fn routes() -> Router<App> {
-    Router::new()
-        .merge(files::routes())
+pub(crate) fn routes() -> Routes {
+    files::routes()
         .merge(groups::routes())
         .merge(pulse::routes())
 }

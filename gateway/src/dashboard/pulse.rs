@@ -4,22 +4,23 @@
 use std::sync::Arc;
 
 use axum::Json;
-use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::response::Response;
-use axum::routing::get;
 use quorate::Error;
 use quorate_json::ClusterView;
 use quorate_json::TopicView;
+use quorate_protocol::Permission;
+use quorate_protocol::rpc;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::dashboard::snapshot::Snapshot;
 use crate::host::BrokerCounters;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::problem::Problem;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
 /// With more partitions than this, they are counted but not listed: listing takes one request per
 /// 64 partitions.
@@ -49,11 +50,15 @@ struct ClusterSnapshot {
     figures: Vec<BrokerCounters>,
 }
 
-pub(super) fn routes() -> Router<App> {
+pub(super) fn routes() -> Routes {
     let last = Arc::<Snapshot<ClusterSnapshot>>::default();
     let pulse =
         async move |State(app): State<App>, caller: Caller| pulse(&app, &caller, &last).await;
-    Router::new().route("/dashboard/pulse", get(pulse))
+    Routes::default().get(
+        "/dashboard/pulse",
+        Guard::request(rpc::CLUSTER_STATUS),
+        pulse,
+    )
 }
 
 async fn pulse(
@@ -61,16 +66,15 @@ async fn pulse(
     caller: &Caller,
     last: &Snapshot<ClusterSnapshot>,
 ) -> Result<Response, Problem> {
-    app.authorize(caller, Operation::DescribeCluster)?;
     let may = |operation| app.host().check(caller, operation, None).is_ok();
     let snapshot = last.get(app.clock(), query(app)).await?;
     let topics = snapshot.topics.iter();
     let pulse = PulseResponse {
         caller: CallerPermissions {
             name: caller.principal(),
-            may_create: may(Operation::Create),
-            may_delete: may(Operation::Delete),
-            may_publish: may(Operation::Publish),
+            may_create: may(Permission::Create),
+            may_delete: may(Permission::Delete),
+            may_publish: may(Permission::Publish),
         },
         cluster: &snapshot.cluster,
         topics: topics
@@ -82,7 +86,7 @@ async fn pulse(
 }
 
 async fn query(app: &App) -> Result<ClusterSnapshot, Error> {
-    let admin = app.client().admin();
+    let admin = app.unrestricted_client().admin();
     let status = admin.cluster_status().await?;
     let partitions = match status.partitions.total {
         0..=LISTED_MAX => admin.cluster_partitions().await?,

@@ -30,7 +30,6 @@ use tokio::sync::mpsc;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::live::event_format::EventFormat;
 use crate::live::event_id::EventId;
 use crate::live::feed::FeedEnd;
@@ -105,7 +104,7 @@ fn with_headers(body: Body) -> Response {
     (headers, body).into_response()
 }
 
-/// Follows a topic as server-sent events. The caller must be authorized to read the topic.
+/// Follows a topic as server-sent events.
 pub(crate) async fn events(
     app: &App,
     caller: &Caller,
@@ -113,7 +112,7 @@ pub(crate) async fn events(
     headers: &HeaderMap,
     range: ReadRange,
 ) -> Result<Response, Problem> {
-    app.authorize_topic(caller, Operation::Subscribe, topic)?;
+    app.authorize_feed(caller, topic)?;
     let order = order_wait(range.ordered_within_ms).map_err(Problem::invalid)?;
     let start = follow_start(headers, range)?;
     let notifier = Arc::new(Notifier::default());

@@ -28,10 +28,8 @@ mod socket_timer;
 mod subscribers;
 mod upgrade;
 
-use axum::Router;
-use axum::routing::get;
-
-use crate::app::App;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
 pub(crate) use crate::live::event_stream::SseChunks;
 pub(crate) use crate::live::event_stream::event_stream;
@@ -43,8 +41,8 @@ pub(crate) use crate::live::event_stream::write_sse_event;
 pub(crate) use crate::live::feeds::TopicFeeds;
 
 /// The paths of this module.
-pub(crate) fn routes() -> Router<App> {
-    Router::new()
-        .route("/ws", get(upgrade::socket))
-        .route("/v1/ws", get(upgrade::socket))
+pub(crate) fn routes() -> Routes {
+    Routes::default()
+        .get("/ws", Guard::Authenticated, upgrade::socket)
+        .get("/v1/ws", Guard::Authenticated, upgrade::socket)
 }

@@ -7,14 +7,16 @@ use std::sync::Arc;
 use std::task::Context;
 use std::task::Poll;
 
+use quorate::Client;
 use quorate::Error;
 use quorate::Group;
 use quorate::MessageId;
 use quorate::Receipt;
+use quorate_protocol::Access;
+use quorate_protocol::Permission;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::live::event_format::EventFormat;
 use crate::live::follower::FollowStart;
 use crate::live::follower::Follower;
@@ -129,13 +131,19 @@ impl PendingRequests {
                 return Ok(());
             }
             Request::Subscribe(request) => {
-                app.authorize_topic(caller, Operation::Subscribe, &request.topic)?;
+                match is_pattern(&request.topic) {
+                    true => app.authorize_stream(
+                        caller,
+                        Access::to(Permission::Subscribe).on(&request.topic),
+                    )?,
+                    false => app.authorize_feed(caller, &request.topic)?,
+                }
                 let (topic, client_id) = (request.topic.clone(), request.client_id.clone());
                 let name = SubscriptionName { topic, client_id };
                 subscribers.check_new(&name)?;
                 let writer = SocketEventWriter::new(name, replies);
                 match is_pattern(&request.topic) {
-                    true => Box::pin(subscribe_all(app.clone(), request, writer)),
+                    true => Box::pin(subscribe_all(app.client_for(caller), request, writer)),
                     false => {
                         let notifier = Arc::clone(notifier);
                         Box::pin(subscribe(app.clone(), notifier, request, writer))
@@ -144,10 +152,15 @@ impl PendingRequests {
             }
             Request::Join(request) => {
                 for topic in &request.topics {
-                    app.authorize_topic(caller, Operation::Subscribe, topic)?;
+                    app.authorize_stream(
+                        caller,
+                        Access::to(Permission::Subscribe)
+                            .on(topic)
+                            .in_group(&request.group),
+                    )?;
                 }
                 subscribers.groups.check_new(&request.group)?;
-                Box::pin(join(app.clone(), request))
+                Box::pin(join(app.client_for(caller), request))
             }
             Request::Leave { group } => {
                 subscribers.groups.leave(&group)?;
@@ -163,8 +176,8 @@ impl PendingRequests {
                 return Ok(());
             }
             Request::Publish(request) => {
-                app.authorize_topic(caller, Operation::Publish, &request.topic)?;
-                Box::pin(accept(app.clone(), request))
+                app.authorize_stream(caller, Access::to(Permission::Publish).on(&request.topic))?;
+                Box::pin(accept(app.clone(), caller.clone(), request))
             }
         };
         self.starting = Some((id.clone(), task));
@@ -193,7 +206,7 @@ impl PendingRequests {
                     subscribers.patterns.add(*subscriber);
                 }
                 Ok(Started::Joined(group, topics)) => {
-                    replies.group_ack(out, id, Some(group.name()));
+                    replies.joined(out, id, &group);
                     subscribers.groups.add(*group, topics);
                 }
                 Ok(Started::Accepted(message, receipt)) => self.publishing.push(PendingPublish {
@@ -247,11 +260,11 @@ async fn subscribe(
 }
 
 async fn subscribe_all(
-    app: App,
+    client: Client,
     request: Subscribe,
     writer: SocketEventWriter,
 ) -> Result<Started, Problem> {
-    let subscribe = app.client().subscribe_topics([request.topic]);
+    let subscribe = client.subscribe_topics([request.topic]);
     let subscribe = subscribe.set("subscribe.prefetch_bytes", PATTERN_PREFETCH);
     let subscribe = subscribe.ordered_within(request.ordered_within.unwrap_or_default());
     let subscription = subscribe.from(request.start).await?;
@@ -259,8 +272,8 @@ async fn subscribe_all(
     Ok(Started::SubscribedAll(Box::new(subscriber)))
 }
 
-async fn join(app: App, request: Join) -> Result<Started, Problem> {
-    let mut joining = app.client().group(&request.group).topics(&request.topics);
+async fn join(client: Client, request: Join) -> Result<Started, Problem> {
+    let mut joining = client.group(&request.group).topics(&request.topics);
     if let Some(from) = request.from {
         joining = joining.from(from);
     }
@@ -269,19 +282,25 @@ async fn join(app: App, request: Join) -> Result<Started, Problem> {
 }
 
 /// Accepts a message, which fixes its order among the messages of this connection.
-async fn accept(app: App, request: Publish) -> Result<Started, Problem> {
+async fn accept(app: App, caller: Caller, request: Publish) -> Result<Started, Problem> {
     let now = app.clock().wall();
     let id = request.id.or_else(|| message_id::fresh(now));
     let id =
         id.ok_or_else(|| Problem::internal("the operating system returned no random bytes"))?;
     let message = request.message.id(id);
     let (topic, ack) = (request.topic, request.ack);
-    let accepted = app.producers().accept(&topic, ack, message.clone()).await?;
+    let accepted = app
+        .producers()
+        .accept(&caller, &topic, ack, message.clone())
+        .await?;
     let receipt = async move {
         match accepted.await {
             // The topic was deleted; there may be a new one of the same name.
             Err(error) if is_outdated(&error) => {
-                let again = app.producers().publish(&topic, ack, &[message]).await;
+                let again = app
+                    .producers()
+                    .publish(&caller, &topic, ack, &[message])
+                    .await;
                 again?.pop().unwrap_or(Err(error))
             }
             receipt => receipt,

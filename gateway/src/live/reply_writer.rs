@@ -4,8 +4,10 @@ use std::time::UNIX_EPOCH;
 
 use quorate::Gap;
 use quorate::GapReason;
+use quorate::Group;
 use quorate::MessageId;
 use quorate::Receipt;
+use quorate_json::InheritedView;
 use quorate_json::timestamp;
 use serde::Serialize;
 use serde_json::Map;
@@ -90,6 +92,8 @@ struct GroupContent<'a, T> {
 #[derive(Serialize)]
 struct GroupAck {
     status: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    inherited: Vec<InheritedView>,
 }
 
 #[derive(Serialize)]
@@ -183,9 +187,25 @@ impl ReplyWriter {
         self.write(out, "error", id, content, self.now());
     }
 
-    /// Confirms that a group was joined or left, or that brokers have stored the answers to its records.
+    /// Confirms that a group was left, or that brokers have stored the answers to its records.
     pub(super) fn group_ack(self, out: &mut Vec<u8>, id: &RequestId, group: Option<&str>) {
-        let content = GroupAck { status: "ok" };
+        let content = GroupAck {
+            status: "ok",
+            inherited: Vec::new(),
+        };
+        self.write(out, "ack", id, GroupContent { group, content }, self.now());
+    }
+
+    /// Confirms that a group was joined, with the settings that the member has from it.
+    pub(super) fn joined(self, out: &mut Vec<u8>, id: &RequestId, group: &Group) {
+        let inherited = group.inherited().iter().map(InheritedView::from).collect();
+        let (group, content) = (
+            Some(group.name()),
+            GroupAck {
+                status: "ok",
+                inherited,
+            },
+        );
         self.write(out, "ack", id, GroupContent { group, content }, self.now());
     }
 

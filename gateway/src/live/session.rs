@@ -17,7 +17,6 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use crate::app::App;
 use crate::host::AccessChange;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::live::close_reason;
 use crate::live::close_reason::CloseReason;
 use crate::live::frame;
@@ -143,8 +142,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         let checked = self.app.host().check_revocation(&self.caller);
         checked.map_err(Problem::unauthorized)?;
         let mut topics = self.subscribers.topics();
-        let subscribe = Operation::Subscribe;
-        topics.try_for_each(|topic| self.app.authorize_topic(&self.caller, subscribe, topic))
+        topics.try_for_each(|topic| self.app.check_following(&self.caller, topic))
     }
 
     fn is_open_for_requests(&self) -> bool {

@@ -3,34 +3,35 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::Router;
 use axum::extract::Request;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::routing::delete;
-use axum::routing::get;
 use quorate::Storage;
 use quorate::TopicSummary;
+use quorate_protocol::Access;
+use quorate_protocol::rpc;
 use serde::Deserialize;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::problem::Problem;
 use crate::rest::body;
 use crate::rest::body::DOCUMENT_BYTES_MAX;
 use crate::rest::parameters::TopicPath;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
 /// The most bytes that a topic in memory keeps, in addition to its limit on records.
 const MEMORY_BYTES: u64 = 64 << 20;
 
-pub(super) fn routes() -> Router<App> {
-    Router::new()
-        .route("/topics", get(list).post(create))
-        .route("/topics/{name}", delete(remove))
-        .route("/health", get(health))
-        .route("/stats", get(stats))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .get("/topics", Guard::request(rpc::LIST_TOPICS), list)
+        .post("/topics", Guard::request(rpc::CREATE_TOPIC), create)
+        .delete("/topics/{name}", Guard::request(rpc::DELETE_TOPIC), remove)
+        .get("/health", Guard::Public, health)
+        .get("/stats", Guard::request(rpc::LIST_TOPICS), stats)
 }
 
 #[derive(Deserialize)]
@@ -79,9 +80,13 @@ async fn create(
     caller: Caller,
     request: Request,
 ) -> Result<(StatusCode, Json<TopicChange>), Problem> {
-    app.authorize(&caller, Operation::Create)?;
     let NewTopic { name } = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
-    app.authorize_topic(&caller, Operation::Create, &name)?;
+    let spec = rpc::CREATE_TOPIC.spec;
+    app.authorize(
+        &caller,
+        spec.audit_name,
+        Access::to(spec.permission).on(&name),
+    )?;
     let mut wanted = app.admin_for(&caller).create_topic(&name);
     if app.topics_in_memory() {
         wanted = wanted
@@ -101,14 +106,12 @@ async fn remove(
     caller: Caller,
     TopicPath(topic): TopicPath,
 ) -> Result<Json<TopicChange>, Problem> {
-    app.authorize_topic(&caller, Operation::Delete, &topic)?;
     app.admin_for(&caller).delete_topic(&topic).await?;
     let status = "deleted";
     Ok(Json(TopicChange { status, topic }))
 }
 
 async fn list(State(app): State<App>, caller: Caller) -> Result<Json<TopicList>, Problem> {
-    app.authorize(&caller, Operation::Describe)?;
     let line = |topic: TopicSummary| TopicEntry {
         name: topic.name,
         subscribers: topic.subscribers,
@@ -129,7 +132,6 @@ async fn health(State(app): State<App>) -> Result<Json<ClusterSummary>, Problem>
 }
 
 async fn stats(State(app): State<App>, caller: Caller) -> Result<Json<Stats>, Problem> {
-    app.authorize(&caller, Operation::Describe)?;
     let counts = |topic: TopicSummary| {
         let (messages, subscribers) = (topic.records, topic.subscribers);
         let counts = TopicCounts {

@@ -3,14 +3,11 @@
 use std::str::FromStr;
 
 use axum::Json;
-use axum::Router;
 use axum::extract::Request;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::response::Response;
-use axum::routing::get;
-use axum::routing::post;
 use quorate::AsideRecords;
 use quorate::ConfigureGroup;
 use quorate::ConfiguredGroup;
@@ -23,33 +20,66 @@ use quorate_json::GroupDescriptionView;
 use quorate_json::GroupsView;
 use quorate_json::RedriveView;
 use quorate_json::ResetView;
+use quorate_protocol::Access;
+use quorate_protocol::Permission;
+use quorate_protocol::rpc;
 use serde::Deserialize;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::problem::Problem;
 use crate::rest::body;
 use crate::rest::body::DOCUMENT_BYTES_MAX;
 use crate::rest::parameters::GroupPath;
 use crate::rest::parameters::QueryParameters;
 use crate::rest::settings::Settings;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
-/// A pattern that matches every topic.
-pub(super) const ALL_TOPICS: &str = "*";
+/// Kinds of change in the audit log.
+const RESET: &str = "group.reset";
+const REDRIVE: &str = "group.redrive";
 
-pub(super) fn routes() -> Router<App> {
-    Router::new()
-        .route("/v1/groups", get(list))
-        .route(
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .get("/v1/groups", Guard::request(rpc::LIST_GROUP_PAGE), list)
+        .get(
             "/v1/groups/{name}",
-            get(describe).put(create).patch(alter).delete(remove),
+            Guard::request(rpc::DESCRIBE_GROUP_WORK),
+            describe,
         )
-        .route("/v1/groups/{name}/aside", get(aside))
-        .route("/v1/groups/{name}/drop", post(drop_aside))
-        .route("/v1/groups/{name}/reset", post(reset))
-        .route("/v1/groups/{name}/redrive", post(redrive))
+        .put(
+            "/v1/groups/{name}",
+            Guard::request_named(rpc::SET_GROUP, "group.create"),
+            create,
+        )
+        .patch("/v1/groups/{name}", Guard::request(rpc::SET_GROUP), alter)
+        .delete(
+            "/v1/groups/{name}",
+            Guard::request_named(rpc::CHANGE_GROUP, "group.delete"),
+            remove,
+        )
+        .get(
+            "/v1/groups/{name}/aside",
+            Guard::request(rpc::LIST_PARKED),
+            aside,
+        )
+        .post(
+            "/v1/groups/{name}/drop",
+            Guard::request(rpc::DROP_PARKED).with_topic_in_body(),
+            drop_aside,
+        )
+        .post(
+            "/v1/groups/{name}/reset",
+            Guard::request_named(rpc::CHANGE_GROUP, RESET).with_topic_in_body(),
+            reset,
+        )
+        .post(
+            "/v1/groups/{name}/redrive",
+            Guard::request_named(rpc::CHANGE_GROUP, REDRIVE).with_topic_in_body(),
+            redrive,
+        )
 }
 
 /// Other parameters are ignored: programs may send them.
@@ -71,8 +101,7 @@ async fn list(
     caller: Caller,
     QueryParameters(wanted): QueryParameters<DescriptionQuery>,
 ) -> Result<Json<GroupsView>, Problem> {
-    app.authorize(&caller, Operation::DescribeCluster)?;
-    let groups = app.client().admin().partial_groups().await?;
+    let groups = app.admin_for(&caller).partial_groups().await?;
     let view = GroupsView::from(&groups);
     wanted.check(groups.missing)?;
     Ok(Json(view))
@@ -84,8 +113,7 @@ async fn describe(
     GroupPath(group): GroupPath,
     QueryParameters(wanted): QueryParameters<DescriptionQuery>,
 ) -> Result<Json<GroupDescriptionView>, Problem> {
-    app.authorize(&caller, Operation::DescribeCluster)?;
-    let group = app.client().admin().partial_group(&group).await?;
+    let group = app.admin_for(&caller).partial_group(&group).await?;
     let view = GroupDescriptionView::from(&group);
     wanted.check(group.missing)?;
     Ok(Json(view))
@@ -99,7 +127,7 @@ async fn create(
     request: Request,
 ) -> Result<Response, Problem> {
     let wanted = app.admin_for(&caller).create_group(&group);
-    let group = configure(&app, &caller, wanted, request).await?;
+    let group = configure(&app, wanted, request).await?;
     let status = match group.changed {
         true => StatusCode::CREATED,
         false => StatusCode::OK,
@@ -115,17 +143,15 @@ async fn alter(
     request: Request,
 ) -> Result<Response, Problem> {
     let wanted = app.admin_for(&caller).alter_group(&group);
-    let group = configure(&app, &caller, wanted, request).await?;
+    let group = configure(&app, wanted, request).await?;
     Ok(Json(ConfiguredGroupView::from(&group)).into_response())
 }
 
 async fn configure(
     app: &App,
-    caller: &Caller,
     mut wanted: ConfigureGroup,
     request: Request,
 ) -> Result<ConfiguredGroup, Problem> {
-    app.authorize_topic(caller, Operation::ManageGroup, ALL_TOPICS)?;
     let settings: Settings = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     for (name, value) in settings {
         wanted = wanted.set(&name, &value.into_text());
@@ -153,14 +179,13 @@ async fn aside(
     GroupPath(group): GroupPath,
     QueryParameters(wanted): QueryParameters<AsideQuery>,
 ) -> Result<Response, Problem> {
-    app.authorize(&caller, Operation::DescribeCluster)?;
     let topic = named(wanted.topic.as_deref())?;
     let after = wanted
         .after
         .map(|after| address("after", &after))
         .transpose()?;
     let limit = wanted.limit.unwrap_or(AsideRecords::PAGE_MAX);
-    let admin = app.client().admin();
+    let admin = app.admin_for(&caller);
     let aside = admin
         .list_aside_page(&group, topic, after.as_ref(), limit)
         .await?;
@@ -180,12 +205,15 @@ async fn drop_aside(
     GroupPath(group): GroupPath,
     request: Request,
 ) -> Result<Response, Problem> {
-    app.authorize(&caller, Operation::ManageGroup)?;
     let wanted: RecordsToDrop = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let mut records = Vec::new();
     for text in &wanted.records {
         let record = address("records", text)?;
-        app.authorize_topic(&caller, Operation::ManageGroup, &record.topic)?;
+        app.authorize(
+            &caller,
+            rpc::DROP_PARKED.spec.audit_name,
+            changing(&group, Some(&record.topic)),
+        )?;
         records.push(record);
     }
     let records = app.admin_for(&caller).drop_aside(&group, &records).await?;
@@ -207,7 +235,6 @@ async fn remove(
     caller: Caller,
     GroupPath(group): GroupPath,
 ) -> Result<Json<GroupDeletion>, Problem> {
-    app.authorize_topic(&caller, Operation::ManageGroup, ALL_TOPICS)?;
     app.admin_for(&caller).delete_group(&group).await?;
     let deleted = true;
     Ok(Json(GroupDeletion { group, deleted }))
@@ -229,10 +256,9 @@ async fn reset(
     GroupPath(group): GroupPath,
     request: Request,
 ) -> Result<Json<ResetView>, Problem> {
-    app.authorize(&caller, Operation::ManageGroup)?;
     let wanted: NewPosition = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let topic = named(wanted.topic.as_deref())?;
-    app.authorize_topic(&caller, Operation::ManageGroup, topic.unwrap_or(ALL_TOPICS))?;
+    app.authorize(&caller, RESET, changing(&group, topic))?;
     let to = Start::from_str(&wanted.to)
         .map_err(|problem| Problem::invalid(format!("`to`: {problem}")))?;
     let mut reset = app.admin_for(&caller).reset_group(&group, to);
@@ -245,6 +271,14 @@ async fn reset(
     }
     let positions = reset.await?;
     Ok(Json(ResetView::new(&group, !dry_run, &positions)))
+}
+
+/// The access of a change in one topic of a group, or in all.
+const fn changing<'a>(group: &'a str, topic: Option<&'a str>) -> Access<'a> {
+    Access {
+        topic,
+        ..Access::to(Permission::ManageGroup).in_group(group)
+    }
 }
 
 /// The topic that a request names; `None`: all topics of the group.
@@ -266,7 +300,7 @@ struct RecordsAside {
     dry_run: Option<bool>,
 }
 
-/// The gateway's client may do more than the caller, so the caller's permissions for the topics are checked here.
+/// Brokers of version 0.2 do not authorize callers, so the permissions for the topics are also checked here.
 async fn redrive_letters(
     app: &App,
     caller: &Caller,
@@ -275,13 +309,13 @@ async fn redrive_letters(
 ) -> Result<u64, Problem> {
     let admin = app.admin_for(caller);
     if let Some(topic) = admin.dead_letter_topic(group).await? {
-        app.authorize_topic(caller, Operation::Read, &topic)?;
+        app.authorize_stream(caller, Access::to(Permission::Read).on(&topic))?;
     }
     let (app, caller) = (app.clone(), caller.clone());
     let letters = admin
         .redrive_dead_letters(group)
         .check_topics(move |topic| {
-            let checked = app.authorize_topic(&caller, Operation::Publish, topic);
+            let checked = app.authorize_stream(&caller, Access::to(Permission::Publish).on(topic));
             checked.map_err(|problem| problem.detail().to_owned())
         });
     Ok(if dry_run { letters.dry_run() } else { letters }.await?)
@@ -294,10 +328,9 @@ async fn redrive(
     GroupPath(group): GroupPath,
     request: Request,
 ) -> Result<Response, Problem> {
-    app.authorize(&caller, Operation::ManageGroup)?;
     let wanted: RecordsAside = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let topic = named(wanted.topic.as_deref())?;
-    app.authorize_topic(&caller, Operation::ManageGroup, topic.unwrap_or(ALL_TOPICS))?;
+    app.authorize(&caller, REDRIVE, changing(&group, topic))?;
     let dry_run = wanted.dry_run.unwrap_or_default();
     let admin = app.admin_for(&caller);
     let records = match (wanted.dead_letters.unwrap_or_default(), dry_run) {

@@ -1,29 +1,31 @@
 //! Health checks for load balancers and schedulers, and the broker's metrics.
 
 use axum::Json;
-use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header;
 use axum::response::IntoResponse;
-use axum::routing::get;
+use quorate_protocol::rpc;
 use serde::Serialize;
 
 use crate::app::App;
-use crate::host::Caller;
-use crate::host::Operation;
-use crate::problem::Problem;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-pub(super) fn routes() -> Router<App> {
-    Router::new()
-        .route("/livez", get(live))
-        .route("/readyz", get(ready))
-        .route("/readyz/synced", get(synced))
-        .route("/health/live", get(live))
-        .route("/health/ready", get(ready))
-        .route("/metrics", get(metrics))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .get("/livez", Guard::Public, live)
+        .get("/readyz", Guard::Public, ready)
+        .get("/readyz/synced", Guard::Public, synced)
+        .get("/health/live", Guard::Public, live)
+        .get("/health/ready", Guard::Public, ready)
+        .get(
+            "/metrics",
+            Guard::request_named(rpc::CLUSTER_STATUS, "metrics"),
+            metrics,
+        )
 }
 
 #[derive(Serialize)]
@@ -76,7 +78,6 @@ fn readiness(app: &App) -> (StatusCode, Json<HealthStatus>) {
     response(health.live && health.ready, health.reasons)
 }
 
-async fn metrics(State(app): State<App>, caller: Caller) -> Result<impl IntoResponse, Problem> {
-    app.authorize(&caller, Operation::DescribeCluster)?;
-    Ok(([(header::CONTENT_TYPE, OPEN_METRICS)], app.host().metrics()))
+async fn metrics(State(app): State<App>) -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, OPEN_METRICS)], app.host().metrics())
 }

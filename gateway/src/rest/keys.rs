@@ -1,7 +1,6 @@
 //! The newest message of a key in a compacted topic, with conditions on its ETag.
 
 use axum::Json;
-use axum::Router;
 use axum::extract::Path;
 use axum::extract::Request;
 use axum::extract::State;
@@ -11,33 +10,47 @@ use axum::http::StatusCode;
 use axum::http::header;
 use axum::response::IntoResponse;
 use axum::response::Response;
-use axum::routing::get;
 use quorate::ErrorCode;
 use quorate::Message;
 use quorate::Receipt;
 use quorate::Record;
 use quorate_json::ReceiptView;
 use quorate_json::RecordView;
+use quorate_protocol::Permission;
+use quorate_protocol::rpc;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::problem::Problem;
 use crate::rest::body;
 use crate::rest::etag::ETag;
 use crate::rest::etag::ETagList;
 use crate::rest::message::RecordFields;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
 /// An offset that no message has.
 const UNREACHED: u64 = u64::MAX / 2;
 /// How often a change is tried while other writers replace the message that has met its condition.
 const ATTEMPTS_MAX: u32 = 32;
 
-pub(super) fn routes() -> Router<App> {
-    Router::new().route(
-        "/v1/topics/{name}/keys/{key}",
-        get(newest).put(change).delete(remove),
-    )
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .get(
+            "/v1/topics/{name}/keys/{key}",
+            Guard::request(rpc::FIND_NEWEST),
+            newest,
+        )
+        .put(
+            "/v1/topics/{name}/keys/{key}",
+            Guard::stream(Permission::Publish),
+            change,
+        )
+        .delete(
+            "/v1/topics/{name}/keys/{key}",
+            Guard::stream(Permission::Publish),
+            remove,
+        )
 }
 
 type KeyPath = Result<Path<(String, String)>, PathRejection>;
@@ -54,9 +67,8 @@ async fn newest(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let (topic, key) = topic_and_key(path)?;
-    app.authorize_topic(&caller, Operation::Read, &topic)?;
     let slot = app.page_slots().acquire().await?;
-    let Some(record) = app.client().get(&topic, key).await? else {
+    let Some(record) = app.client_for(&caller).get(&topic, key).await? else {
         return Err(Problem::not_found(format!(
             "{topic} has no message with this key"
         )));
@@ -81,12 +93,11 @@ async fn change(
     request: Request,
 ) -> Result<Response, Problem> {
     let (topic, key) = topic_and_key(path)?;
-    app.authorize_topic(&caller, Operation::Publish, &topic)?;
     let expected = expected(request.headers())?;
     let bytes_max = app.limits().body_bytes_max;
     let fields: RecordFields = body::json(request, app.body_budget(), bytes_max).await?;
     let message = fields.value_of_key().map_err(Problem::invalid)?;
-    publish(&app, &topic, &key, message, &expected)
+    publish(&app, &caller, &topic, &key, message, &expected)
         .await
         .map(with_etag)
 }
@@ -98,9 +109,8 @@ async fn remove(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let (topic, key) = topic_and_key(path)?;
-    app.authorize_topic(&caller, Operation::Publish, &topic)?;
     let expected = expected(&headers)?;
-    publish(&app, &topic, &key, Message::empty(), &expected)
+    publish(&app, &caller, &topic, &key, Message::empty(), &expected)
         .await
         .map(with_etag)
 }
@@ -108,6 +118,7 @@ async fn remove(
 /// Publishes the message if its key has the expected newest message.
 async fn publish(
     app: &App,
+    caller: &Caller,
     topic: &str,
     key: &str,
     message: Message,
@@ -116,8 +127,9 @@ async fn publish(
     for _ in 0..ATTEMPTS_MAX {
         let met_at = {
             let _slot = app.page_slots().acquire().await?;
-            // This also refuses a topic that is not compacted.
-            let newest = app.client().get(topic, key.to_owned()).await?;
+            // This also refuses a topic that is not compacted. A caller that may only publish learns whether its
+            // condition holds, as it does over QUIC, and nothing else.
+            let newest = app.unrestricted_client().get(topic, key.to_owned()).await?;
             newest.and_then(|newest| expected.offset_if_met(&newest))
         };
         let message = message.clone().key_from(key);
@@ -127,7 +139,10 @@ async fn publish(
             // Sent also if the condition is not met, so that a retry with the id of a stored message gets its receipt.
             Expected::OneOf(_) => message.expect_newest(Some(met_at.unwrap_or(UNREACHED))),
         };
-        let mut results = app.producers().publish(topic, None, &[message]).await?;
+        let mut results = app
+            .producers()
+            .publish(caller, topic, None, &[message])
+            .await?;
         let result = results.pop();
         let error = match result.ok_or_else(|| Problem::internal("the message has no result"))? {
             Err(error) if error.code() == ErrorCode::PRECONDITION_FAILED => error,

@@ -19,9 +19,7 @@ mod topics;
 mod work;
 mod work_stream;
 
-use axum::Router;
-
-use crate::app::App;
+use crate::routes::Routes;
 
 pub(crate) use crate::rest::body::BodyBudget;
 pub(crate) use crate::rest::message::RecordHeaders;
@@ -31,9 +29,8 @@ pub(crate) use crate::rest::parameters::QueryParameters;
 pub(crate) use crate::rest::read_range::ReadRange;
 
 /// The paths of this module.
-pub(crate) fn routes() -> Router<App> {
-    Router::new()
-        .merge(compatibility::routes())
+pub(crate) fn routes() -> Routes {
+    compatibility::routes()
         .merge(health::routes())
         .merge(cluster::routes())
         .merge(topics::routes())

@@ -1,19 +1,17 @@
 //! Serves the OpenAPI description of every path.
 
-use axum::Router;
 use axum::http::header;
 use axum::response::IntoResponse;
-use axum::routing::get;
 
-use crate::app::App;
-use crate::host::Caller;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
 const DOCUMENT: &str = include_str!("../../openapi.json");
 
-pub(super) fn routes() -> Router<App> {
-    Router::new().route("/openapi.json", get(document))
+pub(super) fn routes() -> Routes {
+    Routes::default().get("/openapi.json", Guard::Authenticated, document)
 }
 
-async fn document(_: Caller) -> impl IntoResponse {
+async fn document() -> impl IntoResponse {
     ([(header::CONTENT_TYPE, "application/json")], DOCUMENT)
 }

@@ -21,7 +21,6 @@ use serde::Serialize;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::problem::Problem;
 use crate::problem::ProblemDetails;
 use crate::rest::body;
@@ -65,7 +64,6 @@ pub(super) async fn publish(
     QueryParameters(parameters): QueryParameters<PublishParameters>,
     request: Request,
 ) -> Result<Response, Problem> {
-    app.authorize_topic(&caller, Operation::Publish, &topic)?;
     let ack = parameters.ack.map(|level| level.parse::<AckLevel>());
     let ack = ack.transpose().map_err(Problem::invalid)?;
     let defaults = RequestDefaults {
@@ -76,7 +74,7 @@ pub(super) async fn publish(
     let bytes_max = app.limits().body_bytes_max;
     let publication: PublishRequest = body::json(request, app.body_budget(), bytes_max).await?;
     let messages = publication.messages(&defaults)?;
-    let results = publish_detached(app, topic, ack, messages).await?;
+    let results = publish_detached(app, caller, topic, ack, messages).await?;
     let results: Vec<Result<Receipt, Problem>> = results
         .into_iter()
         .map(|result| result.map_err(Problem::from))
@@ -98,15 +96,23 @@ pub(super) async fn publish(
 /// Publishes all messages or none, even if the caller disconnects in the meantime.
 async fn publish_detached(
     app: App,
+    caller: Caller,
     topic: String,
     ack: Option<AckLevel>,
     messages: Vec<Message>,
 ) -> Result<Vec<Result<Receipt, Error>>, Problem> {
     if messages.len() == 1 {
-        return Ok(app.producers().publish(&topic, ack, &messages).await?);
+        return Ok(app
+            .producers()
+            .publish(&caller, &topic, ack, &messages)
+            .await?);
     }
     let tracker = app.tracker().clone();
-    let publishing = async move { app.producers().publish(&topic, ack, &messages).await };
+    let publishing = async move {
+        app.producers()
+            .publish(&caller, &topic, ack, &messages)
+            .await
+    };
     let published = tracker.spawn(publishing).await;
     let published =
         published.map_err(|error| Problem::internal(error.to_string()).with_unknown_outcome())?;

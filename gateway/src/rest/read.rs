@@ -1,32 +1,45 @@
 //! Reads a partition's history page by page, and deletes its beginning.
 
 use axum::Json;
-use axum::Router;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header;
-use axum::middleware;
 use axum::response::IntoResponse;
 use axum::response::Response;
-use axum::routing::get;
 use quorate_json::DeletedRecordsView;
 use quorate_json::PageView;
+use quorate_protocol::Permission;
+use quorate_protocol::rpc;
 use serde::Deserialize;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::live;
 use crate::problem::Problem;
 use crate::rest::parameters::QueryParameters;
 use crate::rest::parameters::TopicPath;
 use crate::rest::publish;
 use crate::rest::read_range::ReadRange;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
-pub(super) fn routes() -> Router<App> {
-    let records = get(read).layer(middleware::from_fn(live::report_failure));
-    let records = records.post(publish::publish).delete(delete);
-    Router::new().route("/v1/topics/{name}/records", records)
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .events(
+            "/v1/topics/{name}/records",
+            Guard::stream(Permission::Read),
+            read,
+        )
+        .post(
+            "/v1/topics/{name}/records",
+            Guard::stream(Permission::Publish),
+            publish::publish,
+        )
+        .delete(
+            "/v1/topics/{name}/records",
+            Guard::request(rpc::DELETE_RECORDS),
+            delete,
+        )
 }
 
 #[derive(Debug, Deserialize)]
@@ -45,7 +58,6 @@ async fn delete(
     TopicPath(topic): TopicPath,
     QueryParameters(wanted): QueryParameters<DeleteParameters>,
 ) -> Result<Response, Problem> {
-    app.authorize_topic(&caller, Operation::Delete, &topic)?;
     let before = wanted.before.ok_or_else(|| {
         Problem::invalid("`before` is missing: the first records that stay, such as -30d or latest")
     })?;
@@ -70,11 +82,10 @@ async fn read(
     headers: HeaderMap,
     QueryParameters(range): QueryParameters<ReadRange>,
 ) -> Result<Response, Problem> {
-    app.authorize_topic(&caller, Operation::Read, &topic)?;
     if live::wants_events(&headers) {
         return live::events(&app, &caller, &topic, &headers, range).await;
     }
-    let read = range.apply(app.client().read(&topic))?;
+    let read = range.apply(app.client_for(&caller).read(&topic))?;
     let slot = app.page_slots().acquire().await?;
     let page = read.await?;
     let text = serde_json::to_vec(&PageView::from(&page))

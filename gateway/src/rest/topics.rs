@@ -1,13 +1,11 @@
 //! Lists, describes, creates, changes and deletes topics.
 
 use axum::Json;
-use axum::Router;
 use axum::extract::Request;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::response::Response;
-use axum::routing::get;
 use quorate::CreateTopic;
 use quorate::ErrorCode;
 use quorate::TopicDescription;
@@ -15,26 +13,41 @@ use quorate_json::AlteredView;
 use quorate_json::CreatedView;
 use quorate_json::DescriptionView;
 use quorate_json::TopicsView;
+use quorate_protocol::rpc;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::Operation;
 use crate::problem::Problem;
 use crate::rest::body;
 use crate::rest::body::DOCUMENT_BYTES_MAX;
 use crate::rest::parameters::TopicPath;
 use crate::rest::settings::Settings;
+use crate::routes::Guard;
+use crate::routes::Routes;
 
-pub(super) fn routes() -> Router<App> {
-    Router::new().route("/v1/topics", get(list)).route(
-        "/v1/topics/{name}",
-        get(describe).put(create).patch(alter).delete(remove),
-    )
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .get("/v1/topics", Guard::request(rpc::LIST_TOPICS), list)
+        .get(
+            "/v1/topics/{name}",
+            Guard::request(rpc::DESCRIBE_TOPIC),
+            describe,
+        )
+        .put(
+            "/v1/topics/{name}",
+            Guard::request(rpc::CREATE_TOPIC),
+            create,
+        )
+        .patch("/v1/topics/{name}", Guard::request(rpc::ALTER_TOPIC), alter)
+        .delete(
+            "/v1/topics/{name}",
+            Guard::request(rpc::DELETE_TOPIC),
+            remove,
+        )
 }
 
 async fn list(State(app): State<App>, caller: Caller) -> Result<Json<TopicsView>, Problem> {
-    app.authorize(&caller, Operation::Describe)?;
     let topics = app.visible_topics(&caller).await?;
     Ok(Json(TopicsView::from(topics.as_slice())))
 }
@@ -44,8 +57,7 @@ async fn describe(
     caller: Caller,
     TopicPath(topic): TopicPath,
 ) -> Result<Json<DescriptionView>, Problem> {
-    app.authorize_topic(&caller, Operation::Describe, &topic)?;
-    let topic = app.client().admin().topic(&topic).await?;
+    let topic = app.admin_for(&caller).topic(&topic).await?;
     Ok(Json(DescriptionView::from(&topic)))
 }
 
@@ -60,7 +72,6 @@ async fn remove(
     caller: Caller,
     TopicPath(topic): TopicPath,
 ) -> Result<Json<Deleted>, Problem> {
-    app.authorize_topic(&caller, Operation::Delete, &topic)?;
     app.admin_for(&caller).delete_topic(&topic).await?;
     let deleted = true;
     Ok(Json(Deleted { topic, deleted }))
@@ -74,7 +85,6 @@ async fn create(
     TopicPath(topic): TopicPath,
     request: Request,
 ) -> Result<Response, Problem> {
-    app.authorize_topic(&caller, Operation::Create, &topic)?;
     let settings: Settings = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let has_replicas = settings.contains_key("replicas");
     let mut wanted = app.admin_for(&caller).create_topic(&topic);
@@ -87,7 +97,8 @@ async fn create(
             Ok((StatusCode::CREATED, Json(view)).into_response())
         }
         Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => {
-            let found = app.client().admin().topic(&topic).await?;
+            // The caller gets only settings that it has named itself.
+            let found = app.unrestricted_client().admin().topic(&topic).await?;
             if !is_same(&wanted, has_replicas, &found) {
                 return Err(error.into());
             }
@@ -104,7 +115,6 @@ async fn alter(
     TopicPath(topic): TopicPath,
     request: Request,
 ) -> Result<Json<AlteredView>, Problem> {
-    app.authorize_topic(&caller, Operation::Alter, &topic)?;
     let settings: Settings = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let mut wanted = app.admin_for(&caller).alter_topic(&topic);
     for (name, value) in settings {

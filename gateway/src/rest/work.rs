@@ -4,31 +4,30 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::Json;
-use axum::Router;
 use axum::extract::Request;
 use axum::extract::State;
-use axum::middleware;
 use axum::response::IntoResponse;
 use axum::response::Response;
-use axum::routing::get;
-use axum::routing::post;
 use quorate::LoanReceipt;
+use quorate_json::InheritedView;
 use quorate_json::RecordView;
+use quorate_protocol::Access;
+use quorate_protocol::Permission;
+use quorate_protocol::rpc;
 use serde::Deserialize;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::Operation;
-use crate::live;
 use crate::problem::Problem;
 use crate::queue_members::MemberKey;
 use crate::queue_members::TakenRecord;
 use crate::rest::body;
 use crate::rest::body::DOCUMENT_BYTES_MAX;
-use crate::rest::groups::ALL_TOPICS;
 use crate::rest::parameters::GroupPath;
 use crate::rest::work_stream;
+use crate::routes::Guard;
+use crate::routes::Routes;
 use crate::settlement::Settle;
 
 /// Records in one response.
@@ -39,11 +38,23 @@ const WAIT_MAX_MS: u64 = 60_000;
 const HOLD_MIN_MS: u64 = 1_000;
 const HOLD_MAX_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 
-pub(super) fn routes() -> Router<App> {
-    let taking = get(work_stream::stream).layer(middleware::from_fn(live::report_failure));
-    Router::new()
-        .route("/v1/groups/{name}/take", taking.post(take))
-        .route("/v1/groups/{name}/settle", post(settle))
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .events(
+            "/v1/groups/{name}/take",
+            Guard::stream(Permission::Subscribe),
+            work_stream::stream,
+        )
+        .post(
+            "/v1/groups/{name}/take",
+            Guard::stream(Permission::Subscribe),
+            take,
+        )
+        .post(
+            "/v1/groups/{name}/settle",
+            Guard::request(rpc::ANSWER_LEASES),
+            settle,
+        )
 }
 
 /// Which records a caller wants.
@@ -65,12 +76,14 @@ impl Take {
         caller: &Caller,
         group: String,
     ) -> Result<(MemberKey, usize), Problem> {
-        app.authorize(caller, Operation::Subscribe)?;
         if self.topics.is_empty() {
             return Err(Problem::invalid("`topics` is empty: name one at least"));
         }
         for topic in &self.topics {
-            app.authorize_topic(caller, Operation::Subscribe, topic)?;
+            app.authorize_stream(
+                caller,
+                Access::to(Permission::Subscribe).on(topic).in_group(&group),
+            )?;
         }
         let order = match self.order.as_deref() {
             None => None,
@@ -93,6 +106,7 @@ impl Take {
         let mut named = BTreeSet::new();
         topics.retain(|topic| named.insert(topic.clone()));
         let member = MemberKey {
+            principal: caller.principal().to_owned(),
             group,
             topics,
             order,
@@ -129,6 +143,8 @@ struct TakenRecords<'a> {
     records: Vec<TakenView<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    inherited: Vec<InheritedView>,
 }
 
 /// A number from a request, or its default.
@@ -154,18 +170,23 @@ async fn take(
     GroupPath(group): GroupPath,
     request: Request,
 ) -> Result<Response, Problem> {
-    app.authorize(&caller, Operation::Subscribe)?;
     let wanted: Take = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let wait = between("wait_ms", wanted.wait_ms, 10_000, (0, WAIT_MAX_MS))?;
     let (member, max) = wanted.check(&app, &caller, group)?;
     let wait = Duration::from_millis(wait);
-    let taken = app.queue_members().take(&member, max, wait).await?;
+    let (taken, inherited) = app.queue_members().take(&member, max, wait).await?;
     let records = taken.iter().map(TakenView::from).collect();
     let warnings = match taken.is_empty() {
         true => app.queue_members().warnings(&member).await,
         false => Vec::new(),
     };
-    Ok(Json(TakenRecords { records, warnings }).into_response())
+    let inherited = inherited.iter().map(InheritedView::from).collect();
+    Ok(Json(TakenRecords {
+        records,
+        warnings,
+        inherited,
+    })
+    .into_response())
 }
 
 #[derive(Serialize)]
@@ -178,19 +199,23 @@ fn receipt(text: &str) -> Result<LoanReceipt, Problem> {
     text.parse::<LoanReceipt>().map_err(Problem::invalid)
 }
 
-/// Refuses answers for records of topics that the caller may not use. Receipts name topics by their ids.
+/// Refuses answers for records of topics that the caller may not use, unless the brokers do. Receipts name topics by their ids.
 async fn authorize_answers(app: &App, caller: &Caller, answers: &Settle) -> Result<(), Problem> {
-    let operation = Operation::Subscribe;
-    if app.authorize_topic(caller, operation, ALL_TOPICS).is_ok() {
+    if app.host().brokers_know_callers() || app.check_following(caller, "*").is_ok() {
         return Ok(());
     }
     let receipts = answers.receipts().map(receipt);
     let ids = receipts.map(|receipt| Ok(receipt?.topic()));
     let ids: BTreeSet<_> = ids.collect::<Result<_, Problem>>()?;
-    let topics = app.client().admin().topics().await?;
+    let topics = app.unrestricted_client().admin().topics().await?;
     // The brokers refuse answers for deleted topics.
     for topic in topics.iter().filter(|topic| ids.contains(&topic.id)) {
-        app.authorize_topic(caller, operation, &topic.name)?;
+        let spec = rpc::ANSWER_LEASES.spec;
+        app.authorize(
+            caller,
+            spec.audit_name,
+            Access::to(spec.permission).on(&topic.name),
+        )?;
     }
     Ok(())
 }
@@ -201,10 +226,9 @@ async fn settle(
     GroupPath(group): GroupPath,
     request: Request,
 ) -> Result<Json<SettledView>, Problem> {
-    app.authorize(&caller, Operation::Subscribe)?;
     let answers: Settle = body::json(request, app.body_budget(), ANSWERS_BYTES_MAX).await?;
     authorize_answers(&app, &caller, &answers).await?;
-    let mut settling = app.client().settle(&group);
+    let mut settling = app.client_for(&caller).settle(&group);
     for text in &answers.ack {
         settling = settling.ack(receipt(text)?);
     }

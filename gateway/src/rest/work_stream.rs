@@ -9,6 +9,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use quorate::Error;
 use quorate::Group;
+use quorate_json::InheritedView;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -85,6 +86,14 @@ pub(super) async fn stream(
 }
 
 async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
+    let inherited: Vec<_> = group.inherited().iter().map(InheritedView::from).collect();
+    if !inherited.is_empty() {
+        let mut out = Vec::new();
+        live::write_sse_event(&mut out, Some("inherited"), &inherited);
+        if sender.send(Bytes::from(out)).await.is_err() {
+            return;
+        }
+    }
     // Takes nothing before the caller has received the previous chunk.
     while let Ok(slot) = sender.reserve().await {
         let next = tokio::select! {

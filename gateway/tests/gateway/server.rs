@@ -10,7 +10,6 @@ use quorate::Client;
 use quorate_broker::Broker;
 use quorate_broker::Environment;
 use quorate_broker::InitMode;
-use quorate_broker::auth;
 use quorate_broker::auth::AccessRules;
 use quorate_broker::auth::Certificate;
 use quorate_broker::auth::Principal;
@@ -190,19 +189,8 @@ impl Host for TestHost {
         if caller.principal() == "client/stranger" && topic.is_some() {
             return Err("client/stranger may use no topic".to_owned());
         }
-        let asked = match operation {
-            Operation::Describe => auth::Operation::Describe,
-            Operation::Create => auth::Operation::Create,
-            Operation::Alter => auth::Operation::Alter,
-            Operation::Delete => auth::Operation::Delete,
-            Operation::ManageGroup => auth::Operation::ManageGroup,
-            Operation::Publish => auth::Operation::Publish,
-            Operation::Subscribe => auth::Operation::Subscribe,
-            Operation::Read => auth::Operation::Read,
-            _ => auth::Operation::DescribeCluster,
-        };
         let principal = self.principal(caller.principal()).unwrap();
-        let checked = AccessRules::default().check(&principal, asked, topic);
+        let checked = AccessRules::default().check(&principal, operation, topic);
         checked.map_err(|denied| denied.to_string())
     }
 

@@ -11,7 +11,9 @@ use quorate_protocol::ErrorClass;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Kind;
 use quorate_protocol::Limits;
+use quorate_protocol::Op;
 use quorate_protocol::Outcome;
+use quorate_protocol::rpc;
 
 /// The source files of messages, in the order of the document.
 const MESSAGES: [&str; 20] = [
@@ -111,6 +113,29 @@ fn codes() -> String {
     table
 }
 
+fn operations() -> String {
+    let mut table = String::from(
+        "| op | name | effect | permission | in the audit log |\n|---:|---|---|---|---|\n",
+    );
+    for op in (0..=u16::from(u8::MAX)).map(Op::new) {
+        let Some(name) = op.name() else { continue };
+        let spec = rpc::ALL.iter().find(|spec| spec.code == op.get());
+        let rest = spec.map_or_else(
+            || " | | ".to_owned(),
+            |spec| {
+                let effect = format!("{:?}", spec.effect).to_lowercase();
+                format!(
+                    "{effect} | `{}` | `{}`",
+                    spec.permission.name(),
+                    spec.audit_name
+                )
+            },
+        );
+        writeln!(table, "| {} | {name} | {rest} |", op.get()).unwrap();
+    }
+    table
+}
+
 fn errors() -> String {
     let mut table =
         String::from("| code | name | meaning | retry | outcome |\n|---|---|---|---|---|\n");
@@ -139,6 +164,7 @@ fn tables_in_the_document_match_the_source() {
         ("kinds", kinds()),
         ("messages", messages()),
         ("codes", codes()),
+        ("operations", operations()),
         ("errors", errors()),
     ] {
         let (open, close) = (format!("<!-- {name} -->\n"), format!("<!-- /{name} -->"));

@@ -315,6 +315,9 @@ structs! {
     LoansAnswered { assignment passed failed extended }
     Missed { assignment from to }
     AssignTerm { term }
+    Inherited { settings withholds_dead_letters }
+    InheritedSetting { setting ignored_because }
+    ForCaller { caller op body }
     AssignDetails { from settled failed }
     Suspects { from records alone wait_ms }
     Announce { request record }
@@ -441,6 +444,7 @@ wire_types! {
         LoansAnswered: "loans_answered",
         Missed: "missed",
         AssignTerm: "assign_term",
+        Inherited: "inherited",
         AssignDetails: "assign_details",
         Suspects: "suspects",
         Announce: "announce",
@@ -523,6 +527,7 @@ wire_types! {
         ListAside: "list_aside",
         AsideList: "aside_list",
         SurveyGroup: "survey_group",
+        ForCaller: "for_caller",
         GroupSurvey: "group_survey",
         GroupWork: "group_work",
         ListGroupMembers: "list_group_members",

@@ -19,12 +19,12 @@ use quorate_protocol::EndAccessTrial;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::ListAccessRules;
 use quorate_protocol::ListUsedAccess;
-use quorate_protocol::Op;
 use quorate_protocol::ShowAccessTrial;
 use quorate_protocol::TestAccess;
 use quorate_protocol::Text;
 use quorate_protocol::TryAccessRules;
 use quorate_protocol::UsedAccessList;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
@@ -118,7 +118,7 @@ impl Admin {
         let question = ListAccessRules {
             principal: Text::clipped(""),
         };
-        let list: AccessRuleList = self.ask(Op::LIST_ACCESS_RULES, &question).await?;
+        let list: AccessRuleList = self.ask(rpc::LIST_ACCESS_RULES, &question).await?;
         Ok(AccessRules {
             version: list.version,
             rules: list.rules.iter().map(AccessRule::from).collect(),
@@ -143,7 +143,7 @@ impl Admin {
             action: text("action", action)?,
             on: text("topic", topic)?,
         };
-        let tested: AccessTested = self.ask(Op::TEST_ACCESS, &question).await?;
+        let tested: AccessTested = self.ask(rpc::TEST_ACCESS, &question).await?;
         Ok(AccessTest {
             allowed: tested.allowed,
             reason: tested.reason.into_string(),
@@ -184,7 +184,7 @@ impl Admin {
         loop {
             let question = ListUsedAccess { after };
             let list: UsedAccessList = self
-                .ask_broker(broker, Op::LIST_USED_ACCESS, &question)
+                .ask_broker(broker, rpc::LIST_USED_ACCESS, &question)
                 .await?;
             used.extend(list.used.iter().map(|one| UsedAccess {
                 principal: one.principal.to_string(),
@@ -206,7 +206,7 @@ impl Admin {
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn access_trial(&self) -> Result<Option<SystemTime>> {
         let question = ShowAccessTrial { version: 0 };
-        let trial: AccessTrial = self.ask(Op::SHOW_ACCESS_TRIAL, &question).await?;
+        let trial: AccessTrial = self.ask(rpc::SHOW_ACCESS_TRIAL, &question).await?;
         Ok((trial.until_us > 0).then(|| time_of(trial.until_us)))
     }
 
@@ -224,7 +224,7 @@ impl Admin {
         };
         let ended: Result<AccessTrialEnded> = self
             .change(
-                Op::END_ACCESS_TRIAL,
+                rpc::END_ACCESS_TRIAL,
                 &question,
                 Repeat::Forbidden,
                 &lost_answer,
@@ -335,7 +335,7 @@ impl ChangeAccess {
         let (admin, once) = (&self.admin, Repeat::Forbidden);
         let changed: AccessRulesChanged = match self.trial {
             None => {
-                let op = Op::CHANGE_ACCESS_RULES;
+                let op = rpc::CHANGE_ACCESS_RULES;
                 admin.change(op, &question, once, &lost_answer).await?
             }
             Some(trial) => {
@@ -343,7 +343,7 @@ impl ChangeAccess {
                     change: question,
                     trial_s: u32::try_from(trial.as_secs()).unwrap_or(u32::MAX),
                 };
-                let op = Op::TRY_ACCESS_RULES;
+                let op = rpc::TRY_ACCESS_RULES;
                 admin.change(op, &question, once, &lost_answer).await?
             }
         };

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use quorate_protocol::AlterTopic as AlterTopicBody;
 use quorate_protocol::Bounded;
-use quorate_protocol::Op;
 use quorate_protocol::Text;
 use quorate_protocol::TopicAltered;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
@@ -145,7 +145,7 @@ impl AlterTopic {
             maybe_done: format!("the topic `{}` may have been changed", self.name),
             check_with: format!("see its settings: quorate topic describe {}", self.name),
         };
-        let op = Op::ALTER_TOPIC;
+        let op = rpc::ALTER_TOPIC;
         let altered: TopicAltered = match self.dry_run {
             true => self.admin.ask(op, &question).await?,
             false => {

@@ -14,7 +14,6 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::ListAside;
 use quorate_protocol::ListParked;
 use quorate_protocol::Offset;
-use quorate_protocol::Op;
 use quorate_protocol::ParkedList;
 use quorate_protocol::ParkedRecord;
 use quorate_protocol::PartitionCursor;
@@ -22,6 +21,7 @@ use quorate_protocol::PartitionId;
 use quorate_protocol::Text;
 use quorate_protocol::TopicName;
 use quorate_protocol::quantity::counted;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::group_changes::partly;
@@ -208,11 +208,11 @@ impl Admin {
 
     async fn parked_at(&self, link: &Link, question: &ListParked) -> Result<ParkedList> {
         if link.knows_failing_jobs {
-            return self.ask_link(link, Op::LIST_PARKED, question).await;
+            return self.ask_link(link, rpc::LIST_PARKED, question).await;
         }
         let ListParked { name, topic, after } = question.clone();
         let first = ListAside { name, topic };
-        let AsideList { records, total } = self.ask_link(link, Op::LIST_ASIDE, &first).await?;
+        let AsideList { records, total } = self.ask_link(link, rpc::LIST_ASIDE, &first).await?;
         let more = total > records.len() as u64;
         let after = after.map(|(at, offset)| (at.topic, at.partition, offset));
         let mut records = records.into_vec();
@@ -248,7 +248,7 @@ impl Admin {
     pub async fn drop_aside(&self, name: &str, records: &[RecordAddress]) -> Result<u64> {
         let mut requests = self.drop_requests(name, records).await?;
         for (broker, question) in &requests {
-            let checked = self.change_at(*broker, Op::DROP_PARKED, question).await;
+            let checked = self.change_at(*broker, rpc::DROP_PARKED, question).await;
             checked.map_err(|error| match error.code() {
                 ErrorCode::PRECONDITION_FAILED => {
                     error.with_help(format!("quorate group aside {name}"))
@@ -259,7 +259,7 @@ impl Admin {
         let mut dropped = 0;
         for (broker, question) in &mut requests {
             question.dry_run = false;
-            if let Err(error) = self.change_at(*broker, Op::DROP_PARKED, question).await {
+            if let Err(error) = self.change_at(*broker, rpc::DROP_PARKED, question).await {
                 let done = format!("{} dropped", counted(dropped, "record"));
                 return Err(partly(error, dropped > 0, &done));
             }

@@ -16,12 +16,12 @@ use quorate_protocol::ClusterStatus as StatusBody;
 use quorate_protocol::ClusterStatusRequest;
 use quorate_protocol::LogIndex;
 use quorate_protocol::Offset;
-use quorate_protocol::Op;
 use quorate_protocol::PartitionCursor;
 use quorate_protocol::PartitionHealth as PartitionBody;
 use quorate_protocol::PartitionId;
 use quorate_protocol::Term;
 use quorate_protocol::Text;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
@@ -190,7 +190,7 @@ impl Admin {
             partitions: false,
             after: None,
         };
-        let status: StatusBody = self.ask(Op::CLUSTER_STATUS, &question).await?;
+        let status: StatusBody = self.ask(rpc::CLUSTER_STATUS, &question).await?;
         Ok(ClusterStatus::from(&status))
     }
 
@@ -209,7 +209,7 @@ impl Admin {
                 partitions: true,
                 after,
             };
-            let status: StatusBody = self.ask(Op::CLUSTER_STATUS, &question).await?;
+            let status: StatusBody = self.ask(rpc::CLUSTER_STATUS, &question).await?;
             all.extend(status.partitions.iter().map(PartitionHealth::from));
             match status.partitions.last() {
                 Some(last) if status.more => {
@@ -359,7 +359,7 @@ impl ChangeCluster {
             }
             _ => Repeat::Allowed,
         };
-        let (op, admin) = (Op::CLUSTER_CHANGE, &self.admin);
+        let (op, admin) = (rpc::CLUSTER_CHANGE, &self.admin);
         let changed: ChangedBody = match self.body.dry_run {
             true => admin.ask(op, &self.body).await?,
             false => {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Offset;
 use quorate_protocol::TopicInfo;
+use quorate_protocol::TopicName;
 use quorate_protocol::quantity::counted;
 
 use crate::admin::Admin;
@@ -36,8 +37,8 @@ use crate::producer::ProducerBuilder;
 use crate::reader::Read;
 use crate::record::Record;
 
-/// The topic that stores how far the dead letters of each group were moved.
-const POSITIONS: &str = "quorate.redrives";
+/// With the name of a dead-letter topic, the topic that stores how far its letters were moved. So each team has its own.
+const POSITIONS_PREFIX: &str = "quorate.redrives.";
 /// Letters that are published before the position is stored.
 const PAGE: u32 = 500;
 /// For [`Record::derived_id`]: programs count from 0.
@@ -75,7 +76,7 @@ impl Admin {
 ///
 /// Each letter of the group that is in its dead-letter topic at the start, and was not moved before, is published to its original
 /// topic and partition without the headers of a dead letter. All groups of that topic get the copy. The letters stay where they are;
-/// the compacted topic `quorate.redrives`, which is created at first use, stores how far they were moved.
+/// the compacted topic `quorate.redrives.DEAD_LETTER_TOPIC`, which is created at first use, stores how far they were moved.
 ///
 /// Fails if the group has no dead-letter topic, or a letter cannot be read or published; the error says how many were moved. After a
 /// failure, or if the future is dropped, a repetition within the deduplication window of the original topic publishes no letter twice.
@@ -107,7 +108,7 @@ fn place(letter: &Record) -> LetterPlace {
 #[derive(Default)]
 struct Redriven {
     letters: usize,
-    /// The producer for [`POSITIONS`].
+    /// The producer for the topic of positions.
     positions: Option<Producer>,
     /// The producer for each original topic, and the topic.
     producers: BTreeMap<String, (Producer, Arc<TopicInfo>)>,
@@ -180,8 +181,9 @@ impl RedriveDeadLetters {
         done: &mut Redriven,
     ) -> Result<()> {
         let key = format!("{}/{}/{partition}", self.name, topic.id);
-        let stored = match self.topic(POSITIONS).await? {
-            Some(_) => Get::new(&self.admin.handle, POSITIONS, key.clone().into()).await?,
+        let positions = positions_topic(topic);
+        let stored = match self.topic(&positions).await? {
+            Some(_) => Get::new(&self.admin.handle, &positions, key.clone().into()).await?,
             None => None,
         };
         let passed = stored.as_ref().map(stored_place).transpose()?;
@@ -197,7 +199,7 @@ impl RedriveDeadLetters {
                     .filter_map(|one| letter::origin::<RecordAddress>(one, &self.name))
                     .count();
             } else if let Some(last) = page.records.last() {
-                let positions = self.open_positions(done).await?;
+                let positions = self.open_positions(&positions_topic(topic), done).await?;
                 let (unmoved, moved) = self.move_page(&page.records, done).await;
                 // The letters before a failure are not read again, however late the request is repeated.
                 let last = match unmoved {
@@ -301,17 +303,25 @@ impl RedriveDeadLetters {
             .await
     }
 
-    async fn open_positions(&self, done: &mut Redriven) -> Result<Producer> {
+    async fn open_positions(&self, name: &str, done: &mut Redriven) -> Result<Producer> {
         if let Some(producer) = &done.positions {
             return Ok(producer.clone());
         }
-        if self.topic(POSITIONS).await?.is_none() {
-            let topic = self.admin.create_topic(POSITIONS).partitions(1);
+        if self.topic(name).await?.is_none() {
+            let topic = self.admin.create_topic(name).partitions(1);
             topic.storage(Storage::Compacted).if_not_exists().await?;
         }
-        let producer = self.producer(POSITIONS).await?;
+        let producer = self.producer(name).await?;
         Ok(done.positions.insert(producer).clone())
     }
+}
+
+/// Dead-letter topics whose long names begin alike may share it: the keys have their ids.
+fn positions_topic(letters: &TopicInfo) -> String {
+    let name = POSITIONS_PREFIX
+        .chars()
+        .chain(letters.name.as_str().chars());
+    name.take(TopicName::LEN_MAX).collect()
 }
 
 /// Stores a position unless another run has stored one since `version`. Returns the new version.
@@ -338,7 +348,7 @@ fn stored_place(stored: &Record) -> Result<LetterPlace> {
         Some((time.parse().ok()?, offset.parse().ok()?))
     };
     parse().ok_or_else(|| {
-        let at = format!("{POSITIONS}/{}@{}", stored.partition, stored.offset);
+        let at = format!("{}/{}@{}", stored.topic, stored.partition, stored.offset);
         Error::invalid(format!(
             "{at} is not a position: delete its key to move all dead letters again"
         ))

@@ -6,9 +6,9 @@ use std::pin::Pin;
 use quorate_protocol::DeleteRecords as DeleteRecordsBody;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Offset;
-use quorate_protocol::Op;
 use quorate_protocol::PartitionId;
 use quorate_protocol::RecordsDeleted;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::valid;
@@ -92,7 +92,7 @@ impl DeleteRecords {
             dry_run: self.dry_run,
         };
         let answers: Vec<RecordsDeleted> =
-            self.admin.ask_all(Op::DELETE_RECORDS, &question).await?;
+            self.admin.ask_all(rpc::DELETE_RECORDS, &question).await?;
         let ranges = answers.iter().flat_map(|answer| answer.ranges.iter());
         let deleted = ranges.map(|range| DeletedRecords {
             partition: range.partition,

@@ -8,10 +8,10 @@ use quorate_protocol::GroupChangeKind;
 use quorate_protocol::GroupChanged;
 use quorate_protocol::MetadataReply;
 use quorate_protocol::MetadataRequest;
-use quorate_protocol::Op;
 use quorate_protocol::SurveyGroup;
 use quorate_protocol::Text;
 use quorate_protocol::TopicSurvey;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::connection::Link;
@@ -43,7 +43,7 @@ impl Admin {
                 topics: Bounded::clipped(names.to_vec()),
                 create: false,
             };
-            let reply: MetadataReply = self.ask_broker(link.broker, Op::METADATA, &wanted).await?;
+            let reply: MetadataReply = self.ask_broker(link.broker, rpc::METADATA, &wanted).await?;
             for topic in &reply.topics {
                 let led = topic.partitions.iter();
                 // In term 0, the broker that is named is only the preferred leader.
@@ -83,7 +83,7 @@ impl Admin {
             start: Start::Latest.to_wire(0),
             dry_run: true,
         };
-        let plan: GroupChanged = self.ask_link(link, Op::CHANGE_GROUP, &plan).await?;
+        let plan: GroupChanged = self.ask_link(link, rpc::CHANGE_GROUP, &plan).await?;
         if plan.positions.len() == POSITIONS_MAX {
             return Err(Error::invalid(format!(
                 "{} is a broker of an earlier version, which reports only {POSITIONS_MAX} positions: name one topic at a time",

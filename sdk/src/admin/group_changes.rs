@@ -13,12 +13,13 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupChangeKind;
 use quorate_protocol::GroupChanged;
 use quorate_protocol::Offset;
-use quorate_protocol::Op;
 use quorate_protocol::Outcome;
 use quorate_protocol::PartitionId;
+use quorate_protocol::Rpc;
 use quorate_protocol::StartPosition;
 use quorate_protocol::Text;
 use quorate_protocol::quantity::counted;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::SendState;
@@ -122,7 +123,7 @@ impl Admin {
     ) -> (Vec<GroupChanged>, Option<Error>) {
         let mut asking = Vec::new();
         for link in &survey.links {
-            asking.push(self.change_at(link.broker, Op::CHANGE_GROUP, question));
+            asking.push(self.change_at(link.broker, rpc::CHANGE_GROUP, question));
         }
         let answers = join_all(asking).await;
         let failure = answers.iter().find_map(|one| one.as_ref().err()).cloned();
@@ -130,15 +131,21 @@ impl Admin {
     }
 
     /// Sends a change of a group to one broker, without repeating it.
-    pub(super) async fn change_at(
+    pub(super) async fn change_at<Question: Body>(
         &self,
         broker: BrokerId,
-        op: Op,
-        question: &impl Body,
+        op: Rpc<Question, GroupChanged>,
+        question: &Question,
     ) -> Result<GroupChanged> {
         let limit = self.handle.core.options.client.request_timeout;
         let (mut asked, mut sent) = (None, SendState::default());
-        let exchange = self.exchange(op, question.to_bytes(), Some(broker), &mut asked, &mut sent);
+        let exchange = self.exchange(
+            op.spec,
+            question.to_bytes(),
+            Some(broker),
+            &mut asked,
+            &mut sent,
+        );
         let answer = self.handle.core.executor.timeout(limit, exchange).await;
         let answer = answer.unwrap_or_else(|_| {
             let message = format!("broker {broker} did not answer within {limit:?}");

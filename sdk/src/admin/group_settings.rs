@@ -7,8 +7,8 @@ use std::pin::Pin;
 use quorate_protocol::GroupSet;
 use quorate_protocol::GroupSetting;
 use quorate_protocol::GroupSettings;
-use quorate_protocol::Op;
 use quorate_protocol::SetGroup;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
@@ -107,7 +107,7 @@ impl ConfigureGroup {
             check_with: format!("quorate group describe {}", self.name),
         };
         let admin = &self.admin;
-        let changing = admin.change(Op::SET_GROUP, &question, Repeat::Allowed, &lost_answer);
+        let changing = admin.change(rpc::SET_GROUP, &question, Repeat::Allowed, &lost_answer);
         let GroupSet { changed, settings } = changing.await?;
         Ok(ConfiguredGroup {
             name: self.name,

@@ -25,12 +25,13 @@ use quorate_protocol::ListGroupMembers;
 use quorate_protocol::ListGroups;
 use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
-use quorate_protocol::Op;
 use quorate_protocol::PartitionCursor;
 use quorate_protocol::PartitionId;
+use quorate_protocol::Rpc;
 use quorate_protocol::StartPosition;
 use quorate_protocol::Text;
 use quorate_protocol::matches_pattern;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
@@ -190,8 +191,8 @@ impl Admin {
     /// All groups, as far as one broker knows them.
     pub(super) async fn groups_at(&self, link: &Link) -> Result<Vec<SummaryBody>> {
         let (op, full) = match link.knows_failing_jobs {
-            true => (Op::LIST_GROUP_PAGE, 1),
-            false => (Op::LIST_GROUPS, PAGE),
+            true => (rpc::LIST_GROUP_PAGE, 1),
+            false => (rpc::LIST_GROUPS, PAGE),
         };
         let mut groups: Vec<SummaryBody> = Vec::new();
         loop {
@@ -280,11 +281,11 @@ impl Admin {
         loop {
             let GroupWork { group, work } = match link.knows_failing_jobs {
                 true => {
-                    self.ask_link(link, Op::DESCRIBE_GROUP_WORK, &question)
+                    self.ask_link(link, rpc::DESCRIBE_GROUP_WORK, &question)
                         .await?
                 }
                 false => GroupWork {
-                    group: self.ask_link(link, Op::DESCRIBE_GROUP, &question).await?,
+                    group: self.ask_link(link, rpc::DESCRIBE_GROUP, &question).await?,
                     work: Bounded::empty(),
                 },
             };
@@ -316,7 +317,7 @@ impl Admin {
                 after: found.members.last().map(|last| last.id),
             };
             let page: GroupMembers = self
-                .ask_link(link, Op::LIST_GROUP_MEMBERS, &question)
+                .ask_link(link, rpc::LIST_GROUP_MEMBERS, &question)
                 .await?;
             found.members.extend(page.members.iter().map(member));
             more = page.more && !page.members.is_empty();
@@ -343,32 +344,36 @@ impl Admin {
             maybe_done: format!("the group {name} may have been deleted"),
             check_with: "quorate group list".to_owned(),
         };
-        let changed = self.change(Op::CHANGE_GROUP, &question, Repeat::Forbidden, &lost_answer);
+        let changed = self.change(
+            rpc::CHANGE_GROUP,
+            &question,
+            Repeat::Forbidden,
+            &lost_answer,
+        );
         let _changed: GroupChanged = changed.await?;
         Ok(())
     }
 
     /// Asks one broker, without repeating the request.
-    pub(super) async fn ask_link<Answer: Body>(
+    pub(super) async fn ask_link<Question: Body, Answer: Body>(
         &self,
         link: &Link,
-        op: Op,
-        question: &impl Body,
+        op: Rpc<Question, Answer>,
+        question: &Question,
     ) -> Result<Answer> {
         let limit = self.handle.core.options.client.request_timeout;
-        link.request(op, question, limit).await
+        self.handle.core.request(link, op, question, limit).await
     }
 
     /// Asks every broker that can be reached.
-    pub(super) async fn ask_all<Answer: Body>(
+    pub(super) async fn ask_all<Question: Body, Answer: Body>(
         &self,
-        op: Op,
-        question: &impl Body,
+        op: Rpc<Question, Answer>,
+        question: &Question,
     ) -> Result<Vec<Answer>> {
-        let limit = self.handle.core.options.client.request_timeout;
         let mut answers = Vec::new();
         for broker in self.reachable().await? {
-            answers.push(broker.request(op, question, limit).await?);
+            answers.push(self.ask_link(&broker, op, question).await?);
         }
         Ok(answers)
     }

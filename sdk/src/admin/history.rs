@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use quorate_protocol::HistoryList;
 use quorate_protocol::ListHistory;
-use quorate_protocol::Op;
 use quorate_protocol::Text;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::clock::time_of;
@@ -39,7 +39,7 @@ impl Admin {
         let question = ListHistory {
             about: Text::clipped(about),
         };
-        let list: HistoryList = self.ask(Op::CLUSTER_HISTORY, &question).await?;
+        let list: HistoryList = self.ask(rpc::CLUSTER_HISTORY, &question).await?;
         let entries = list.entries.iter().map(|entry| HistoryEntry {
             time: time_of(entry.time_us),
             principal: entry.principal.to_string(),

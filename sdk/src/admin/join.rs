@@ -17,9 +17,9 @@ use quorate_protocol::JoinTokenInfo;
 use quorate_protocol::JoinTokenList;
 use quorate_protocol::JoinTokenWithdrawn;
 use quorate_protocol::ListJoinTokens;
-use quorate_protocol::Op;
 use quorate_protocol::Text;
 use quorate_protocol::WithdrawJoinToken;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
@@ -129,7 +129,7 @@ impl Admin {
     /// No broker answers within `client.request_timeout_ms`, or this client is no administrator.
     pub async fn join_tokens(&self) -> Result<Vec<JoinTokenSummary>> {
         let question = ListJoinTokens { id: 0 };
-        let list: JoinTokenList = self.ask(Op::LIST_JOIN_TOKENS, &question).await?;
+        let list: JoinTokenList = self.ask(rpc::LIST_JOIN_TOKENS, &question).await?;
         let summary = |token: &JoinTokenInfo| JoinTokenSummary {
             id: token.id,
             principal: token.principal.to_string(),
@@ -153,7 +153,7 @@ impl Admin {
             check_with: "quorate cert token --list".to_owned(),
         };
         let question = WithdrawJoinToken { id };
-        let (op, repeat) = (Op::WITHDRAW_JOIN_TOKEN, Repeat::Forbidden);
+        let (op, repeat) = (rpc::WITHDRAW_JOIN_TOKEN, Repeat::Forbidden);
         let withdrawn: JoinTokenWithdrawn =
             self.change(op, &question, repeat, &lost_answer).await?;
         Ok(withdrawn.used)
@@ -175,7 +175,7 @@ impl Admin {
             check_with: "quorate cert token --list".to_owned(),
         };
         // The same key may use a token again.
-        let (op, repeat) = (Op::JOIN_CLUSTER, Repeat::Allowed);
+        let (op, repeat) = (rpc::JOIN_CLUSTER, Repeat::Allowed);
         let joined: ClusterJoined = self.change(op, &question, repeat, &lost_answer).await?;
         Ok(JoinedCluster {
             principal: joined.principal.into_string(),
@@ -202,7 +202,7 @@ impl Admin {
             maybe_done: "the broker may have been added".to_owned(),
             check_with: "quorate cluster status".to_owned(),
         };
-        let (op, repeat) = (Op::JOIN_AS_BROKER, Repeat::Allowed);
+        let (op, repeat) = (rpc::JOIN_AS_BROKER, Repeat::Allowed);
         let joined: BrokerJoined = self.change(op, &question, repeat, &lost_answer).await?;
         let members = joined.members.iter().map(|member| ClusterMember {
             id: member.id,
@@ -270,7 +270,7 @@ impl CreateJoinToken {
             maybe_done: "a join token may have been created".to_owned(),
             check_with: "quorate cert token --list".to_owned(),
         };
-        let (op, repeat) = (Op::CREATE_JOIN_TOKEN, Repeat::Forbidden);
+        let (op, repeat) = (rpc::CREATE_JOIN_TOKEN, Repeat::Forbidden);
         let created: JoinTokenCreated = self
             .admin
             .change(op, &question, repeat, &lost_answer)

@@ -83,17 +83,20 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::Kind;
 use quorate_protocol::ListTopics;
 use quorate_protocol::Op;
+use quorate_protocol::OpEffect;
+use quorate_protocol::OpSpec;
 use quorate_protocol::Outcome;
 use quorate_protocol::PartitionId;
 use quorate_protocol::Reply;
 use quorate_protocol::Request;
+use quorate_protocol::Rpc;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::StreamType;
-use quorate_protocol::Text;
 use quorate_protocol::TopicDescription as DescriptionBody;
 use quorate_protocol::TopicId;
 use quorate_protocol::TopicList;
 use quorate_protocol::TopicName;
+use quorate_protocol::rpc;
 
 use crate::backoff::Backoff;
 use crate::backoff::random;
@@ -147,25 +150,20 @@ struct LostAnswer {
 #[derive(Debug, Clone)]
 pub struct Admin {
     handle: Arc<ClientHandle>,
-    /// The principal for which the gateway in a broker sends requests.
-    caller: Option<Arc<str>>,
 }
 
 impl Admin {
     pub(crate) fn new(handle: &Arc<ClientHandle>) -> Self {
         Self {
             handle: Arc::clone(handle),
-            caller: None,
         }
     }
 
-    /// Names the principal for which requests are sent, in the cluster's history and audit log. Only brokers may do this:
-    /// their HTTP gateway has checked the caller.
+    /// Sends requests that brokers authorize and audit for this principal. Only the HTTP gateway in a broker may do this.
     #[doc(hidden)]
     #[must_use]
-    pub fn on_behalf_of(mut self, caller: &str) -> Self {
-        self.caller = Some(caller.into());
-        self
+    pub fn on_behalf_of(self, caller: &str) -> Self {
+        Self::new(&self.handle.with_caller(caller))
     }
 
     /// Returns all topics that this client may see, ordered by name.
@@ -176,7 +174,7 @@ impl Admin {
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn topics(&self) -> Result<Vec<TopicSummary>> {
         let question = ListTopics { internal: false };
-        let list: TopicList = self.ask(Op::LIST_TOPICS, &question).await?;
+        let list: TopicList = self.ask(rpc::LIST_TOPICS, &question).await?;
         Ok(list.topics.iter().map(TopicSummary::from).collect())
     }
 
@@ -191,7 +189,7 @@ impl Admin {
         let question = DescribeTopic {
             name: valid(name)?.to_text(),
         };
-        let described = self.ask(Op::DESCRIBE_TOPIC, &question).await;
+        let described = self.ask(rpc::DESCRIBE_TOPIC, &question).await;
         let described: DescriptionBody = described.map_err(|error| error.in_topic(name))?;
         Ok(TopicDescription {
             summary: TopicSummary::from(&described.summary),
@@ -227,7 +225,11 @@ impl Admin {
     }
 
     /// Sends a request that changes nothing, and repeats it with another broker if it fails.
-    async fn ask<Answer: Body>(&self, op: Op, question: &impl Body) -> Result<Answer> {
+    async fn ask<Question: Body, Answer: Body>(
+        &self,
+        op: Rpc<Question, Answer>,
+        question: &Question,
+    ) -> Result<Answer> {
         let mut sent = SendState::default();
         let asked = self
             .ask_in_time(op, question, Repeat::Allowed, &mut sent)
@@ -236,10 +238,10 @@ impl Admin {
     }
 
     /// Sends a change. If no answer comes, the error says what may have happened.
-    async fn change<Answer: Body>(
+    async fn change<Question: Body, Answer: Body>(
         &self,
-        op: Op,
-        question: &impl Body,
+        op: Rpc<Question, Answer>,
+        question: &Question,
         repeat: Repeat,
         lost_answer: &LostAnswer,
     ) -> Result<Answer> {
@@ -251,17 +253,17 @@ impl Admin {
         })
     }
 
-    async fn ask_in_time<Answer: Body>(
+    async fn ask_in_time<Question: Body, Answer: Body>(
         &self,
-        op: Op,
-        question: &impl Body,
+        op: Rpc<Question, Answer>,
+        question: &Question,
         repeat: Repeat,
         sent: &mut SendState,
     ) -> Result<Answer> {
         let core = &self.handle.core;
         let limit = core.options.client.request_timeout;
         let _pending = core.pool.begin_request();
-        let asking = self.ask_until_answered(op, question.to_bytes(), repeat, sent);
+        let asking = self.ask_until_answered(op.spec, question.to_bytes(), repeat, sent);
         let Ok(body) = self.handle.core.executor.timeout(limit, asking).await else {
             let message = format!("no broker answered within {limit:?}");
             return Err(Error::new(ErrorCode::TIMEOUT, message));
@@ -274,7 +276,7 @@ impl Admin {
 
     async fn ask_until_answered(
         &self,
-        op: Op,
+        op: OpSpec,
         question: Bytes,
         repeat: Repeat,
         sent: &mut SendState,
@@ -314,20 +316,20 @@ impl Admin {
     }
 
     /// Sends a request that changes nothing to this broker only.
-    async fn ask_broker<Answer: Body>(
+    async fn ask_broker<Question: Body, Answer: Body>(
         &self,
         broker: BrokerId,
-        op: Op,
-        question: &impl Body,
+        op: Rpc<Question, Answer>,
+        question: &Question,
     ) -> Result<Answer> {
         let (mut asked, mut sent) = (None, SendState::default());
         let question = question.to_bytes();
-        let exchange = self.exchange(op, question, Some(broker), &mut asked, &mut sent);
+        let exchange = self.exchange(op.spec, question, Some(broker), &mut asked, &mut sent);
         let Ok(body) = self
             .handle
             .core
             .executor
-            .timeout(answer_limit(op), exchange)
+            .timeout(answer_limit(op.spec), exchange)
             .await
         else {
             let message = format!("broker {broker} did not answer in time");
@@ -339,7 +341,7 @@ impl Admin {
     /// Sends one request on a stream of its own, to `broker` if it is given.
     async fn exchange(
         &self,
-        op: Op,
+        op: OpSpec,
         question: Bytes,
         broker: Option<BrokerId>,
         asked: &mut Option<BrokerId>,
@@ -355,13 +357,13 @@ impl Admin {
             partition: PartitionId::new(0),
             topology_epoch: core.topology.epoch(),
             deadline_ms: milliseconds(limit),
-            on_behalf_of: self.caller.as_deref().map(Text::clipped),
+            on_behalf_of: core.caller.as_deref().cloned(),
             params: Blob::empty(),
         };
         let request = Request {
             correlation: 0,
             deadline_ms: milliseconds(limit),
-            op,
+            op: Op::new(op.code),
             body: Blob::new(question).map_err(|error| {
                 Error::invalid(format!("the request is too large: {error}")).with_help(
                     "make the change in several steps; for access rules, apply a file with a part of the new rules first, \
@@ -391,24 +393,10 @@ impl Admin {
 }
 
 /// How long one broker may take to answer before another one is asked.
-fn answer_limit(op: Op) -> Duration {
-    match op {
-        Op::CREATE_TOPIC
-        | Op::ALTER_TOPIC
-        | Op::DELETE_TOPIC
-        | Op::DELETE_RECORDS
-        | Op::CLUSTER_CHANGE
-        | Op::CHANGE_GROUP
-        | Op::SET_GROUP
-        | Op::CHANGE_ACCESS_RULES
-        | Op::TRY_ACCESS_RULES
-        | Op::END_ACCESS_TRIAL
-        | Op::CHANGE_REVOCATION
-        | Op::CREATE_JOIN_TOKEN
-        | Op::WITHDRAW_JOIN_TOKEN
-        | Op::JOIN_CLUSTER
-        | Op::JOIN_AS_BROKER => CHANGE_LIMIT,
-        _ => ANSWER_LIMIT,
+const fn answer_limit(op: OpSpec) -> Duration {
+    match op.effect {
+        OpEffect::Read => ANSWER_LIMIT,
+        OpEffect::Write | OpEffect::Change => CHANGE_LIMIT,
     }
 }
 

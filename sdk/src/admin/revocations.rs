@@ -6,10 +6,10 @@ use std::time::SystemTime;
 
 use quorate_protocol::ChangeRevocation;
 use quorate_protocol::ListRevocations;
-use quorate_protocol::Op;
 use quorate_protocol::RevocationList;
 use quorate_protocol::RevocationText;
 use quorate_protocol::Text;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
@@ -76,7 +76,7 @@ impl Admin {
         let question = ListRevocations {
             principal: Text::clipped(""),
         };
-        let list: RevocationList = self.ask(Op::LIST_REVOCATIONS, &question).await?;
+        let list: RevocationList = self.ask(rpc::LIST_REVOCATIONS, &question).await?;
         Ok(list.revocations.iter().map(Revocation::from).collect())
     }
 }
@@ -134,7 +134,7 @@ impl Revoke {
         let changed: RevocationText = self
             .admin
             .change(
-                Op::CHANGE_REVOCATION,
+                rpc::CHANGE_REVOCATION,
                 &question,
                 Repeat::Forbidden,
                 &lost_answer,

@@ -14,13 +14,13 @@ use futures_util::stream::FuturesUnordered;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupSurvey;
-use quorate_protocol::Op;
 use quorate_protocol::Outcome;
 use quorate_protocol::PartitionId;
 use quorate_protocol::SurveyGroup;
 use quorate_protocol::Term;
 use quorate_protocol::Text;
 use quorate_protocol::TopicSurvey;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::connection::Link;
@@ -296,7 +296,7 @@ impl Admin {
         }
         let (mut question, mut topics) = (question.clone(), Vec::new());
         loop {
-            let page: GroupSurvey = self.ask_link(&link, Op::SURVEY_GROUP, &question).await?;
+            let page: GroupSurvey = self.ask_link(&link, rpc::SURVEY_GROUP, &question).await?;
             match page.topics.last().filter(|_| page.more) {
                 Some(last) => question.after = last.name.clone(),
                 None => {

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use quorate_protocol::CreateTopic as CreateTopicBody;
 use quorate_protocol::DeleteTopic as DeleteTopicBody;
-use quorate_protocol::Op;
 use quorate_protocol::StorageMode;
 use quorate_protocol::TopicCreated;
 use quorate_protocol::TopicDeleted;
 use quorate_protocol::TopicSettings as SettingsBody;
+use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::CreatedTopic;
@@ -189,7 +189,7 @@ impl CreateTopic {
             maybe_done: format!("the topic `{}` may have been created", self.name),
             check_with: how_to_check(&self.name),
         };
-        let op = Op::CREATE_TOPIC;
+        let op = rpc::CREATE_TOPIC;
         let created: TopicCreated = match self.dry_run {
             true => self.admin.ask(op, &question).await?,
             false => {
@@ -250,7 +250,7 @@ impl DeleteTopic {
             name: valid(&self.name)?.to_text(),
             dry_run: self.dry_run,
         };
-        let op = Op::DELETE_TOPIC;
+        let op = rpc::DELETE_TOPIC;
         if self.dry_run {
             let _would_be: TopicDeleted = self.admin.ask(op, &question).await?;
             return Ok(());

@@ -13,6 +13,7 @@ use std::time::Duration;
 use quorate_protocol::Bounded;
 use quorate_protocol::ErrorClass;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::FEATURE_CALLERS;
 use quorate_protocol::FEATURE_CERTIFICATES;
 use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
@@ -328,7 +329,10 @@ impl Dialer {
         Hello {
             min_version: PROTOCOL_VERSION,
             max_version: PROTOCOL_VERSION,
-            features: FEATURE_CERTIFICATES | FEATURE_PATTERNS | FEATURE_FAILING_JOBS,
+            features: FEATURE_CERTIFICATES
+                | FEATURE_PATTERNS
+                | FEATURE_FAILING_JOBS
+                | FEATURE_CALLERS,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),
             instance_id: self.instance,

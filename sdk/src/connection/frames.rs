@@ -273,4 +273,5 @@ const KNOWN: &[Kind] = &[
     Kind::MISSED,
     Kind::ASSIGN_DETAILS,
     Kind::SUSPECTS,
+    Kind::INHERITED,
 ];

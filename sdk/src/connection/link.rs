@@ -8,20 +8,26 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::VarInt;
+use quorate_protocol::Blob;
 use quorate_protocol::Body;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::FEATURE_CALLERS;
 use quorate_protocol::FEATURE_CERTIFICATES;
 use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
+use quorate_protocol::ForCaller;
 use quorate_protocol::HelloAck;
 use quorate_protocol::Kind;
 use quorate_protocol::Limits;
 use quorate_protocol::Op;
 use quorate_protocol::Outcome;
+use quorate_protocol::Rpc;
 use quorate_protocol::StreamAccept;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::StreamReject;
+use quorate_protocol::StreamType;
+use quorate_protocol::Text;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::Semaphore;
@@ -70,6 +76,8 @@ pub(crate) struct Link {
     pub(crate) knows_patterns: bool,
     /// Whether the broker has `FEATURE_FAILING_JOBS`.
     pub(crate) knows_failing_jobs: bool,
+    /// Whether the broker has `FEATURE_CALLERS`.
+    knows_callers: bool,
     executor: Handle,
     limits: Limits,
     slots: Arc<Semaphore>,
@@ -176,6 +184,7 @@ impl Link {
             renews_certificates: ack.features & FEATURE_CERTIFICATES != 0,
             knows_patterns: ack.features & FEATURE_PATTERNS != 0,
             knows_failing_jobs: ack.features & FEATURE_FAILING_JOBS != 0,
+            knows_callers: ack.features & FEATURE_CALLERS != 0,
             executor: Handle::current(),
             limits: established(ack),
             slots: Arc::new(Semaphore::new(streams)),
@@ -261,16 +270,41 @@ impl Link {
 
     /// Sends a request on the control stream and waits for the reply. The outcome of an error is `Unknown`
     /// if the broker may have carried out the request.
-    pub(crate) async fn request<Answer: Body>(
+    pub(crate) async fn request<Question: Body, Answer: Body>(
         &self,
-        op: Op,
-        question: &impl Body,
+        op: Rpc<Question, Answer>,
+        question: &Question,
         timeout: Duration,
     ) -> Result<Answer> {
+        self.request_for(None, op, question, timeout).await
+    }
+
+    /// The same for a caller of the gateway. A broker of an earlier version relies on the gateway's own check.
+    pub(crate) async fn request_for<Question: Body, Answer: Body>(
+        &self,
+        caller: Option<&Text<256>>,
+        op: Rpc<Question, Answer>,
+        question: &Question,
+        timeout: Duration,
+    ) -> Result<Answer> {
+        let (mut op, mut body) = (op.op(), question.to_bytes());
+        if let Some(caller) = caller.filter(|_| self.knows_callers).cloned() {
+            let inner = Blob::new(body)
+                .map_err(|error| Error::invalid(format!("the request is too large: {error}")))?;
+            (op, body) = (
+                Op::FOR_CALLER,
+                ForCaller {
+                    caller,
+                    op,
+                    body: inner,
+                }
+                .to_bytes(),
+            );
+        }
         let (answer, answered) = oneshot::channel();
         let call = Call {
             op,
-            body: question.to_bytes(),
+            body,
             deadline_ms: milliseconds(timeout),
             answer,
         };
@@ -344,7 +378,17 @@ impl Link {
         let mut sender = FrameSender::new(send, Arc::clone(&self.address));
         let receiver = FrameReceiver::new(receive, Arc::clone(&self.address), RECEIVED);
         sender.set_priority(priority);
-        sender.send(open).await?;
+        if open.on_behalf_of.is_some() && !self.knows_callers && open.stream != StreamType::ADMIN {
+            // A broker of an earlier version would refuse the stream.
+            sender
+                .send(&StreamOpen {
+                    on_behalf_of: None,
+                    ..open.clone()
+                })
+                .await?;
+        } else {
+            sender.send(open).await?;
+        }
         Ok((sender, receiver))
     }
 

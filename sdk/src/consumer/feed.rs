@@ -328,7 +328,7 @@ impl Feed {
             partition: self.queue.id,
             topology_epoch: self.core.topology.epoch(),
             deadline_ms: milliseconds(self.core.options.client.request_timeout),
-            on_behalf_of: None,
+            on_behalf_of: self.core.caller.as_deref().cloned(),
             params: params.to_blob().unwrap_or_default(),
         }
     }

@@ -23,6 +23,7 @@ use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupOrder;
 use quorate_protocol::GroupSettings;
+use quorate_protocol::Inherited;
 use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 use quorate_protocol::PartitionId;
@@ -44,9 +45,11 @@ use crate::consumer::SubscriptionSignals;
 use crate::core::Core;
 use crate::error::Error;
 use crate::error::Result;
+use crate::event::Event;
 use crate::group::assigned::dead_letter::DeadLetter;
 use crate::group::assigned::state::AssignedState;
 use crate::group::assigned::state::Ending;
+use crate::group::inherited::InheritedSetting;
 use crate::group::notice_queue::NoticeQueue;
 use crate::group::owned::OwnedPartition;
 use crate::group::owned::PartitionKey;
@@ -67,6 +70,7 @@ pub(super) struct Assigned {
     pub(super) signals: Arc<SubscriptionSignals>,
     dead_letter: Mutex<Option<DeadLetter>>,
     pub(super) settings: Mutex<GroupSettings>,
+    pub(super) inherited: Mutex<Inherited>,
     /// Publishes to the dead-letter topic.
     handle: Weak<ClientHandle>,
     state: Mutex<AssignedState>,
@@ -87,6 +91,7 @@ impl Assigned {
             signals: Arc::default(),
             dead_letter: Mutex::default(),
             settings: Mutex::default(),
+            inherited: Mutex::default(),
             handle: Arc::downgrade(handle),
             state: Mutex::new(AssignedState::new(topics)),
         })
@@ -104,6 +109,33 @@ impl Assigned {
             has_dead_letter: !settings.dead_letter.is_empty(),
         };
         state.has_priority = settings.priority;
+    }
+
+    /// Tells the program what the member has inherited. Every broker says so, and it is reported once.
+    pub(super) fn inherit(&self, inherited: Inherited) {
+        let before = std::mem::replace(&mut *self.inherited.lock(), inherited.clone());
+        if before == inherited || inherited.settings.is_empty() {
+            return;
+        }
+        let settings: Arc<[_]> = inherited
+            .settings
+            .iter()
+            .map(InheritedSetting::from)
+            .collect();
+        for setting in settings.iter() {
+            match setting.ignored_because {
+                Some(_) => {
+                    tracing::warn!(group = self.name, %setting, "a setting of the group is ignored")
+                }
+                None => {
+                    tracing::info!(group = self.name, %setting, "the member has a setting from its group")
+                }
+            }
+        }
+        let group = Arc::from(self.name.as_str());
+        self.core
+            .events
+            .publish(Event::SettingsInherited { group, settings });
     }
 
     /// The member cannot go on.

@@ -204,7 +204,7 @@ impl MemberStream {
             partition: PartitionId::new(0),
             topology_epoch: core.topology.epoch(),
             deadline_ms: milliseconds(core.options.client.request_timeout),
-            on_behalf_of: None,
+            on_behalf_of: core.caller.as_deref().cloned(),
             params: params.to_blob().unwrap_or_default(),
         }
     }
@@ -348,6 +348,7 @@ impl MemberStream {
 
     fn take(&self, frame: &Frame, schedule: &mut Schedule) -> Result<()> {
         match frame.header.kind {
+            Kind::INHERITED => self.assigned.inherit(frame.decode()?),
             Kind::GROUP_JOINED => self.take_settings(&frame.decode()?, schedule)?,
             Kind::PONG => {
                 let Pong { nonce } = frame.decode()?;

@@ -7,6 +7,7 @@
 mod assigned;
 mod builder;
 mod crash_guard;
+mod inherited;
 pub(crate) mod letter;
 mod member;
 mod notice_queue;
@@ -22,6 +23,7 @@ mod run;
 mod settle;
 
 pub use builder::JoinGroup;
+pub use inherited::InheritedSetting;
 pub use notice_queue::PartitionChange;
 pub use notices::PartitionNotice;
 pub use notices::PartitionNotices;
@@ -140,6 +142,19 @@ impl Group {
     #[must_use]
     pub fn notices(&self) -> PartitionNotices {
         PartitionNotices::new(&self.assigned)
+    }
+
+    /// The settings of the group that this member has not asked for, and those that have no effect for it because an access rule
+    /// forbids that. The client has also reported them as an [`Event::SettingsInherited`](crate::Event::SettingsInherited). Does not wait.
+    #[must_use]
+    pub fn inherited(&self) -> Vec<InheritedSetting> {
+        self.assigned
+            .inherited
+            .lock()
+            .settings
+            .iter()
+            .map(InheritedSetting::from)
+            .collect()
     }
 
     /// Asks which of the topics that the member has named do not exist, and returns the error for each, which suggests similar

@@ -17,13 +17,14 @@ use quorate_protocol::Generation;
 use quorate_protocol::LeasesAnswered;
 use quorate_protocol::LoansSettled;
 use quorate_protocol::Offset;
-use quorate_protocol::Op;
 use quorate_protocol::SettleLoans;
 use quorate_protocol::Text;
+use quorate_protocol::rpc;
 
 use crate::admin::group_name;
 use crate::client_handle::ClientHandle;
 use crate::connection::Link;
+use crate::core::Core;
 use crate::error::Error;
 use crate::error::Result;
 use crate::group::letter::FailedDelivery;
@@ -339,7 +340,7 @@ async fn ask(
                 let Ok(link) = core.pool.connection_to(broker.id).await else {
                     continue;
                 };
-                if let Some(reply) = ask_broker(&link, question, limit).await? {
+                if let Some(reply) = ask_broker(core, &link, question, limit).await? {
                     return Ok(reply);
                 }
             }
@@ -359,16 +360,20 @@ async fn ask(
 
 /// `None` if this broker does not lead the partition.
 async fn ask_broker(
+    core: &Core,
     link: &Link,
     question: &AnswerLeases,
     limit: Duration,
 ) -> Result<Option<LeasesAnswered>> {
     let answer = match link.knows_failing_jobs {
-        true => link.request(Op::ANSWER_LEASES, question, limit).await,
+        true => {
+            core.request(link, rpc::ANSWER_LEASES, question, limit)
+                .await
+        }
         // Such a broker has no leases, and leaves dead letters to the next member.
         false => {
-            let answer = link
-                .request(Op::SETTLE_LOANS, &question.answers, limit)
+            let answer = core
+                .request(link, rpc::SETTLE_LOANS, &question.answers, limit)
                 .await;
             answer.map(|settled: LoansSettled| LeasesAnswered {
                 settled,

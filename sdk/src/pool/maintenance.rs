@@ -7,10 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_protocol::Bounded;
-use quorate_protocol::MetadataReply;
 use quorate_protocol::MetadataRequest;
-use quorate_protocol::Op;
 use quorate_protocol::Text;
+use quorate_protocol::rpc;
 
 use crate::backoff::Backoff;
 use crate::backoff::random;
@@ -134,7 +133,7 @@ async fn ask(pool: Arc<Pool>, topology: Arc<Topology>, link: Arc<Link>, names: V
         create: false,
     };
     let timeout = pool.options.request_timeout;
-    let asked = link.request::<MetadataReply>(Op::METADATA, &question, timeout);
+    let asked = link.request(rpc::METADATA, &question, timeout);
     match asked.await {
         Ok(reply) => {
             pool.learn_brokers(&reply.brokers);

@@ -242,7 +242,7 @@ fn stream_open(lane: &Lane, core: &Core) -> StreamOpen {
         partition: lane.destination.partition,
         topology_epoch: core.topology.epoch(),
         deadline_ms: milliseconds(core.options.client.request_timeout),
-        on_behalf_of: None,
+        on_behalf_of: core.caller.as_deref().cloned(),
         params: params.to_blob().unwrap_or_default(),
     }
 }

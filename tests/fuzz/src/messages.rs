@@ -64,7 +64,7 @@ pub fn run(input: &[u8]) {
         RecordFilter, End, ReadEnd, PeerHello, PeerHelloAck, PeerStarts, LaneOpen, SnapshotOpen,
         SnapshotManifest, SnapshotResume, SnapshotDone,
         Audience, MarkTimes, TimeMark, GroupJoin, GroupJoined, Assign, Recall, Unassign, Settle,
-        Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm,
+        Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm, Inherited,
         AssignDetails, Suspects, Announce, Demand,
     } bodies {
         0x80: ProduceParams,
@@ -161,5 +161,6 @@ pub fn run(input: &[u8]) {
         0xDF: ListParked,
         0xE0: ParkedList,
         0xE1: DropParked,
+        0xE2: ForCaller,
     });
 }

@@ -30,13 +30,15 @@ pub(super) enum BlockageCause {
     NotBegun,
     /// The groups of an older partition are not known.
     UnknownGroups,
+    /// A member of the group, or its author, may not delete records of the topic.
+    Forbidden,
 }
 
 impl BlockageCause {
     /// How long the same record may keep others before that is an alarm.
     const fn tolerated(self) -> Duration {
         match self {
-            Self::Parked | Self::Delayed => Duration::ZERO,
+            Self::Parked | Self::Delayed | Self::Forbidden => Duration::ZERO,
             Self::NotBegun => BEGIN_TIME_MAX,
             Self::Unfinished | Self::UnknownGroups => Duration::from_micros(PROMISED_MICROS),
         }
@@ -52,6 +54,8 @@ pub(super) struct Blockage {
     offset: Offset,
     pub(super) cause: BlockageCause,
     finished: u64,
+    /// Why the deletion is forbidden.
+    reason: String,
 }
 
 impl Blockage {
@@ -70,7 +74,12 @@ impl Blockage {
             offset,
             cause,
             finished,
+            reason: String::new(),
         })
+    }
+
+    pub(super) fn because(self, reason: String) -> Self {
+        Self { reason, ..self }
     }
 
     /// An alarm is cut at 512 bytes, so the part with all names comes first.
@@ -80,6 +89,7 @@ impl Blockage {
             group,
             offset,
             finished,
+            reason,
             ..
         } = self;
         let why = match self.cause {
@@ -97,6 +107,10 @@ impl Blockage {
             BlockageCause::NotBegun => format!(
                 "group {group} consumes the topic and has not begun at {partition}@{offset}: start a member, or run \
                  `quorate group delete {group}`"
+            ),
+            BlockageCause::Forbidden => format!(
+                "group {group} has no right to in {partition}: {reason}; allow `delete` with `quorate acl allow`, or run \
+                 `quorate group set {group} release=false`"
             ),
             BlockageCause::UnknownGroups => format!(
                 "the groups that consume the partitions before {partition} are not known: these partitions need a leader, and an \
@@ -159,6 +173,7 @@ mod tests {
             offset: Offset::new(offset),
             cause,
             finished: RECORDS_MIN,
+            reason: String::new(),
         }
     }
 

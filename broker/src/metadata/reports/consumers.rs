@@ -1,4 +1,4 @@
-//! Finds the consumer groups of a topic. Only the logs of its partitions name them, and a broker need not have a replica of each.
+//! Finds the consumer groups of topics. Only the logs of their partitions name them, and a broker need not have a replica of each.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -23,22 +23,25 @@ const ASKING_LEVEL: u16 = 3;
 /// How long a leader may take to reply.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The consumer groups of one topic.
+/// Partitions in one request.
+const ASKED_MAX: usize = 1_024;
+
+/// The consumer groups of some topics.
 #[derive(Debug, Default)]
 pub(crate) struct TopicConsumers {
     /// The groups that have a position in any partition, as far as that is known.
     pub(crate) groups: BTreeSet<ConsumerGroupId>,
-    /// The partitions whose groups are not known.
+    /// The numbers of the partitions whose groups are not known.
     pub(crate) unknown: BTreeSet<PartitionId>,
 }
 
 impl Leaders {
-    /// The consumer groups of a topic, from the leaders of its partitions. Below feature level 3, from the replicas on this broker.
-    pub(crate) async fn consumers(&self, topic: &Topic, feature_level: u16) -> TopicConsumers {
+    /// The consumer groups of these topics, from the leaders of their partitions. Below feature level 3, from the replicas on this broker.
+    pub(crate) async fn consumers(&self, topics: &[&Topic], feature_level: u16) -> TopicConsumers {
         let mut found = TopicConsumers::default();
         let mut asked: BTreeMap<BrokerId, Vec<(PartitionId, GroupId)>> = BTreeMap::new();
         let may_ask = feature_level >= ASKING_LEVEL;
-        for (partition, _) in topic.assignments() {
+        for (partition, _) in topics.iter().flat_map(|topic| topic.assignments()) {
             let local = self.registry().by_group(partition.group);
             let local = local
                 .filter(|local| local.is_ready_leader() || (!may_ask && self.is_current(local)));
@@ -52,7 +55,10 @@ impl Leaders {
             }
         }
         // Every request is sent before the first reply is awaited.
-        let replies = asked.into_iter().map(|(leader, led)| {
+        let requests = asked
+            .iter()
+            .flat_map(|(leader, led)| led.chunks(ASKED_MAX).map(|led| (*leader, led)));
+        let replies = requests.map(|(leader, led)| {
             let groups = Bounded::clipped(led.iter().map(|(_, group)| *group));
             let body = PeerConsumers { groups }.to_bytes();
             let peers = self.peers();

@@ -44,6 +44,7 @@ impl State {
                 name,
                 created_us,
                 settings,
+                author,
             } => {
                 if self.topology.consumer_groups.len() >= CONSUMER_GROUPS_MAX {
                     let detail = format!(
@@ -59,19 +60,25 @@ impl State {
                     created_us,
                     settings,
                     later_partitions: self.later_partitions(),
+                    author,
                 });
                 let epoch = self.update_topology(|topology| {
                     topology.consumer_groups.insert(name, group);
                 });
                 Ok(Effect::Applied { epoch })
             }
-            GroupCommand::Alter { name, changes } => {
+            GroupCommand::Alter {
+                name,
+                changes,
+                author,
+            } => {
                 let known = self.topology.consumer_groups.get(&name);
                 let known = known.ok_or_else(|| unknown_group(&name))?;
                 let settings = known.settings.changed(&changes);
                 let group = Arc::new(ConsumerGroup {
                     settings: settings
                         .map_err(|error| MetadataError::invalid(error.to_string()))?,
+                    author: author.or_else(|| known.author.clone()),
                     ..ConsumerGroup::clone(known)
                 });
                 if group == *known {

@@ -22,9 +22,9 @@ use crate::metadata::state::apply::LastCommand;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::command::decode_level;
 use crate::metadata::state::consumer_groups::decode_groups;
-use crate::metadata::state::consumer_groups::decode_later_partitions;
+use crate::metadata::state::consumer_groups::decode_later_fields;
 use crate::metadata::state::consumer_groups::encode_groups;
-use crate::metadata::state::consumer_groups::encode_later_partitions;
+use crate::metadata::state::consumer_groups::encode_later_fields;
 use crate::metadata::state::encoding::decode_broker;
 use crate::metadata::state::encoding::decode_flag;
 use crate::metadata::state::encoding::decode_ids;
@@ -115,7 +115,7 @@ fn encode_parts(writer: &mut Writer, state: &State) {
         let groups = &state.topology.consumer_groups;
         encode_groups(writer, state.last_consumer_group, groups);
         if state.feature_level >= 3 {
-            encode_later_partitions(writer, groups);
+            encode_later_fields(writer, groups);
         }
     }
     if state.topology.access_rules.version > 0 {
@@ -190,7 +190,7 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     if part == CONSUMER_GROUPS {
         let (last, mut groups) = decode_groups(reader)?;
         if state.feature_level >= 3 {
-            decode_later_partitions(reader, &mut groups)?;
+            decode_later_fields(reader, &mut groups)?;
         }
         state.last_consumer_group = last;
         Arc::make_mut(&mut state.topology).consumer_groups = groups;

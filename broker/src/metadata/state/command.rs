@@ -471,6 +471,12 @@ mod tests {
                 name: "billing".into(),
                 created_us: 1_700_000_000_000_000,
                 settings: GroupSettings::default(),
+                author: None,
+            }),
+            Command::Group(GroupCommand::Alter {
+                name: "billing".into(),
+                changes: Vec::new(),
+                author: Some("client/billing".into()),
             }),
             Command::Group(GroupCommand::Delete {
                 name: "billing".into(),

@@ -19,9 +19,12 @@ use crate::partition::codec::Writer;
 const CREATE: u8 = 1;
 const DELETE: u8 = 2;
 const ALTER: u8 = 3;
+/// Stands with a principal before `CREATE` or `ALTER`. Needs feature level 3.
+const AUTHOR: u8 = 4;
 /// The most consumer groups of a cluster.
 pub(crate) const CONSUMER_GROUPS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;
+const AUTHOR_BYTES_MAX: usize = 160;
 const SETTINGS_MAX: usize = 16;
 
 /// All consumer groups by name.
@@ -41,6 +44,8 @@ pub struct ConsumerGroup {
     /// Partitions whose Raft group has this number or a higher one were created after the consumer group. None below feature
     /// level 3; a group from before that level counts as created when it was reached.
     pub later_partitions: Option<GroupId>,
+    /// The principal that created the group, or that last set `release` or `dead_letter`. None if that was below feature level 3.
+    pub author: Option<String>,
 }
 
 /// A change of the consumer groups.
@@ -51,6 +56,7 @@ pub(crate) enum GroupCommand {
         name: String,
         created_us: u64,
         settings: GroupSettings,
+        author: Option<String>,
     },
     /// Deletes a group.
     Delete { name: String },
@@ -58,16 +64,25 @@ pub(crate) enum GroupCommand {
     Alter {
         name: String,
         changes: Vec<GroupSetting>,
+        /// None: the group keeps its author.
+        author: Option<String>,
     },
 }
 
 impl GroupCommand {
     pub(crate) fn encode(&self, writer: &mut Writer) {
+        if let Self::Create { author, .. } | Self::Alter { author, .. } = self
+            && let Some(author) = author
+        {
+            writer.u8(AUTHOR);
+            writer.text(author);
+        }
         match self {
             Self::Create {
                 name,
                 created_us,
                 settings,
+                ..
             } => {
                 writer.u8(CREATE);
                 writer.text(name);
@@ -78,7 +93,7 @@ impl GroupCommand {
                 writer.u8(DELETE);
                 writer.text(name);
             }
-            Self::Alter { name, changes } => {
+            Self::Alter { name, changes, .. } => {
                 writer.u8(ALTER);
                 writer.text(name);
                 encode_settings(writer, changes);
@@ -87,18 +102,29 @@ impl GroupCommand {
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
-        Ok(match reader.u8()? {
+        let (author, tag) = match reader.u8()? {
+            AUTHOR => {
+                let author = decode_author(reader)?.ok_or(CodecError::Invalid(
+                    "the author of a consumer group is empty",
+                ))?;
+                (Some(author), reader.u8()?)
+            }
+            tag => (None, tag),
+        };
+        Ok(match tag {
             CREATE => Self::Create {
                 name: decode_name(reader)?,
                 created_us: reader.u64()?,
                 settings: decode_settings(reader)?,
+                author,
             },
-            DELETE => Self::Delete {
+            DELETE if author.is_none() => Self::Delete {
                 name: decode_name(reader)?,
             },
             ALTER => Self::Alter {
                 name: decode_name(reader)?,
                 changes: decode_texts(reader)?,
+                author,
             },
             _ => return Err(CodecError::Invalid("unknown change of consumer groups")),
         })
@@ -132,6 +158,7 @@ pub(crate) fn decode_groups(reader: &mut Reader<'_>) -> Result<(u32, ConsumerGro
             created_us: reader.u64()?,
             settings: decode_settings(reader)?,
             later_partitions: None,
+            author: None,
         };
         let before = groups.last_key_value();
         if before.is_some_and(|(before, _)| *before >= group.name) {
@@ -142,21 +169,29 @@ pub(crate) fn decode_groups(reader: &mut Reader<'_>) -> Result<(u32, ConsumerGro
     Ok((last, groups))
 }
 
-/// Encodes [`ConsumerGroup::later_partitions`] of all groups, in the order of their names.
-pub(crate) fn encode_later_partitions(writer: &mut Writer, groups: &ConsumerGroups) {
+/// Encodes the fields of feature level 3 of all groups, in the order of their names.
+pub(crate) fn encode_later_fields(writer: &mut Writer, groups: &ConsumerGroups) {
     for group in groups.values() {
         writer.u32(group.later_partitions.unwrap_or_default().get());
+        writer.text(group.author.as_deref().unwrap_or_default());
     }
 }
 
-pub(crate) fn decode_later_partitions(
+pub(crate) fn decode_later_fields(
     reader: &mut Reader<'_>,
     groups: &mut ConsumerGroups,
 ) -> Result<(), CodecError> {
     for group in groups.values_mut() {
-        Arc::make_mut(group).later_partitions = Some(GroupId::new(reader.u32()?));
+        let group = Arc::make_mut(group);
+        group.later_partitions = Some(GroupId::new(reader.u32()?));
+        group.author = decode_author(reader)?;
     }
     Ok(())
+}
+
+fn decode_author(reader: &mut Reader<'_>) -> Result<Option<String>, CodecError> {
+    let author = reader.text("bytes of a group's author", AUTHOR_BYTES_MAX)?;
+    Ok((!author.is_empty()).then(|| author.to_owned()))
 }
 
 fn decode_name(reader: &mut Reader<'_>) -> Result<String, CodecError> {

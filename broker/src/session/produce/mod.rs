@@ -28,7 +28,7 @@ use quorate_protocol::StreamAccept;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::Text;
 
-use crate::auth::Operation;
+use crate::auth::Permission;
 use crate::metrics::Trace;
 use crate::partition::AppendError;
 use crate::partition::Partition;
@@ -99,7 +99,7 @@ async fn accept(
     opened: &StreamOpen,
 ) -> Result<(Partition, ProduceParams, CreditLease), StreamError> {
     let params: ProduceParams = open::params(opened)?;
-    let partition = open::target(session, opened, Operation::Publish)?;
+    let partition = open::target(session, opened, Permission::Publish)?;
     session.check_owner(params.producer).await?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     let lease = session.lease().ok_or_else(|| {

@@ -23,7 +23,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
     /// Publish the group's dead letters to the topics that they came from, each once. Other groups of these topics get the copies
-    /// too. The topic quorate.redrives stores which letters were moved
+    /// too. The topic quorate.redrives.DEAD_LETTER_TOPIC stores which letters were moved
     #[arg(long, conflicts_with = "topic")]
     dead_letters: bool,
     /// Count the messages, change nothing

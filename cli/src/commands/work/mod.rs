@@ -133,6 +133,7 @@ async fn work(
         () = stop.requested() => return Ok(Exit::Done),
     };
     let mut group = join(&client, arguments, settings).await?;
+    output.note_inherited(&group);
     let mut progress = WorkProgress {
         output,
         stopping: Arc::default(),

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupSettings;
 
 use crate::error::Error;
@@ -121,7 +122,12 @@ impl Assigned {
                 attempts: delivered.attempt,
                 reason: &reason,
             };
+            let is_withheld = assigned.inherited.lock().withholds_dead_letters;
             let published = match handle {
+                _ if is_withheld => {
+                    let message = "it was set by an identity that may not read this record";
+                    Err(Error::new(ErrorCode::AUTHORIZATION_FAILED, message))
+                }
                 Some(handle) => failed.publish(&handle, &topic).await,
                 None => Err(Error::closed("client")),
             };

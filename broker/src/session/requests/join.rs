@@ -1,13 +1,12 @@
-//! Executes requests about join tokens, and the one request of a client that has connected with a token.
+//! Executes requests about join tokens and certificates: joining with a token, and renewal.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_protocol::AuthorityFile;
-use quorate_protocol::Body;
 use quorate_protocol::Bounded;
 use quorate_protocol::BrokerId;
 use quorate_protocol::BrokerJoined;
+use quorate_protocol::CertificateRenewed;
 use quorate_protocol::ClusterChange;
 use quorate_protocol::ClusterChangeKind;
 use quorate_protocol::ClusterJoined;
@@ -22,12 +21,12 @@ use quorate_protocol::JoinTokenWithdrawn;
 use quorate_protocol::JoinedMember;
 use quorate_protocol::ListJoinTokens;
 use quorate_protocol::PartitionId;
+use quorate_protocol::RenewCertificate;
 use quorate_protocol::Text;
 use quorate_protocol::WithdrawJoinToken;
 
 use crate::auth::CertificateAuthority;
 use crate::auth::Credential;
-use crate::auth::Operation;
 use crate::auth::Principal;
 use crate::auth::Role;
 use crate::auth::requested_key;
@@ -36,7 +35,8 @@ use crate::metadata::JOIN_TOKEN_USES_MAX;
 use crate::metadata::JoinToken;
 use crate::metadata::Metadata;
 use crate::session::connection::Session;
-use crate::session::requests::Running;
+use crate::session::requests::running::Running;
+use crate::session::requests::running::invalid;
 use crate::session::stream::Refusal;
 
 /// The longest time that a token may be valid.
@@ -49,16 +49,15 @@ const NUMBER_TRIES: usize = 8;
 pub(super) async fn create(
     running: &Running<'_>,
     wanted: &CreateJoinToken,
-) -> Result<Bytes, Refusal> {
+) -> Result<JoinTokenCreated, Refusal> {
     let (session, request) = (running.session, running.number);
-    session.check_permission(Operation::ManageCluster)?;
     let valid = Duration::from_secs(wanted.valid_s.into());
     if valid.is_zero() || valid > VALID_MAX {
         return Err(invalid("a join token is valid for 1 s to 7 days"));
     }
     if wanted.uses == 0 || wanted.uses > JOIN_TOKEN_USES_MAX {
         let detail = format!("a join token has 1 to {JOIN_TOKEN_USES_MAX} uses");
-        return Err(invalid(&detail));
+        return Err(invalid(detail));
     }
     let holder = wanted.principal.as_str();
     if holder != BROKER {
@@ -72,7 +71,7 @@ pub(super) async fn create(
         Some(valid),
         Duration::from_micros(now_us),
     );
-    let issued = issued.map_err(|error| invalid(&error.to_string()))?;
+    let issued = issued.map_err(invalid)?;
     let expires_us = u64::try_from(issued.not_after.as_micros()).unwrap_or(u64::MAX);
     let token = JoinToken {
         id,
@@ -85,17 +84,15 @@ pub(super) async fn create(
     metadata.create_join_token(token, now_us).await?;
     let (principal, token) = (session.identity(), token_name(id));
     tracing::info!(session = %session.id(), request, %principal, token, holder, "join token created");
-    let reply = JoinTokenCreated {
+    Ok(JoinTokenCreated {
         id,
         expires_us,
         certificate: issued.certificate.try_into().map_err(too_long)?,
         peer_ca: issued.peer_ca.try_into().map_err(too_long)?,
-    };
-    Ok(reply.to_bytes())
+    })
 }
 
-pub(super) fn list(session: &Session, wanted: ListJoinTokens) -> Result<Bytes, Refusal> {
-    session.check_permission(Operation::ManageCluster)?;
+pub(super) fn list(session: &Session, wanted: ListJoinTokens) -> JoinTokenList {
     let tokens = session.service().metadata().join_tokens();
     let wanted = tokens
         .iter()
@@ -107,33 +104,33 @@ pub(super) fn list(session: &Session, wanted: ListJoinTokens) -> Result<Bytes, R
         uses: token.uses,
         used: count(token.keys.len()),
     });
-    let reply = JoinTokenList {
+    JoinTokenList {
         tokens: Bounded::clipped(infos),
-    };
-    Ok(reply.to_bytes())
+    }
 }
 
 pub(super) async fn withdraw(
     running: &Running<'_>,
     wanted: WithdrawJoinToken,
-) -> Result<Bytes, Refusal> {
+) -> Result<JoinTokenWithdrawn, Refusal> {
     let (session, request) = (running.session, running.number);
-    session.check_permission(Operation::ManageCluster)?;
     let metadata = &running.metadata;
     let used = metadata.withdraw_join_token(wanted.id).await?;
     let (principal, token) = (session.identity(), token_name(wanted.id));
     tracing::info!(session = %session.id(), request, %principal, token, used, "join token withdrawn");
-    let reply = JoinTokenWithdrawn { used: count(used) };
-    Ok(reply.to_bytes())
+    Ok(JoinTokenWithdrawn { used: count(used) })
 }
 
 /// Issues the first certificate of a program. It has proved in the handshake that it has the token.
-pub(super) async fn join(running: &Running<'_>, wanted: &JoinCluster) -> Result<Bytes, Refusal> {
+pub(super) async fn join(
+    running: &Running<'_>,
+    wanted: &JoinCluster,
+) -> Result<ClusterJoined, Refusal> {
     let (session, request) = (running.session, running.number);
     let id = token_of(session)?;
     let authority = authority(session)?;
     let signing_request = wanted.signing_request.as_str();
-    let key = requested_key(signing_request).map_err(|reason| invalid(&reason))?;
+    let key = requested_key(signing_request).map_err(invalid)?;
     let (metadata, now_us) = (&running.metadata, session.now_micros());
     let token = metadata.use_join_token(id, key, now_us).await?;
     if token.principal == BROKER {
@@ -148,15 +145,45 @@ pub(super) async fn join(running: &Running<'_>, wanted: &JoinCluster) -> Result<
         (!lifetime.is_zero()).then_some(lifetime),
         now,
     );
-    let issued = issued.map_err(|error| invalid(&error.to_string()))?;
+    let issued = issued.map_err(invalid)?;
     let token = token_name(id);
     tracing::info!(session = %session.id(), request, token, %holder, "a program joined the cluster");
-    let reply = ClusterJoined {
+    Ok(ClusterJoined {
         principal: Text::clipped(&format!("{}/{}", holder.role(), holder.name())),
         certificate: issued.certificate.try_into().map_err(too_long)?,
         peer_ca: issued.peer_ca.try_into().map_err(too_long)?,
+    })
+}
+
+/// Issues a new certificate for the key that the client has just proved to have. Every client may renew its own.
+pub(super) fn renew_certificate(
+    running: &Running<'_>,
+    wanted: RenewCertificate,
+) -> Result<CertificateRenewed, Refusal> {
+    let (session, request) = (running.session, running.number);
+    let Some(authority) = session.service().authority() else {
+        let detail = "this broker renews no certificates: authority.dir is not set";
+        return Err(Refusal::new(ErrorCode::INVALID_ARGUMENT, detail));
     };
-    Ok(reply.to_bytes())
+    // A broker without contact to the others may not know that this certificate was revoked.
+    if running.metadata.health().leader.is_none() {
+        let detail = "this broker has no contact to the metadata's leader at the moment";
+        return Err(Refusal::new(ErrorCode::LEADER_UNKNOWN, detail));
+    }
+    let longest = (wanted.lifetime_s > 0).then(|| Duration::from_secs(wanted.lifetime_s.into()));
+    let now = Duration::from_micros(session.now_micros());
+    let renewed = authority.renew(&session.certificate(), longest, now);
+    let renewed = renewed.map_err(|error| {
+        tracing::warn!(session = %session.id(), request, %error, "cannot renew the certificate of a client");
+        Refusal::new(ErrorCode::IDENTITY_REJECTED, error.to_string())
+    })?;
+    let reply = CertificateRenewed {
+        certificate: renewed.certificate.try_into().map_err(too_long)?,
+        peer_ca: renewed.peer_ca.try_into().map_err(too_long)?,
+    };
+    let (principal, until_s) = (session.identity(), renewed.not_after.as_secs());
+    tracing::info!(session = %session.id(), request, %principal, until_s, "renewed the certificate of a client");
+    Ok(reply)
 }
 
 /// The time of a new certificate. One from the same second as a revocation would be refused, so this waits for the next.
@@ -190,11 +217,11 @@ pub(super) fn holder_of_token(session: &Session) -> Option<String> {
 pub(super) async fn join_as_broker(
     running: &Running<'_>,
     wanted: &JoinAsBroker,
-) -> Result<Bytes, Refusal> {
+) -> Result<BrokerJoined, Refusal> {
     let (session, request) = (running.session, running.number);
     let id = token_of(session)?;
     let files = authority(session)?.files();
-    let files = files.map_err(|error| invalid(&error.to_string()))?;
+    let files = files.map_err(invalid)?;
     let metadata = &running.metadata;
     // An address that cannot be used must not cost the use of the token.
     if added_before(metadata, wanted)?.is_none() {
@@ -229,13 +256,12 @@ pub(super) async fn join_as_broker(
         .into_iter()
         .map(file)
         .collect::<Result<_, Refusal>>()?;
-    let reply = BrokerJoined {
+    Ok(BrokerJoined {
         id: new,
         name: Text::clipped(&broker_name(new)),
         members: Bounded::clipped(topology.brokers().iter().map(member)),
         authority: Bounded::clipped(files),
-    };
-    Ok(reply.to_bytes())
+    })
 }
 
 fn for_another_holder(token: &JoinToken) -> Refusal {
@@ -316,8 +342,7 @@ fn authority(session: &Session) -> Result<&CertificateAuthority, Refusal> {
 /// The holder of a token, such as `client/billing`.
 fn parse(session: &Session, holder: &str) -> Result<Principal, Refusal> {
     let domain = session.identity().trust_domain();
-    let uri = format!("spiffe://{domain}/{holder}");
-    let principal = Principal::parse(&uri, domain).map_err(|error| invalid(&error.to_string()))?;
+    let principal = Principal::named(holder, domain).map_err(invalid)?;
     match principal.role() {
         Role::Client | Role::Admin | Role::Gateway => Ok(principal),
         Role::Broker | Role::Join => {
@@ -334,10 +359,6 @@ fn token_name(id: u64) -> String {
 
 fn count(uses: usize) -> u16 {
     u16::try_from(uses).unwrap_or(u16::MAX)
-}
-
-fn invalid(detail: &str) -> Refusal {
-    Refusal::new(ErrorCode::INVALID_ARGUMENT, detail)
 }
 
 fn too_long<E>(_: E) -> Refusal {

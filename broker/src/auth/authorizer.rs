@@ -1,0 +1,258 @@
+//! The access decision of a broker, for clients over QUIC and for callers of its HTTP gateway: revocations, rules, the record of used
+//! access, the metric of refusals, and the audit log.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_protocol::Access;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::Permission;
+use quorate_protocol::SessionId;
+
+use crate::audit::Audit;
+use crate::audit::AuditEvent;
+use crate::audit::AuditedAction;
+use crate::auth::access_rules::AccessDenied;
+use crate::auth::access_rules::AccessRules;
+use crate::auth::identity::Principal;
+use crate::auth::refusal_sampler::RefusalSampler;
+use crate::auth::revocations::Credential;
+use crate::auth::revocations::Revocations;
+use crate::auth::revocations::Revoked;
+use crate::auth::used_access::AccessRecorder;
+use crate::clock::Clock;
+use crate::metrics::Metrics;
+
+/// From this feature level on, every broker authorizes the callers of gateways, and can ask the others which topics a consumer group
+/// consumes.
+const TEAMS_LEVEL: u16 = 3;
+
+/// Resolves at the next change of a [`Policy`].
+pub(crate) type PolicyChange = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// The rules and revocations of the cluster, as far as this broker knows them.
+pub(crate) trait Policy: Send + Sync {
+    fn rules(&self) -> Arc<AccessRules>;
+
+    fn revocations(&self) -> Arc<Revocations>;
+
+    fn feature_level(&self) -> u16;
+
+    fn changed(&self) -> PolicyChange;
+}
+
+/// The sender of a request, as the audit log names it.
+#[derive(Clone, Copy, Debug)]
+pub struct Requester<'a> {
+    /// The identity that is authorized.
+    pub principal: &'a Principal,
+    /// Its address, if this broker knows it.
+    pub from: Option<SocketAddr>,
+    /// The name of its program.
+    pub via: &'a str,
+    /// The connection that the request came on; `None`: HTTP.
+    pub session: Option<SessionId>,
+}
+
+impl<'a> Requester<'a> {
+    /// A caller of an HTTP gateway.
+    #[must_use]
+    pub const fn over_http(principal: &'a Principal) -> Self {
+        Self {
+            principal,
+            from: None,
+            via: "gateway",
+            session: None,
+        }
+    }
+}
+
+/// Decides what principals may do on one broker.
+pub struct Authorizer {
+    policy: Box<dyn Policy>,
+    used: AccessRecorder,
+    audit: Audit,
+    refusals: Mutex<RefusalSampler>,
+    metrics: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
+}
+
+impl fmt::Debug for Authorizer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Authorizer").finish_non_exhaustive()
+    }
+}
+
+impl Authorizer {
+    pub(crate) fn new(
+        policy: impl Policy + 'static,
+        audit: Audit,
+        metrics: Arc<Metrics>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            policy: Box::new(policy),
+            used: AccessRecorder::default(),
+            audit,
+            refusals: Mutex::default(),
+            metrics,
+            clock,
+        }
+    }
+
+    /// The access rules at this moment. Asking them leaves no trace, which suits filters of what a principal sees.
+    #[must_use]
+    pub fn rules(&self) -> Arc<AccessRules> {
+        self.policy.rules()
+    }
+
+    /// Resolves at the next change of the access rules or revocations.
+    pub fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.policy.changed()
+    }
+
+    /// Refuses credentials that were revoked.
+    ///
+    /// # Errors
+    /// They were, with the reason.
+    pub fn check_revocation(&self, credential: Credential<'_>) -> Result<(), Revoked> {
+        self.policy.revocations().check(credential)
+    }
+
+    /// Whether all brokers of the cluster authorize what a gateway does for a caller. Those of version 0.2 rely on the gateway.
+    #[must_use]
+    pub fn brokers_know_callers(&self) -> bool {
+        self.policy.feature_level() >= TEAMS_LEVEL
+    }
+
+    /// Decides on an access, and leaves no trace.
+    ///
+    /// # Errors
+    /// The principal may not do this, with the reason.
+    pub fn decide(&self, principal: &Principal, access: Access<'_>) -> Result<(), AccessDenied> {
+        let rules = self.rules();
+        rules.decide(principal, access)?;
+        let of_whole_group = access.topic.is_none()
+            && match access.permission {
+                Permission::DescribeGroup => true,
+                Permission::ManageGroup => access.group.is_some(),
+                _ => false,
+            };
+        if of_whole_group && !self.brokers_know_callers() {
+            let hint =
+                "after `quorate cluster finalize`, rights on the group's own topics are enough";
+            return rules
+                .decide(principal, access.on("*"))
+                .map_err(|denied| denied.with_hint(hint));
+        }
+        Ok(())
+    }
+
+    /// Decides on an access, and writes a refusal to the audit log under the name `action`.
+    ///
+    /// # Errors
+    /// The requester may not do this, with the reason.
+    pub fn authorize(
+        &self,
+        who: Requester<'_>,
+        action: &str,
+        access: Access<'_>,
+    ) -> Result<(), AccessDenied> {
+        self.check(who.principal, access).inspect_err(|denied| {
+            let failure = (ErrorCode::AUTHORIZATION_FAILED, &*denied.to_string());
+            self.record(who, AuditedAction::new(action, access), Some(failure));
+        })
+    }
+
+    /// The same for a stream of records. With `logging.audit = "access"`, the audit log also gets those that are allowed.
+    ///
+    /// # Errors
+    /// The requester may not do this, with the reason.
+    pub fn authorize_stream(
+        &self,
+        who: Requester<'_>,
+        access: Access<'_>,
+    ) -> Result<(), AccessDenied> {
+        let name = access.permission.name();
+        self.authorize(who, name, access)?;
+        if self.audit.access {
+            self.record(who, AuditedAction::new(name, access), None);
+        }
+        Ok(())
+    }
+
+    /// Decides on an access of a request whose outcome is [recorded](Self::record) afterwards.
+    pub(crate) fn check(
+        &self,
+        principal: &Principal,
+        access: Access<'_>,
+    ) -> Result<(), AccessDenied> {
+        self.decide(principal, access)
+            .inspect_err(|_| self.count_refusal(access.permission))?;
+        let permission = match access.permission {
+            Permission::DescribeGroup if self.rules().monitors(principal) => {
+                Permission::DescribeCluster
+            }
+            permission => permission,
+        };
+        let topic = access
+            .topic
+            .filter(|_| permission != Permission::DescribeCluster);
+        self.used.note(principal, permission, topic);
+        Ok(())
+    }
+
+    /// Counts a refusal in the metrics.
+    pub(crate) fn count_refusal(&self, permission: Permission) {
+        self.metrics
+            .authz_denied
+            .of("op", permission.name())
+            .increment();
+    }
+
+    /// What clients have done since the start of the broker.
+    pub(crate) const fn used(&self) -> &AccessRecorder {
+        &self.used
+    }
+
+    /// Writes an action to the audit log, with the code and the reason if it has failed.
+    pub(crate) fn record(
+        &self,
+        who: Requester<'_>,
+        action: AuditedAction,
+        failure: Option<(ErrorCode, &str)>,
+    ) {
+        let Some(log) = &self.audit.log else {
+            return;
+        };
+        let principal = who.principal.short_name();
+        let (code, reason) = failure.unwrap_or((ErrorCode::OK, ""));
+        let suppressed = match code {
+            ErrorCode::AUTHORIZATION_FAILED => {
+                self.refusals
+                    .lock()
+                    .sample(self.clock.monotonic(), &principal, &action)
+            }
+            _ => Some(0),
+        };
+        let Some(suppressed) = suppressed else {
+            return;
+        };
+        log.write(AuditEvent {
+            time_us: self.clock.now_micros(),
+            principal,
+            from: who.from,
+            via: who.via.to_owned(),
+            action: action.name,
+            on: action.on,
+            detail: action.detail,
+            code,
+            reason: reason.to_owned(),
+            session: who.session.map(|id| id.to_string()).unwrap_or_default(),
+            suppressed,
+        });
+    }
+}

@@ -1,0 +1,82 @@
+//! Limits how many refusals the audit log gets, so that one client neither fills the disk nor hides the refusals of others.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::audit::AuditedAction;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Different refusals of one principal in a second.
+const OF_PRINCIPAL_MAX: usize = 10;
+/// Refusals of all principals in a second.
+const ALL_MAX: usize = 100;
+
+/// Chooses the refusals that are written. No clock: time is an argument.
+#[derive(Debug, Default)]
+pub(super) struct RefusalSampler {
+    began: Duration,
+    /// By principal, in the second since `began`.
+    written: BTreeMap<String, Vec<AuditedAction>>,
+    suppressed: u64,
+}
+
+impl RefusalSampler {
+    /// Whether to write a refusal. If so, returns how many were left out since the last one.
+    pub(super) fn sample(
+        &mut self,
+        now: Duration,
+        principal: &str,
+        action: &AuditedAction,
+    ) -> Option<u64> {
+        if now.saturating_sub(self.began) >= SECOND {
+            self.began = now;
+            self.written.clear();
+        }
+        let own = self.written.get(principal).map_or(&[][..], Vec::as_slice);
+        let all: usize = self.written.values().map(Vec::len).sum();
+        if own.contains(action) || own.len() >= OF_PRINCIPAL_MAX || all >= ALL_MAX {
+            self.suppressed += 1;
+            return None;
+        }
+        self.written
+            .entry(principal.to_owned())
+            .or_default()
+            .push(action.clone());
+        Some(std::mem::take(&mut self.suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::Access;
+    use quorate_protocol::Permission;
+
+    use super::*;
+
+    fn publish(topic: usize) -> AuditedAction {
+        let topic = topic.to_string();
+        AuditedAction::new("publish", Access::to(Permission::Publish).on(&topic))
+    }
+
+    #[test]
+    fn one_principal_hides_no_refusal_of_another() {
+        let mut sampler = RefusalSampler::default();
+        let mut sample =
+            |principal, topic| sampler.sample(Duration::ZERO, principal, &publish(topic));
+        assert_eq!(sample("client/a", 0), Some(0));
+        assert_eq!(sample("client/a", 0), None);
+        let written = (1..=OF_PRINCIPAL_MAX).filter_map(|topic| sample("client/a", topic));
+        assert_eq!(written.count(), OF_PRINCIPAL_MAX - 1);
+        assert_eq!(sample("client/b", 0), Some(1));
+    }
+
+    #[test]
+    fn refusals_beyond_the_limit_are_counted_in_the_next_line() {
+        let mut sampler = RefusalSampler::default();
+        let principals = (0..=ALL_MAX).map(|number| format!("client/{number}"));
+        let written =
+            principals.filter_map(|name| sampler.sample(Duration::ZERO, &name, &publish(0)));
+        assert_eq!(written.count(), ALL_MAX);
+        assert_eq!(sampler.sample(SECOND, "client/0", &publish(0)), Some(1));
+    }
+}

@@ -1,0 +1,163 @@
+//! What a request does, in the words of the cluster's history and the audit log.
+
+use quorate_protocol::Access;
+use quorate_protocol::ChangeAccessRules;
+use quorate_protocol::ClientRequest;
+use quorate_protocol::ClusterChange;
+use quorate_protocol::ClusterChangeKind;
+use quorate_protocol::OpEffect;
+use quorate_protocol::quantity::counted;
+
+use crate::audit::AuditedAction;
+
+/// Whether the audit log names a request also if it is allowed.
+pub(super) fn is_change(request: &ClientRequest) -> bool {
+    let is_dry_run = match request {
+        ClientRequest::CreateTopic(wanted, _) => wanted.dry_run,
+        ClientRequest::AlterTopic(wanted, _) => wanted.dry_run,
+        ClientRequest::DeleteTopic(wanted, _) => wanted.dry_run,
+        ClientRequest::DeleteRecords(wanted, _) => wanted.dry_run,
+        ClientRequest::ChangeGroup(wanted, _) => wanted.dry_run,
+        ClientRequest::DropParked(wanted, _) => wanted.dry_run,
+        ClientRequest::ClusterChange(wanted, _) => wanted.dry_run,
+        ClientRequest::ChangeAccessRules(wanted, _) => wanted.dry_run,
+        ClientRequest::TryAccessRules(wanted, _) => wanted.change.dry_run,
+        ClientRequest::ChangeRevocation(wanted, _) => wanted.dry_run,
+        _ => false,
+    };
+    request.spec().effect == OpEffect::Change && !is_dry_run
+}
+
+/// The name from the table of operations, with what only the body of a request says.
+pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedAction {
+    let mut action = AuditedAction::new(request.spec().audit_name, access);
+    let AuditedAction { name, on, detail } = &mut action;
+    match request {
+        ClientRequest::CreateTopic(wanted, _) => {
+            let partitions = usize::try_from(wanted.partitions).unwrap_or(usize::MAX);
+            *detail = counted(partitions, "partition");
+        }
+        ClientRequest::AlterTopic(wanted, _) => {
+            let settings = wanted
+                .changes
+                .iter()
+                .map(|(name, value)| format!("{name}={value}"));
+            *detail = settings.collect::<Vec<_>>().join(" ");
+        }
+        ClientRequest::ChangeGroup(wanted, _) => {
+            *name = format!("group.{:?}", wanted.kind).to_ascii_lowercase()
+        }
+        ClientRequest::SetGroup(wanted, _) => {
+            if wanted.create {
+                "group.create".clone_into(name);
+            }
+            let settings = wanted
+                .settings
+                .iter()
+                .map(|one| format!("{}={}", one.name, one.value));
+            *detail = settings.collect::<Vec<_>>().join(" ");
+        }
+        ClientRequest::DropParked(wanted, _) => {
+            let offsets: Vec<_> = wanted.offsets.iter().map(ToString::to_string).collect();
+            *detail = format!(
+                "{}/{}@{}",
+                wanted.at.topic,
+                wanted.at.partition,
+                offsets.join(",")
+            );
+        }
+        ClientRequest::ClusterChange(wanted, _) => {
+            *name = format!("cluster.{:?}", wanted.kind).to_ascii_lowercase();
+            (*on, *detail) = cluster_change(wanted);
+        }
+        ClientRequest::JoinAsBroker(wanted, _) => *detail = wanted.peer_address.to_string(),
+        ClientRequest::ChangeAccessRules(wanted, _) => *detail = rules(wanted),
+        ClientRequest::TryAccessRules(wanted, _) => *detail = rules(&wanted.change),
+        ClientRequest::EndAccessTrial(wanted, _) if wanted.keep => "access.keep".clone_into(name),
+        ClientRequest::CreateJoinToken(wanted, _) => *on = wanted.principal.to_string(),
+        ClientRequest::WithdrawJoinToken(wanted, _) => *on = format!("join/{:016x}", wanted.id),
+        ClientRequest::ChangeRevocation(wanted, _) => {
+            match (wanted.undo, wanted.ban) {
+                (true, _) => "certificate.accept".clone_into(name),
+                (false, true) => "certificate.ban".clone_into(name),
+                (false, false) => {}
+            }
+            (*on, *detail) = (wanted.principal.to_string(), wanted.serial.to_string());
+        }
+        _ => {}
+    }
+    action
+}
+
+/// What a change is made on, and its details.
+fn cluster_change(wanted: &ClusterChange) -> (String, String) {
+    let broker = format!("broker/{}", wanted.broker);
+    let to = match wanted.kind {
+        ClusterChangeKind::FINALIZE => return (String::new(), String::new()),
+        ClusterChangeKind::TRANSFER => broker,
+        ClusterChangeKind::MOVE => {
+            let brokers: Vec<_> = wanted.replicas.iter().map(ToString::to_string).collect();
+            format!("brokers {}", brokers.join(","))
+        }
+        _ => return (broker, wanted.address.to_string()),
+    };
+    (
+        wanted.topic.to_string(),
+        format!("partition {} to {to}", wanted.partition),
+    )
+}
+
+fn rules(wanted: &ChangeAccessRules) -> String {
+    let removed = wanted.remove.iter().map(|id| format!("-{id}"));
+    let added = wanted.add.iter().map(|rule| {
+        let effect = if rule.denies { "deny" } else { "allow" };
+        format!("+{effect} {} {} {}", rule.principals, rule.actions, rule.on)
+    });
+    removed.chain(added).collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::AccessRuleText;
+    use quorate_protocol::Bounded;
+    use quorate_protocol::DeleteTopic;
+    use quorate_protocol::ListTopics;
+    use quorate_protocol::Permission;
+    use quorate_protocol::Text;
+    use quorate_protocol::rpc;
+
+    use super::*;
+
+    #[test]
+    fn change_is_audited_unless_it_is_a_dry_run() {
+        let delete = |dry_run| {
+            let name = Text::clipped("orders");
+            ClientRequest::DeleteTopic(DeleteTopic { name, dry_run }, rpc::DELETE_TOPIC)
+        };
+        assert!(is_change(&delete(false)) && !is_change(&delete(true)));
+        let list = ClientRequest::ListTopics(ListTopics { internal: false }, rpc::LIST_TOPICS);
+        assert!(!is_change(&list));
+    }
+
+    #[test]
+    fn access_change_names_its_rules() {
+        let rule = AccessRuleText {
+            id: 0,
+            denies: true,
+            principals: Text::clipped("client/*"),
+            actions: Text::clipped("publish"),
+            on: Text::clipped("orders"),
+            note: Text::clipped(""),
+        };
+        let wanted = ChangeAccessRules {
+            version: 0,
+            remove: Bounded::clipped([1]),
+            add: Bounded::clipped([rule]),
+            dry_run: false,
+        };
+        let request = ClientRequest::ChangeAccessRules(wanted, rpc::CHANGE_ACCESS_RULES);
+        let action = action(&request, Access::to(Permission::ManageCluster));
+        assert_eq!(action.name, "access.change");
+        assert_eq!(action.detail, "-1; +deny client/* publish orders");
+    }
+}

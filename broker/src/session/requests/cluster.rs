@@ -1,0 +1,49 @@
+//! Executes requests about the cluster: its status, its history, its brokers, and producer ids.
+
+use quorate_protocol::ClusterChange;
+use quorate_protocol::ClusterChanged;
+use quorate_protocol::ClusterStatus;
+use quorate_protocol::ClusterStatusRequest;
+use quorate_protocol::HistoryList;
+use quorate_protocol::InitProducer;
+use quorate_protocol::ListHistory;
+use quorate_protocol::ProducerGranted;
+
+use crate::session::connection::Session;
+use crate::session::requests::running::Running;
+use crate::session::requests::topics::refresh;
+use crate::session::stream::Refusal;
+
+pub(super) async fn status(session: &Session, wanted: &ClusterStatusRequest) -> ClusterStatus {
+    if wanted.partitions {
+        let topology = session.service().topology();
+        refresh(session, topology.topics()).await;
+    }
+    session.service().metadata().cluster_status(wanted)
+}
+
+pub(super) fn history(session: &Session, wanted: &ListHistory) -> HistoryList {
+    let metadata = session.service().metadata();
+    metadata.history(wanted.about.as_str())
+}
+
+pub(super) async fn change(
+    running: &Running<'_>,
+    wanted: &ClusterChange,
+) -> Result<ClusterChanged, Refusal> {
+    let (session, request) = (running.session, running.number);
+    let changed = running.metadata.change_cluster(wanted).await?;
+    if changed.changed && !wanted.dry_run {
+        let (kind, detail) = (wanted.kind, changed.detail.as_str());
+        tracing::info!(session = %session.id(), request, ?kind, detail, "cluster changed");
+    }
+    Ok(changed)
+}
+
+pub(super) async fn init_producer(
+    session: &Session,
+    wanted: &InitProducer,
+) -> Result<ProducerGranted, Refusal> {
+    let metadata = session.service().metadata();
+    Ok(metadata.init_producer(session.principal(), wanted).await?)
+}

@@ -1,0 +1,285 @@
+//! Executes requests about consumer groups.
+//!
+//! The table of operations checks the topic and the name that a request has. Which topics a group consumes is known to the leaders of
+//! their partitions only, so that is checked here.
+
+use std::sync::Arc;
+
+use quorate_protocol::Access;
+use quorate_protocol::AnswerLeases;
+use quorate_protocol::AsideList;
+use quorate_protocol::ChangeGroup;
+use quorate_protocol::DescribeGroup;
+use quorate_protocol::DropParked;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupChangeKind;
+use quorate_protocol::GroupChanged;
+use quorate_protocol::GroupDescription;
+use quorate_protocol::GroupList;
+use quorate_protocol::GroupMembers;
+use quorate_protocol::GroupSet;
+use quorate_protocol::GroupSettings;
+use quorate_protocol::GroupSurvey;
+use quorate_protocol::GroupWork;
+use quorate_protocol::LeasesAnswered;
+use quorate_protocol::ListAside;
+use quorate_protocol::ListGroupMembers;
+use quorate_protocol::ListGroups;
+use quorate_protocol::ListParked;
+use quorate_protocol::LoansSettled;
+use quorate_protocol::ParkedList;
+use quorate_protocol::Permission;
+use quorate_protocol::SetGroup;
+use quorate_protocol::SettleLoans;
+use quorate_protocol::SurveyGroup;
+use quorate_protocol::Text;
+
+use crate::consumer_groups::ConsumerGroups;
+use crate::consumer_groups::Viewer;
+use crate::metadata::ConsumerGroup;
+use crate::session::connection::Session;
+use crate::session::requests::running::Running;
+use crate::session::requests::running::invalid;
+use crate::session::stream::Refusal;
+
+fn groups(session: &Session) -> &ConsumerGroups {
+    session.service().consumer_groups()
+}
+
+fn refuse(session: &Session, permission: Permission, what: &str) -> Refusal {
+    session.service().authorizer().count_refusal(permission);
+    let detail = format!("{} may not {what}", session.identity().short_name());
+    Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail)
+}
+
+fn viewer(session: &Session) -> Viewer<'_> {
+    Viewer::new(session.identity(), session.service().authorizer().rules())
+}
+
+/// The client as a viewer of this group, if the group is one of its own.
+async fn viewer_of<'a>(session: &'a Session, name: &Text<128>) -> Result<Viewer<'a>, Refusal> {
+    let (viewer, group) = (viewer(session), groups(session).group(name.as_str())?);
+    if viewer.sees_all
+        || viewer.shares_author(&group)
+        || groups(session)
+            .consumes_any(&group, |topic| viewer.sees_topic(topic))
+            .await?
+    {
+        return Ok(viewer);
+    }
+    let what = format!("see the consumer group {name}: it consumes none of its topics");
+    Err(refuse(session, Permission::DescribeGroup, &what))
+}
+
+/// Refuses a change of a whole group, unless the client may consume all topics that the group does.
+async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Refusal> {
+    let (topology, manage) = (session.service().topology(), Permission::ManageGroup);
+    session.check(Access::to(manage).in_group(&group.name))?;
+    let is_own = |topic: &str| session.may(&topology, manage, topic);
+    if is_own("*") {
+        return Ok(());
+    }
+    let reason = if groups(session)
+        .consumes_any(group, |topic| !is_own(topic))
+        .await?
+    {
+        "it consumes a topic that this client may not consume"
+    } else if viewer(session).shares_author(group)
+        || groups(session).consumes_any(group, is_own).await?
+    {
+        return Ok(());
+    } else {
+        "it was made for other topics"
+    };
+    let what = format!("change the consumer group {}: {reason}", group.name);
+    Err(refuse(session, manage, &what))
+}
+
+/// Moving a position of a group with `release` deletes records.
+fn check_skipping(session: &Session, group: &ConsumerGroup, topic: &str) -> Result<(), Refusal> {
+    let topology = session.service().topology();
+    let names = topology.topics().map(|topic| topic.name.as_str());
+    let mut concerned = names.filter(|name| {
+        (topic.is_empty() || *name == topic) && groups(session).releases(group, name)
+    });
+    let checked =
+        concerned.try_for_each(|name| session.check(Access::to(Permission::Delete).on(name)));
+    checked.map_err(|refusal| refusal.needed_by("release"))
+}
+
+/// Refuses `release` and `dead_letter` unless the client may do what they do, in all topics that the group consumes.
+async fn check_settings(
+    session: &Session,
+    group: Option<&Arc<ConsumerGroup>>,
+    wanted: &SetGroup,
+) -> Result<(), Refusal> {
+    if !GroupSettings::affect_topics(&wanted.settings) {
+        return Ok(());
+    }
+    let mut settings = group
+        .map(|group| group.settings.clone())
+        .unwrap_or_default();
+    settings.apply(&wanted.settings).map_err(invalid)?;
+    if !settings.dead_letter.is_empty() {
+        let publish = Access::to(Permission::Publish).on(settings.dead_letter.as_str());
+        session
+            .check(publish)
+            .map_err(|refusal| refusal.needed_by("dead_letter"))?;
+    }
+    if !settings.release {
+        return Ok(());
+    }
+    session
+        .check(Access::to(Permission::Delete))
+        .map_err(|refusal| refusal.needed_by("release"))?;
+    let topology = session.service().topology();
+    let is_kept = |topic: &str| !session.may(&topology, Permission::Delete, topic);
+    if let Some(group) = group
+        && groups(session).consumes_any(group, is_kept).await?
+    {
+        let what = format!(
+            "delete records of all topics that group {} consumes",
+            group.name
+        );
+        return Err(refuse(session, Permission::Delete, &what).needed_by("release"));
+    }
+    Ok(())
+}
+
+/// `fit`: the page may end early, so that it fits a frame.
+pub(super) async fn list(session: &Session, wanted: &ListGroups, fit: bool) -> GroupList {
+    groups(session).list(wanted, fit, &viewer(session)).await
+}
+
+pub(super) async fn describe(
+    session: &Session,
+    wanted: &DescribeGroup,
+) -> Result<GroupDescription, Refusal> {
+    let viewer = viewer_of(session, &wanted.name).await?;
+    Ok(groups(session).describe(wanted, &viewer).await?)
+}
+
+pub(super) async fn work(session: &Session, wanted: &DescribeGroup) -> Result<GroupWork, Refusal> {
+    let viewer = viewer_of(session, &wanted.name).await?;
+    Ok(groups(session).describe_work(wanted, &viewer).await?)
+}
+
+pub(super) async fn members(
+    session: &Session,
+    wanted: &ListGroupMembers,
+) -> Result<GroupMembers, Refusal> {
+    let viewer = viewer_of(session, &wanted.name).await?;
+    Ok(groups(session).list_members(wanted, &viewer).await?)
+}
+
+pub(super) async fn aside(session: &Session, wanted: &ListAside) -> Result<AsideList, Refusal> {
+    let viewer = viewer_of(session, &wanted.name).await?;
+    Ok(groups(session).list_aside(wanted.clone(), &viewer)?)
+}
+
+pub(super) async fn parked(session: &Session, wanted: &ListParked) -> Result<ParkedList, Refusal> {
+    let viewer = viewer_of(session, &wanted.name).await?;
+    Ok(groups(session).list_parked(wanted, &viewer)?)
+}
+
+pub(super) async fn survey(
+    session: &Session,
+    wanted: &SurveyGroup,
+) -> Result<GroupSurvey, Refusal> {
+    // A change of the client's topics alone would pass for one of the whole group.
+    if wanted.for_change && wanted.topic.is_empty() {
+        check_owner(session, &*groups(session).group(wanted.name.as_str())?).await?;
+    }
+    Ok(groups(session).survey(wanted, &viewer(session))?)
+}
+
+pub(super) async fn drop_parked(
+    running: &Running<'_>,
+    wanted: &DropParked,
+) -> Result<GroupChanged, Refusal> {
+    let (session, request) = (running.session, running.number);
+    let (group, topic) = (wanted.name.as_str(), wanted.at.topic.as_str());
+    if topic.is_empty() {
+        return Err(invalid("the records to drop have no topic"));
+    }
+    check_skipping(session, &*groups(session).group(group)?, topic)?;
+    let dropped = groups(session).drop_parked(wanted).await?;
+    if !wanted.dry_run {
+        let records = wanted.offsets.len();
+        tracing::info!(session = %session.id(), request, group, topic, records, "parked records dropped");
+    }
+    Ok(dropped)
+}
+
+pub(super) async fn set(running: &Running<'_>, wanted: &SetGroup) -> Result<GroupSet, Refusal> {
+    let (session, request) = (running.session, running.number);
+    let known = session
+        .service()
+        .topology()
+        .consumer_group(wanted.name.as_str())
+        .cloned();
+    if let Some(group) = &known {
+        check_owner(session, group).await?;
+    }
+    check_settings(session, known.as_ref(), wanted).await?;
+    let set = running
+        .metadata
+        .set_consumer_group(wanted, session.identity())
+        .await?;
+    if set.changed {
+        let group = wanted.name.as_str();
+        tracing::info!(session = %session.id(), request, group, "settings of the consumer group stored");
+    }
+    Ok(set)
+}
+
+pub(super) async fn change(
+    running: &Running<'_>,
+    wanted: &ChangeGroup,
+) -> Result<GroupChanged, Refusal> {
+    let (session, request) = (running.session, running.number);
+    let group = groups(session).group(wanted.name.as_str())?;
+    // A deletion concerns all topics, whichever the request names.
+    if wanted.topic.is_empty() || wanted.kind == GroupChangeKind::DELETE {
+        check_owner(session, &group).await?;
+    }
+    if wanted.kind == GroupChangeKind::RESET {
+        check_skipping(session, &group, wanted.topic.as_str())?;
+    }
+    let changed = groups(session).change(wanted, &running.metadata).await?;
+    if !wanted.dry_run {
+        let (group, kind) = (wanted.name.as_str(), wanted.kind);
+        tracing::info!(session = %session.id(), request, group, ?kind, "consumer group changed");
+    }
+    Ok(changed)
+}
+
+/// The name of the topic that receipts are of.
+fn topic_of_receipts(session: &Session, wanted: &SettleLoans) -> Result<String, Refusal> {
+    let topology = session.service().topology();
+    let topic = topology.topic(wanted.topic).ok_or_else(|| {
+        let detail = "the topic of these receipts was deleted";
+        Refusal::new(ErrorCode::UNKNOWN_TOPIC, detail)
+    })?;
+    // The topic may have been unknown when the request was authorized.
+    session.check(Access::to(Permission::Subscribe).on(topic.name.as_str()))?;
+    Ok(topic.name.as_str().to_owned())
+}
+
+pub(super) async fn settle_loans(
+    session: &Session,
+    wanted: &SettleLoans,
+) -> Result<LoansSettled, Refusal> {
+    topic_of_receipts(session, wanted)?;
+    Ok(groups(session).settle_loans(wanted.clone()).await?)
+}
+
+pub(super) async fn answer_leases(
+    session: &Session,
+    wanted: &AnswerLeases,
+) -> Result<LeasesAnswered, Refusal> {
+    let topic = topic_of_receipts(session, &wanted.answers)?;
+    Ok(groups(session)
+        .answer_leases(wanted.clone(), (session.identity(), &topic))
+        .await?)
+}

@@ -1,0 +1,189 @@
+//! Answers requests of clients: authorizes each by its row in the table of operations, calls its handler, and audits the outcome.
+
+mod access;
+mod audited;
+mod cluster;
+mod groups;
+mod join;
+mod running;
+mod topics;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_protocol::Access;
+use quorate_protocol::Blob;
+use quorate_protocol::Body;
+use quorate_protocol::ClientRequest;
+use quorate_protocol::DecodeError;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::ForCaller;
+use quorate_protocol::Op;
+use quorate_protocol::OpEffect;
+use quorate_protocol::Reply;
+use quorate_protocol::Request;
+use quorate_protocol::Text;
+
+use crate::metadata::HistoryEntry;
+use crate::session::connection::Session;
+use crate::session::deadline::limited;
+use crate::session::newest;
+use crate::session::requests::running::Running;
+use crate::session::requests::running::invalid;
+use crate::session::stream::Refusal;
+
+type ReplyBody = Result<Blob<1_000_000>, Refusal>;
+
+/// Executes a request and returns the reply, also for an error or a timeout.
+pub(super) async fn answer(session: &Arc<Session>, request: &Request) -> Reply {
+    let outcome = match decode(session, request) {
+        Ok((session, wanted)) => run(&session, request, wanted).await,
+        Err(refusal) => Err(refusal),
+    };
+    reply(request.correlation, outcome)
+}
+
+/// The reply frame for an outcome.
+pub(super) fn reply(correlation: u64, outcome: ReplyBody) -> Reply {
+    let (refusal, body) = match outcome {
+        Ok(body) => (Refusal::new(ErrorCode::OK, ""), body),
+        Err(refusal) => (refusal, Blob::empty()),
+    };
+    Reply {
+        correlation,
+        code: refusal.code,
+        detail: Text::clipped(&refusal.detail),
+        retry_after_ms: refusal.retry_after_ms,
+        body,
+    }
+}
+
+/// What is requested, and the session that it is authorized for.
+fn decode(
+    session: &Arc<Session>,
+    request: &Request,
+) -> Result<(Arc<Session>, ClientRequest), Refusal> {
+    let malformed = |error: DecodeError| Refusal::new(error.code(), error.to_string());
+    let (session, op, body) = match request.op {
+        Op::FOR_CALLER => {
+            let inner = ForCaller::from_bytes(request.body.as_bytes()).map_err(malformed)?;
+            (
+                session.acting_for(inner.caller.as_str())?,
+                inner.op,
+                inner.body,
+            )
+        }
+        op => (Arc::clone(session), op, request.body.clone()),
+    };
+    let wanted = ClientRequest::decode(op, body.as_bytes()).map_err(malformed)?;
+    let wanted = wanted.ok_or_else(|| invalid(format!("unknown request {op:?}")))?;
+    Ok((session, wanted))
+}
+
+async fn run(session: &Arc<Session>, request: &Request, wanted: ClientRequest) -> ReplyBody {
+    let service = session.service();
+    let (spec, resource, topology) = (wanted.spec(), wanted.resource(), service.topology());
+    let by_id = || Some(topology.topic(resource.topic_id?)?.name.as_str());
+    let access = Access {
+        permission: spec.permission,
+        topic: resource.topic.or_else(by_id),
+        group: resource.group,
+    };
+    let change = audited::is_change(&wanted).then(|| {
+        let mut change = audited::action(&wanted, access);
+        if matches!(wanted, ClientRequest::JoinCluster(..)) {
+            change.on = join::holder_of_token(session).unwrap_or_default();
+        }
+        change
+    });
+    let running = Running {
+        session,
+        number: request.correlation,
+        metadata: match &change {
+            Some(change) => service.metadata().noting(HistoryEntry {
+                time_us: session.now_micros(),
+                principal: session.identity().short_name(),
+                action: change.name.clone(),
+                on: change.on.clone(),
+                detail: change.detail.clone(),
+            }),
+            None => service.metadata().clone(),
+        },
+    };
+    let executing = async {
+        session.check(access)?;
+        let body = execute(&running, &wanted).await?;
+        Blob::new(body)
+            .map_err(|_| invalid("the reply does not fit one frame: request fewer topics"))
+    };
+    let outcome = tokio::time::timeout(limited(request.deadline_ms), executing).await;
+    let outcome = outcome.unwrap_or_else(|_| {
+        let code = match spec.effect {
+            OpEffect::Read => ErrorCode::TIMEOUT,
+            // A proposed command may still be committed after this reply.
+            OpEffect::Write | OpEffect::Change => ErrorCode::AMBIGUOUS_COMMIT,
+        };
+        Err(Refusal::new(
+            code,
+            "the metadata group did not answer before the deadline",
+        ))
+    });
+    let failure = outcome
+        .as_ref()
+        .err()
+        .map(|refusal| (refusal.code, refusal.detail.as_str()));
+    let is_denied = failure.is_some_and(|(code, _)| code == ErrorCode::AUTHORIZATION_FAILED);
+    if let Some(action) = change.or_else(|| is_denied.then(|| audited::action(&wanted, access))) {
+        service
+            .authorizer()
+            .record(session.requester(), action, failure);
+    }
+    outcome
+}
+
+async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes, Refusal> {
+    use ClientRequest as R;
+    let (at, session) = (running, running.session);
+    Ok(match request {
+        R::Metadata(r, rpc) => rpc.reply(&topics::metadata(session, r).await?),
+        R::CreateTopic(r, rpc) => rpc.reply(&topics::create(at, r).await?),
+        R::AlterTopic(r, rpc) => rpc.reply(&topics::alter(at, r).await?),
+        R::DeleteTopic(r, rpc) => rpc.reply(&topics::delete(at, r).await?),
+        R::DeleteRecords(r, rpc) => rpc.reply(&topics::delete_records(at, r).await?),
+        R::ListTopics(_, rpc) => rpc.reply(&topics::list(session).await),
+        R::DescribeTopic(r, rpc) => rpc.reply(&topics::describe(session, r).await?),
+        R::FindNewest(r, rpc) => rpc.reply(&newest::find(session, r).await?),
+        R::ListGroups(r, rpc) => rpc.reply(&groups::list(session, r, false).await),
+        R::ListGroupPage(r, rpc) => rpc.reply(&groups::list(session, r, true).await),
+        R::DescribeGroup(r, rpc) => rpc.reply(&groups::describe(session, r).await?),
+        R::DescribeGroupWork(r, rpc) => rpc.reply(&groups::work(session, r).await?),
+        R::ListGroupMembers(r, rpc) => rpc.reply(&groups::members(session, r).await?),
+        R::ListAside(r, rpc) => rpc.reply(&groups::aside(session, r).await?),
+        R::ListParked(r, rpc) => rpc.reply(&groups::parked(session, r).await?),
+        R::SurveyGroup(r, rpc) => rpc.reply(&groups::survey(session, r).await?),
+        R::ChangeGroup(r, rpc) => rpc.reply(&groups::change(at, r).await?),
+        R::SetGroup(r, rpc) => rpc.reply(&groups::set(at, r).await?),
+        R::DropParked(r, rpc) => rpc.reply(&groups::drop_parked(at, r).await?),
+        R::SettleLoans(r, rpc) => rpc.reply(&groups::settle_loans(session, r).await?),
+        R::AnswerLeases(r, rpc) => rpc.reply(&groups::answer_leases(session, r).await?),
+        R::InitProducer(r, rpc) => rpc.reply(&cluster::init_producer(session, r).await?),
+        R::ClusterStatus(r, rpc) => rpc.reply(&cluster::status(session, r).await),
+        R::ClusterChange(r, rpc) => rpc.reply(&cluster::change(at, r).await?),
+        R::ClusterHistory(r, rpc) => rpc.reply(&cluster::history(session, r)),
+        R::ListAccessRules(r, rpc) => rpc.reply(&access::list(session, r)),
+        R::ChangeAccessRules(r, rpc) => rpc.reply(&access::change(at, r).await?),
+        R::TryAccessRules(r, rpc) => rpc.reply(&access::try_rules(at, r).await?),
+        R::EndAccessTrial(r, rpc) => rpc.reply(&access::end_trial(at, *r).await?),
+        R::ShowAccessTrial(r, rpc) => rpc.reply(&access::show_trial(session, *r)),
+        R::ListUsedAccess(r, rpc) => rpc.reply(&access::list_used(session, r)),
+        R::TestAccess(r, rpc) => rpc.reply(&access::test(session, r)?),
+        R::ChangeRevocation(r, rpc) => rpc.reply(&access::revoke(at, r).await?),
+        R::ListRevocations(r, rpc) => rpc.reply(&access::list_revocations(session, r)),
+        R::CreateJoinToken(r, rpc) => rpc.reply(&join::create(at, r).await?),
+        R::ListJoinTokens(r, rpc) => rpc.reply(&join::list(session, *r)),
+        R::WithdrawJoinToken(r, rpc) => rpc.reply(&join::withdraw(at, *r).await?),
+        R::JoinCluster(r, rpc) => rpc.reply(&join::join(at, r).await?),
+        R::JoinAsBroker(r, rpc) => rpc.reply(&join::join_as_broker(at, r).await?),
+        R::RenewCertificate(r, rpc) => rpc.reply(&join::renew_certificate(at, *r)?),
+    })
+}

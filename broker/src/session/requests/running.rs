@@ -1,0 +1,37 @@
+//! What every handler of a request gets.
+
+use std::sync::Arc;
+
+use quorate_protocol::ErrorCode;
+
+use crate::consumer_groups::GroupError;
+use crate::metadata::Metadata;
+use crate::metadata::MetadataError;
+use crate::session::connection::Session;
+use crate::session::stream::Refusal;
+
+/// A request while it is carried out. The permission in the table of operations has been checked.
+pub(super) struct Running<'a> {
+    pub(super) session: &'a Arc<Session>,
+    /// The number of the request in the log.
+    pub(super) number: u64,
+    /// Notes the change in the cluster's history.
+    pub(super) metadata: Metadata,
+}
+
+impl From<GroupError> for Refusal {
+    fn from(error: GroupError) -> Self {
+        Self::new(error.code, error.detail)
+    }
+}
+
+impl From<MetadataError> for Refusal {
+    fn from(error: MetadataError) -> Self {
+        Self::new(error.code, error.detail)
+    }
+}
+
+/// The refusal of a request with a value that is not valid.
+pub(super) fn invalid(detail: impl ToString) -> Refusal {
+    Refusal::new(ErrorCode::INVALID_ARGUMENT, detail.to_string())
+}

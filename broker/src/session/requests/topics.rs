@@ -1,0 +1,235 @@
+//! Executes requests about topics.
+
+use std::sync::Arc;
+
+use quorate_protocol::Access;
+use quorate_protocol::AlterTopic;
+use quorate_protocol::Bounded;
+use quorate_protocol::CreateTopic;
+use quorate_protocol::DeleteRecords;
+use quorate_protocol::DeleteTopic;
+use quorate_protocol::DeletedRange;
+use quorate_protocol::DescribeTopic;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::MetadataReply;
+use quorate_protocol::MetadataRequest;
+use quorate_protocol::PartitionId;
+use quorate_protocol::Permission;
+use quorate_protocol::RecordsDeleted;
+use quorate_protocol::Start;
+use quorate_protocol::Text;
+use quorate_protocol::TopicAltered;
+use quorate_protocol::TopicCreated;
+use quorate_protocol::TopicDeleted;
+use quorate_protocol::TopicDescription;
+use quorate_protocol::TopicList;
+use quorate_protocol::TopicName;
+use quorate_protocol::TopicPatterns;
+use quorate_protocol::is_pattern;
+use quorate_protocol::similar_names;
+
+use crate::metadata;
+use crate::metadata::Topic;
+use crate::session::connection::Session;
+use crate::session::requests::running::Running;
+use crate::session::requests::running::invalid;
+use crate::session::stream::Refusal;
+
+/// How the names begin that no topic of a client has.
+const INTERNAL: &str = "__";
+/// The most topics in one reply.
+const TOPICS_PER_REPLY: usize = 1024;
+
+pub(super) async fn metadata(
+    session: &Session,
+    wanted: &MetadataRequest,
+) -> Result<MetadataReply, Refusal> {
+    let service = session.service();
+    // Every client learns the brokers, and those of several topics that it may see.
+    if let [name] = &*wanted.topics
+        && !name.as_str().starts_with(INTERNAL)
+        && !is_pattern(name.as_str())
+    {
+        session.check(Access::to(Permission::Describe).on(name.as_str()))?;
+    }
+    if wanted.create {
+        let names = wanted.topics.iter().map(Text::as_str);
+        let names = names.filter(|name| !is_pattern(name));
+        let topology = service.topology();
+        let allowed = names.filter(|name| session.may(&topology, Permission::Create, name));
+        let allowed: Vec<&str> = allowed.collect();
+        let principal = session.identity().short_name();
+        service.metadata().auto_create(&principal, allowed).await?;
+    }
+    let topology = service.topology();
+    let mut topics: Vec<&Arc<Topic>> = if wanted.topics.is_empty() {
+        topology.topics().collect()
+    } else {
+        // The reply leaves out names without a topic.
+        let names = wanted.topics.iter().map(Text::as_str);
+        let (patterns, names): (Vec<_>, Vec<_>) = names.partition(|name| is_pattern(name));
+        let names = names.into_iter();
+        let names = names.filter_map(|name| TopicName::try_from(name).ok());
+        let mut found: Vec<_> = names
+            .filter_map(|name| topology.topic_named(&name))
+            .collect();
+        if let Ok(patterns) = TopicPatterns::new(patterns.into_iter()) {
+            let matching = topology.topics();
+            found.extend(matching.filter(|topic| patterns.match_topic(topic.name.as_str())));
+        }
+        found
+    };
+    topics.retain(|topic| session.may_see(&topology, topic));
+    if topics.len() > TOPICS_PER_REPLY {
+        let detail = format!("there are more than {TOPICS_PER_REPLY} topics: request them by name");
+        return Err(Refusal::new(ErrorCode::INVALID_ARGUMENT, detail));
+    }
+    let infos = topics
+        .iter()
+        .map(|topic| metadata::describe::topic_info(topic, service.metadata().leaders()));
+    Ok(MetadataReply {
+        epoch: topology.epoch(),
+        brokers: metadata::describe::brokers(&topology),
+        topics: Bounded::clipped(infos),
+    })
+}
+
+pub(super) async fn create(
+    running: &Running<'_>,
+    wanted: &CreateTopic,
+) -> Result<TopicCreated, Refusal> {
+    let (session, request) = (running.session, running.number);
+    let created = running.metadata.create_topic(wanted).await?;
+    if created.created && !wanted.dry_run {
+        let (topic, id, partitions) = (wanted.name.as_str(), created.id, created.partitions);
+        tracing::info!(session = %session.id(), request, topic, %id, partitions, "topic created");
+    }
+    Ok(created)
+}
+
+pub(super) async fn alter(
+    running: &Running<'_>,
+    wanted: &AlterTopic,
+) -> Result<TopicAltered, Refusal> {
+    let (session, request) = (running.session, running.number);
+    let name = wanted.name.as_str();
+    let altered = running.metadata.alter_topic(wanted).await;
+    let altered = altered.map_err(|error| match error.code {
+        ErrorCode::UNKNOWN_TOPIC => unknown_topic(session, name),
+        _ => error.into(),
+    })?;
+    if altered.changed && !wanted.dry_run {
+        let changes = wanted.changes.iter();
+        let changes: Vec<_> = changes
+            .map(|(key, value)| format!("{}={}", key.as_str(), value.as_str()))
+            .collect();
+        let changes = changes.join(" ");
+        tracing::info!(session = %session.id(), request, topic = name, changes, "topic changed");
+    }
+    Ok(altered)
+}
+
+pub(super) async fn delete(
+    running: &Running<'_>,
+    wanted: &DeleteTopic,
+) -> Result<TopicDeleted, Refusal> {
+    let (session, request) = (running.session, running.number);
+    let deleted = running.metadata.delete_topic(wanted).await;
+    let deleted = deleted.map_err(|error| match error.code {
+        ErrorCode::UNKNOWN_TOPIC => unknown_topic(session, wanted.name.as_str()),
+        _ => error.into(),
+    })?;
+    if !wanted.dry_run {
+        let (topic, id) = (wanted.name.as_str(), deleted.id);
+        tracing::info!(session = %session.id(), request, topic, %id, "topic deleted");
+    }
+    Ok(deleted)
+}
+
+pub(super) async fn delete_records(
+    running: &Running<'_>,
+    wanted: &DeleteRecords,
+) -> Result<RecordsDeleted, Refusal> {
+    let (session, request, name) = (running.session, running.number, wanted.name.as_str());
+    running.metadata.require_feature_level(2).await?;
+    let topology = session.service().topology();
+    let valid = TopicName::try_from(name).map_err(invalid)?;
+    let topic = topology.topic_named(&valid);
+    let topic = topic.ok_or_else(|| unknown_topic(session, name))?;
+    let before = Start::try_from(wanted.before).map_err(invalid)?;
+    let mut ranges = Vec::new();
+    for (number, _) in (0u32..).zip(&topic.partitions) {
+        let id = PartitionId::new(number);
+        let is_wanted = wanted.partition.is_none_or(|wanted| wanted == id);
+        let held = session.service().partition(topic.id, id);
+        let Some(partition) = held.filter(|held| is_wanted && held.is_ready_leader()) else {
+            continue;
+        };
+        let deleted = partition.delete_records(before, wanted.dry_run).await;
+        let (from, to) = deleted.map_err(|error| {
+            let detail = format!("{}: {}", partition.spec().label(), error.detail);
+            Refusal::new(error.code, detail)
+        })?;
+        if from < to && !wanted.dry_run {
+            let partition = partition.spec().label();
+            tracing::info!(session = %session.id(), request, partition, %from, %to, "records deleted");
+        }
+        ranges.push(DeletedRange {
+            partition: id,
+            from,
+            to,
+        });
+    }
+    let ranges = Bounded::clipped(ranges);
+    Ok(RecordsDeleted { ranges })
+}
+
+pub(super) async fn list(session: &Session) -> TopicList {
+    let service = session.service();
+    let (topology, leaders) = (service.topology(), service.metadata().leaders());
+    let topics = topology.topics();
+    let seen: Vec<_> = topics
+        .filter(|topic| session.may_see(&topology, topic))
+        .collect();
+    refresh(session, seen.iter().copied()).await;
+    metadata::describe::topic_list(seen.into_iter(), leaders)
+}
+
+pub(super) async fn describe(
+    session: &Session,
+    wanted: &DescribeTopic,
+) -> Result<TopicDescription, Refusal> {
+    let service = session.service();
+    let name = TopicName::try_from(wanted.name.as_str()).map_err(invalid)?;
+    let topology = service.topology();
+    let Some(topic) = topology.topic_named(&name) else {
+        return Err(unknown_topic(session, name.as_str()));
+    };
+    let leaders = service.metadata().leaders();
+    refresh(session, [topic]).await;
+    Ok(metadata::describe::topic_description(topic, leaders))
+}
+
+/// Learns the newest offsets of these topics from the leaders.
+pub(super) async fn refresh<'a>(
+    session: &Session,
+    topics: impl IntoIterator<Item = &'a Arc<Topic>>,
+) {
+    let partitions = topics.into_iter().flat_map(|topic| &topic.partitions);
+    let groups: Vec<_> = partitions.map(|partition| partition.group).collect();
+    session.service().metadata().leaders().refresh(groups).await;
+}
+
+/// The refusal for a topic that does not exist, with the most similar names.
+fn unknown_topic(session: &Session, name: &str) -> Refusal {
+    let topology = session.service().topology();
+    let known = topology.topics();
+    let known = known.filter(|topic| session.may_see(&topology, topic));
+    let known = known.map(|topic| topic.name.as_str());
+    let similar = similar_names(name, known);
+    let detail = match similar.is_empty() {
+        true => format!("there is no topic {name}"),
+        false => format!("there is no topic {name}; similar: {}", similar.join(", ")),
+    };
+    Refusal::new(ErrorCode::UNKNOWN_TOPIC, detail)
+}

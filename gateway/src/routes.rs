@@ -1,0 +1,215 @@
+//! Registers routes. Each one has a guard, which is checked before its handler runs.
+
+use axum::Router;
+use axum::extract::FromRequestParts;
+use axum::extract::RawPathParams;
+use axum::extract::Request;
+use axum::extract::State;
+use axum::handler::Handler;
+use axum::http::request::Parts;
+use axum::middleware;
+use axum::middleware::Next;
+use axum::response::Response;
+use axum::routing::MethodFilter;
+use axum::routing::MethodRouter;
+use axum::routing::on;
+use quorate_protocol::Access;
+use quorate_protocol::Permission;
+use quorate_protocol::Rpc;
+
+use crate::access::authenticate;
+use crate::app::App;
+use crate::host::Caller;
+use crate::live;
+use crate::problem::Problem;
+
+/// The callers that may use a route.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Guard {
+    /// Anybody, without credentials. The handler has no [`Caller`].
+    Public,
+    /// Every caller. The handler shows or does only what that caller may.
+    Authenticated,
+    /// Callers with a permission.
+    Needs(Need),
+}
+
+/// A permission, and the name of a refusal in the audit log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Need {
+    permission: Permission,
+    action: &'static str,
+    /// The handler authorizes the request again once it has read the body.
+    has_topic_in_body: bool,
+}
+
+impl Guard {
+    /// For a route that does what this request of the protocol does.
+    pub(crate) const fn request<Question, Answer>(rpc: Rpc<Question, Answer>) -> Self {
+        Self::request_named(rpc, rpc.spec.audit_name)
+    }
+
+    /// The same for one kind of change of a request that has several.
+    pub(crate) const fn request_named<Question, Answer>(
+        rpc: Rpc<Question, Answer>,
+        action: &'static str,
+    ) -> Self {
+        let permission = rpc.spec.permission;
+        Self::Needs(Need {
+            permission,
+            action,
+            has_topic_in_body: false,
+        })
+    }
+
+    /// For a route that does what a stream with this permission does.
+    pub(crate) const fn stream(permission: Permission) -> Self {
+        let action = permission.name();
+        Self::Needs(Need {
+            permission,
+            action,
+            has_topic_in_body: false,
+        })
+    }
+
+    /// The same for a change of a consumer group whose body may name one topic, which needs fewer rights than the whole group.
+    pub(crate) const fn with_topic_in_body(mut self) -> Self {
+        if let Self::Needs(need) = &mut self {
+            need.has_topic_in_body = true;
+        }
+        self
+    }
+}
+
+/// What the `{name}` in a path names, and so what the permission is needed on.
+#[derive(Clone, Copy, Debug)]
+enum Named {
+    Topic,
+    Group,
+}
+
+impl Named {
+    fn in_path(path: &str) -> Option<Self> {
+        let (collection, _) = path.split_once("/{name}")?;
+        Some(if collection.ends_with("/groups") {
+            Self::Group
+        } else {
+            Self::Topic
+        })
+    }
+}
+
+/// Routes with their guards. There is no other way into the router.
+#[derive(Debug, Default)]
+pub(crate) struct Routes(Vec<Route>);
+
+#[derive(Debug)]
+struct Route {
+    path: &'static str,
+    guard: Guard,
+    handler: MethodRouter<App>,
+    sends_events: bool,
+}
+
+macro_rules! methods {
+    ($($name:ident: $filter:ident,)+) => {$(
+        pub(crate) fn $name<T: 'static>(mut self, path: &'static str, guard: Guard, handler: impl Handler<T, App>) -> Self {
+            let handler = on(MethodFilter::$filter, handler);
+            self.0.push(Route { path, guard, handler, sends_events: false });
+            self
+        }
+    )+};
+}
+
+impl Routes {
+    methods! {
+        get: GET,
+        post: POST,
+        put: PUT,
+        patch: PATCH,
+        delete: DELETE,
+    }
+
+    /// A GET that may answer with server-sent events. Its passing failures are reported as events.
+    pub(crate) fn events<T: 'static>(
+        self,
+        path: &'static str,
+        guard: Guard,
+        handler: impl Handler<T, App>,
+    ) -> Self {
+        let mut routes = self.get(path, guard, handler);
+        if let Some(route) = routes.0.last_mut() {
+            route.sends_events = true;
+        }
+        routes
+    }
+
+    pub(crate) fn merge(mut self, other: Self) -> Self {
+        self.0.extend(other.0);
+        self
+    }
+
+    pub(crate) fn into_router(self, app: &App) -> Router<App> {
+        self.0.into_iter().fold(Router::new(), |router, route| {
+            let guard = (app.clone(), route.guard, Named::in_path(route.path));
+            let mut handler = route
+                .handler
+                .route_layer(middleware::from_fn_with_state(guard, enforce));
+            if route.sends_events {
+                handler = handler.route_layer(middleware::from_fn(live::report_failure));
+            }
+            router.route(route.path, handler)
+        })
+    }
+}
+
+async fn enforce(
+    State((app, guard, named)): State<(App, Guard, Option<Named>)>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    if matches!(guard, Guard::Public) {
+        return Ok(next.run(request).await);
+    }
+    let (mut parts, body) = request.into_parts();
+    let caller = authenticate(&parts, &app)?;
+    if let Guard::Needs(need) = guard {
+        authorize(&app, &caller, (need, named), &mut parts).await?;
+    }
+    parts.extensions.insert(caller);
+    Ok(next.run(Request::from_parts(parts, body)).await)
+}
+
+async fn authorize(
+    app: &App,
+    caller: &Caller,
+    (need, named): (Need, Option<Named>),
+    parts: &mut Parts,
+) -> Result<(), Problem> {
+    let follows = need.permission == Permission::Read && live::wants_events(&parts.headers);
+    let (permission, action) = match follows {
+        true => (Permission::Subscribe, Permission::Subscribe.name()),
+        false => (need.permission, need.action),
+    };
+    let parameters = RawPathParams::from_request_parts(parts, app).await;
+    let parameters = parameters.map_err(|error| Problem::invalid(error.body_text()))?;
+    let name = parameters.iter().find(|(key, _)| *key == "name");
+    let access = match named.zip(name) {
+        Some((Named::Topic, (_, topic))) => Access::to(permission).on(topic),
+        Some((Named::Group, (_, group))) => Access::to(permission).in_group(group),
+        None => Access::to(permission),
+    };
+    if need.has_topic_in_body && app.host().check(caller, permission, None).is_ok() {
+        return Ok(());
+    }
+    app.authorize(caller, action, access)
+}
+
+impl FromRequestParts<App> for Caller {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &App) -> Result<Self, Problem> {
+        let caller = parts.extensions.remove();
+        caller.ok_or_else(|| Problem::internal("a public route has asked for its caller"))
+    }
+}

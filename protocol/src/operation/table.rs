@@ -1,0 +1,182 @@
+//! The operations. A row has the code, the request, the reply, the effect, the permission, the name in the audit log, and what the
+//! permission is checked on.
+
+use crate::access;
+use crate::admin;
+use crate::bounded::Text;
+use crate::certificate;
+use crate::cluster;
+use crate::control;
+use crate::group_admin;
+use crate::history;
+use crate::join;
+use crate::loan_answers;
+use crate::operation::declare::operations;
+use crate::permission::Resource;
+use crate::revocation;
+use crate::stream;
+
+operations! {
+    clients {
+        /// The topics and brokers. Later changes of the requested topics are pushed.
+        METADATA = 1: Metadata(control::MetadataRequest) -> control::MetadataReply,
+            Read, Connect, "metadata", |r| only_topic(&r.topics);
+        /// Id and epoch for a producer.
+        INIT_PRODUCER = 2: InitProducer(control::InitProducer) -> control::ProducerGranted,
+            Write, InitProducer, "init_producer", |_r| Resource::NONE;
+        /// A new certificate for the client.
+        RENEW_CERTIFICATE = 3: RenewCertificate(certificate::RenewCertificate) -> certificate::CertificateRenewed,
+            Change, Connect, "certificate.renew", |_r| Resource::NONE;
+        /// Create a topic.
+        CREATE_TOPIC = 16: CreateTopic(admin::CreateTopic) -> admin::TopicCreated,
+            Change, Create, "topic.create", |r| Resource::topic(&r.name);
+        /// Delete a topic.
+        DELETE_TOPIC = 17: DeleteTopic(admin::DeleteTopic) -> admin::TopicDeleted,
+            Change, Delete, "topic.delete", |r| Resource::topic(&r.name);
+        /// List all topics.
+        LIST_TOPICS = 18: ListTopics(admin::ListTopics) -> admin::TopicList,
+            Read, Connect, "list_topics", |_r| Resource::NONE;
+        /// Describe a topic.
+        DESCRIBE_TOPIC = 19: DescribeTopic(admin::DescribeTopic) -> admin::TopicDescription,
+            Read, Describe, "describe_topic", |r| Resource::topic(&r.name);
+        /// Change a topic.
+        ALTER_TOPIC = 20: AlterTopic(admin::AlterTopic) -> admin::TopicAltered,
+            Change, Alter, "topic.alter", |r| Resource::topic(&r.name);
+        /// Delete the oldest records of the partitions that the broker leads.
+        DELETE_RECORDS = 21: DeleteRecords(admin::DeleteRecords) -> admin::RecordsDeleted,
+            Change, Delete, "topic.delete_records", |r| Resource::topic(&r.name);
+        /// The newest record of a key in a compacted topic, from the leader of its partition.
+        FIND_NEWEST = 22: FindNewest(stream::FindNewest) -> stream::NewestFound,
+            Read, Read, "read_history", |r| Resource::NONE.in_topic_with_id(r.topic);
+        /// The consumer groups, as far as the broker leads partitions that they consume.
+        LIST_GROUPS = 24: ListGroups(group_admin::ListGroups) -> group_admin::GroupList,
+            Read, DescribeGroup, "list_groups", |_r| Resource::NONE;
+        /// Members and positions of a consumer group in the partitions that the broker leads.
+        DESCRIBE_GROUP = 25: DescribeGroup(group_admin::DescribeGroup) -> group_admin::GroupDescription,
+            Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
+        /// Change a consumer group.
+        CHANGE_GROUP = 26: ChangeGroup(group_admin::ChangeGroup) -> group_admin::GroupChanged,
+            Change, ManageGroup, "group.change", |r| Resource::group(&r.name).in_topic(&r.topic);
+        /// Answer for records of a work queue that another program has, by their receipts.
+        SETTLE_LOANS = 27: SettleLoans(loan_answers::SettleLoans) -> loan_answers::LoansSettled,
+            Write, Subscribe, "settle_loans", |r| receipts(r);
+        /// Create a consumer group, or change its settings.
+        SET_GROUP = 28: SetGroup(group_admin::SetGroup) -> group_admin::GroupSet,
+            Change, ManageGroup, "group.alter", |r| Resource::group(&r.name);
+        /// The records that a consumer group has set aside in the partitions that the broker leads.
+        LIST_ASIDE = 29: ListAside(group_admin::ListAside) -> group_admin::AsideList,
+            Read, DescribeGroup, "list_aside", |r| Resource::group(&r.name).in_topic(&r.topic);
+        /// Answers for records of a work queue, and leases that outlast their member.
+        ANSWER_LEASES = 30: AnswerLeases(loan_answers::AnswerLeases) -> loan_answers::LeasesAnswered,
+            Write, Subscribe, "settle_loans", |r| receipts(&r.answers);
+        /// The topics, which of their partitions the broker leads, and whether a consumer group has positions there.
+        SURVEY_GROUP = 31: SurveyGroup(group_admin::SurveyGroup) -> group_admin::GroupSurvey,
+            Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name).in_topic(&r.topic);
+        /// Status of the cluster.
+        CLUSTER_STATUS = 32: ClusterStatus(cluster::ClusterStatusRequest) -> cluster::ClusterStatus,
+            Read, DescribeCluster, "cluster_status", |_r| Resource::NONE;
+        /// Change the cluster.
+        CLUSTER_CHANGE = 33: ClusterChange(cluster::ClusterChange) -> cluster::ClusterChanged,
+            Change, ManageCluster, "cluster.change", |_r| Resource::NONE;
+        /// The newest changes of the cluster, with their authors.
+        CLUSTER_HISTORY = 34: ClusterHistory(history::ListHistory) -> history::HistoryList,
+            Read, DescribeCluster, "cluster_history", |_r| Resource::NONE;
+        /// As `DESCRIBE_GROUP`, without members, and with the numbers of running and delayed records.
+        DESCRIBE_GROUP_WORK = 35: DescribeGroupWork(group_admin::DescribeGroup) -> group_admin::GroupWork,
+            Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
+        /// The members of a consumer group, in pages.
+        LIST_GROUP_MEMBERS = 36: ListGroupMembers(group_admin::ListGroupMembers) -> group_admin::GroupMembers,
+            Read, DescribeGroup, "describe_group", |r| Resource::group(&r.name);
+        /// As `LIST_GROUPS`, with pages that end where a frame is full. The page after the last group is empty.
+        LIST_GROUP_PAGE = 37: ListGroupPage(group_admin::ListGroups) -> group_admin::GroupList,
+            Read, DescribeGroup, "list_groups", |_r| Resource::NONE;
+        /// As `LIST_ASIDE`, in pages and with reasons.
+        LIST_PARKED = 38: ListParked(group_admin::ListParked) -> group_admin::ParkedList,
+            Read, DescribeGroup, "list_aside", |r| Resource::group(&r.name).in_topic(&r.topic);
+        /// Count parked records as done, in a partition that the broker leads.
+        DROP_PARKED = 39: DropParked(group_admin::DropParked) -> group_admin::GroupChanged,
+            Change, ManageGroup, "group.drop", |r| Resource::group(&r.name).in_topic(&r.at.topic);
+        /// The access rules.
+        LIST_ACCESS_RULES = 40: ListAccessRules(access::ListAccessRules) -> access::AccessRuleList,
+            Read, DescribeCluster, "list_access_rules", |_r| Resource::NONE;
+        /// Change the access rules.
+        CHANGE_ACCESS_RULES = 41: ChangeAccessRules(access::ChangeAccessRules) -> access::AccessRulesChanged,
+            Change, ManageCluster, "access.change", |_r| Resource::NONE;
+        /// Whether a principal may do something.
+        TEST_ACCESS = 42: TestAccess(access::TestAccess) -> access::AccessTested,
+            Read, DescribeCluster, "test_access", |_r| Resource::NONE;
+        /// A token with which a program joins the cluster.
+        CREATE_JOIN_TOKEN = 43: CreateJoinToken(join::CreateJoinToken) -> join::JoinTokenCreated,
+            Change, ManageCluster, "token.create", |_r| Resource::NONE;
+        /// The join tokens.
+        LIST_JOIN_TOKENS = 44: ListJoinTokens(join::ListJoinTokens) -> join::JoinTokenList,
+            Read, ManageCluster, "list_join_tokens", |_r| Resource::NONE;
+        /// Make a join token invalid.
+        WITHDRAW_JOIN_TOKEN = 45: WithdrawJoinToken(join::WithdrawJoinToken) -> join::JoinTokenWithdrawn,
+            Change, ManageCluster, "token.withdraw", |_r| Resource::NONE;
+        /// The first certificate of a program that has a join token.
+        JOIN_CLUSTER = 46: JoinCluster(join::JoinCluster) -> join::ClusterJoined,
+            Change, Join, "certificate.issue", |_r| Resource::NONE;
+        /// Add a broker that has a join token.
+        JOIN_AS_BROKER = 47: JoinAsBroker(join::JoinAsBroker) -> join::BrokerJoined,
+            Change, Join, "cluster.add", |_r| Resource::NONE;
+        /// Change the access rules for a time.
+        TRY_ACCESS_RULES = 48: TryAccessRules(access::TryAccessRules) -> access::AccessRulesChanged,
+            Change, ManageCluster, "access.try", |_r| Resource::NONE;
+        /// Keep the access rules that are on trial, or restore the earlier ones.
+        END_ACCESS_TRIAL = 49: EndAccessTrial(access::EndAccessTrial) -> access::AccessTrialEnded,
+            Change, ManageCluster, "access.undo", |_r| Resource::NONE;
+        /// Until when access rules are on trial.
+        SHOW_ACCESS_TRIAL = 50: ShowAccessTrial(access::ShowAccessTrial) -> access::AccessTrial,
+            Read, DescribeCluster, "show_access_trial", |_r| Resource::NONE;
+        /// What clients of the broker have done with topics.
+        LIST_USED_ACCESS = 51: ListUsedAccess(access::ListUsedAccess) -> access::UsedAccessList,
+            Read, ManageCluster, "list_used_access", |_r| Resource::NONE;
+        /// Refuse certificates of a principal, or accept them again.
+        CHANGE_REVOCATION = 52: ChangeRevocation(revocation::ChangeRevocation) -> revocation::RevocationText,
+            Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
+        /// The principals whose certificates are refused.
+        LIST_REVOCATIONS = 53: ListRevocations(revocation::ListRevocations) -> revocation::RevocationList,
+            Read, ManageCluster, "list_revocations", |_r| Resource::NONE;
+    }
+    others {
+        /// From the gateway in a broker: a request that is authorized and audited for one of its callers.
+        FOR_CALLER = 4;
+        /// Between brokers: a command for the metadata group.
+        PEER_FORWARD = 64;
+        /// Between brokers: the status of the sender.
+        PEER_STATUS = 65;
+        /// Between brokers: the sender joins the cluster.
+        PEER_JOIN = 66;
+        /// Between brokers: a comparison of clocks.
+        PEER_CLOCK = 67;
+        /// Between brokers: a request to transfer a leadership.
+        PEER_TRANSFER = 68;
+        /// Between brokers: the counters of the receiver.
+        PEER_FIGURES = 69;
+        /// Between brokers: the alarms of the sender.
+        PEER_ALARMS = 70;
+        /// Between brokers: the receiver has to restart.
+        PEER_RESTART = 71;
+        /// Between brokers: the newest offsets of partitions that the receiver leads.
+        PEER_RANGES = 72;
+        /// Between brokers: the bytes that other retention limits of a topic would remove.
+        PEER_EXPIRED = 74;
+        /// Between brokers: the receiver reads its configuration again.
+        PEER_RELOAD = 75;
+        /// Between brokers: the consumer groups that have a position in partitions that the receiver leads.
+        PEER_CONSUMERS = 76;
+    }
+}
+
+/// A request for one topic is about that topic.
+fn only_topic(topics: &[Text<128>]) -> Resource<'_> {
+    match topics {
+        [name] => Resource::topic(name),
+        _ => Resource::NONE,
+    }
+}
+
+fn receipts(answers: &loan_answers::SettleLoans) -> Resource<'_> {
+    Resource::group(&answers.group).in_topic_with_id(answers.topic)
+}
