@@ -8,6 +8,7 @@ use aws_lc_rs::digest;
 use quorate_broker::audit::AuditEvent;
 use serde::Deserialize;
 use serde::Serialize;
+use serde::de::IgnoredAny;
 
 /// One line as JSON.
 #[derive(Serialize)]
@@ -49,24 +50,39 @@ fn is_zero(number: &u64) -> bool {
 #[derive(Deserialize)]
 struct Link {
     n: u64,
+    #[serde(default)]
+    lost: u64,
     prev: String,
 }
 
-/// The last line of a log.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The number of a line; `None` if it is cut off, or no line of an audit log.
+pub(crate) fn line_number(line: &[u8]) -> Option<u64> {
+    serde_json::from_slice(line).ok().map(|link: Link| link.n)
+}
+
+/// Whether this is what a crash or a full disk leaves of a line: its beginning, perhaps followed by zeros.
+fn is_cut_off(line: &[u8]) -> bool {
+    const START: &[u8] = br#"{"time":""#;
+    let end = line.iter().rposition(|byte| *byte != 0);
+    let written = line.get(..end.map_or(0, |at| at + 1)).unwrap_or_default();
+    (written.starts_with(START) || START.starts_with(written))
+        && serde_json::from_slice::<IgnoredAny>(written).is_err_and(|error| error.is_eof())
+}
+
+/// The last whole line of a log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ChainEnd {
-    number: u64,
+    pub(super) number: u64,
     hash: String,
 }
 
 impl ChainEnd {
-    /// The end of a log with this last line; empty: there is none.
-    pub(super) fn behind(line: &str) -> Self {
-        let link: Option<Link> = serde_json::from_str(line).ok();
-        Self {
-            number: link.map_or(0, |link| link.n),
+    /// The end of a log with this last line, unless it is no whole line.
+    pub(super) fn behind(line: &[u8]) -> Option<Self> {
+        Some(Self {
+            number: line_number(line)?,
             hash: hash(line),
-        }
+        })
     }
 
     /// The next line without its line break, and the end behind it.
@@ -95,16 +111,13 @@ impl ChainEnd {
         };
         // Texts and numbers can always be encoded.
         let line = serde_json::to_string(&line).unwrap_or_default();
-        let hash = hash(&line);
+        let hash = hash(line.as_bytes());
         (line, Self { number, hash })
     }
 }
 
-fn hash(line: &str) -> String {
-    if line.is_empty() {
-        return String::new();
-    }
-    let digest = digest::digest(&digest::SHA256, line.as_bytes());
+fn hash(line: &[u8]) -> String {
+    let digest = digest::digest(&digest::SHA256, line);
     let bytes = digest.as_ref().iter();
     bytes.map(|byte| format!("{byte:02x}")).collect()
 }
@@ -122,45 +135,68 @@ impl std::fmt::Display for BrokenChain {
 /// Checks the lines of a log, the oldest first. The first one may be the continuation of an older file.
 #[derive(Debug, Default)]
 pub(crate) struct ChainCheck {
-    lines: u64,
+    /// How many whole lines were checked.
+    pub(crate) lines: u64,
+    /// Lines that were not written to their end. The chain leaves them out.
+    pub(crate) cut_off: u64,
+    /// Events that the broker could not write, as later lines say.
+    pub(crate) lost: u64,
     end: Option<ChainEnd>,
+    /// The position in the present file.
+    at: u64,
+    /// The position of the last whole line; 0: in an earlier file.
+    whole_at: u64,
 }
 
 impl ChainCheck {
-    /// How many lines were checked.
-    pub(crate) const fn lines(&self) -> u64 {
-        self.lines
+    /// Counts positions from 1 again.
+    pub(crate) const fn begin_file(&mut self) {
+        (self.at, self.whole_at) = (0, 0);
     }
 
-    /// Checks the next line.
-    pub(crate) fn add(&mut self, line: &str) -> Result<(), BrokenChain> {
-        self.lines += 1;
-        let at = self.lines;
-        let link: Link = serde_json::from_str(line).map_err(|_| {
-            BrokenChain(format!(
-                "line {at} is no line of an audit log, or is cut off"
-            ))
-        })?;
-        if let Some(end) = &self.end {
-            let missing = link.n.saturating_sub(end.number + 1);
-            if missing > 0 {
-                let what = match missing {
-                    1 => "1 line is".to_owned(),
-                    _ => format!("{missing} lines are"),
-                };
-                return Err(BrokenChain(format!("{what} missing before line {at}")));
-            }
-            if link.prev != end.hash {
-                let changed = at - 1;
+    /// Checks the next line, without its line break.
+    pub(crate) fn add(&mut self, line: &[u8]) -> Result<(), BrokenChain> {
+        self.at += 1;
+        let Ok(link) = serde_json::from_slice::<Link>(line) else {
+            if !is_cut_off(line) {
                 return Err(BrokenChain(format!(
-                    "line {changed} was changed or replaced"
+                    "line {} is no line of an audit log",
+                    self.at
                 )));
             }
+            self.cut_off += u64::from(!line.is_empty());
+            return Ok(());
+        };
+        self.lines += 1;
+        if let Some(problem) = self.end.as_ref().and_then(|end| self.gap(end, &link)) {
+            return Err(BrokenChain(problem));
         }
+        self.lost = self.lost.saturating_add(link.lost);
+        self.whole_at = self.at;
         self.end = Some(ChainEnd {
             number: link.n,
             hash: hash(line),
         });
         Ok(())
+    }
+
+    /// Why a line does not continue the chain.
+    fn gap(&self, end: &ChainEnd, link: &Link) -> Option<String> {
+        let at = self.at;
+        Some(match link.n.saturating_sub(end.number) {
+            0 if link.prev.is_empty() => format!(
+                "line {at} begins a new chain, so lines before it may be missing: check the files from here on separately"
+            ),
+            0 => {
+                format!("line {at} is repeated or out of order: name each file of one broker once")
+            }
+            1 if link.prev == end.hash => return None,
+            1 if self.whole_at == 0 => {
+                "the last line of the file before it was changed or replaced".to_owned()
+            }
+            1 => format!("line {} was changed or replaced", self.whole_at),
+            2 => format!("1 line is missing before line {at}"),
+            step => format!("{} lines are missing before line {at}", step - 1),
+        })
     }
 }

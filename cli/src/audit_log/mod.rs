@@ -1,8 +1,9 @@
 //! Writes a broker's audit log to a file, on a thread of its own: a full disk delays and ends nothing.
 //!
-//! The file may be renamed at any time; then a new one is created.
+//! The file may be renamed, emptied or deleted at any time; the chain continues in a new one.
 
 mod chain;
+mod end_file;
 
 use std::fs::File;
 use std::fs::OpenOptions;
@@ -28,6 +29,8 @@ use quorate_broker::audit::AuditLog;
 
 pub(crate) use crate::audit_log::chain::ChainCheck;
 use crate::audit_log::chain::ChainEnd;
+pub(crate) use crate::audit_log::chain::line_number;
+use crate::audit_log::end_file::EndFile;
 
 /// The most events that wait for the disk. Further ones are lost; the log then has their number.
 const WAITING_MAX: usize = 10_000;
@@ -61,9 +64,10 @@ struct WriterState {
 impl AuditFile {
     /// Opens the file, or creates it. `broker` is the name in each line.
     pub(crate) fn open(path: &Path, broker: &str) -> io::Result<Arc<Self>> {
-        let writer = FileWriter::open(path, broker)?;
+        let (writer, lost) = FileWriter::open(path, broker)?;
         let (waiting, messages) = mpsc::sync_channel(WAITING_MAX);
         let state = Arc::<WriterState>::default();
+        state.lost.store(lost, Ordering::Relaxed);
         let shared = Arc::clone(&state);
         let thread = thread::Builder::new().name("audit".to_owned());
         drop(thread.spawn(move || write_all(messages, writer, &shared))?);
@@ -124,22 +128,37 @@ struct FileWriter {
     broker: String,
     file: File,
     end: ChainEnd,
+    end_file: EndFile,
     /// The file ends inside a line.
     cut: bool,
 }
 
 impl FileWriter {
-    fn open(path: &Path, broker: &str) -> io::Result<Self> {
+    /// Also returns how many lines were written, but are not at the end of the file any more, as after a power failure.
+    fn open(path: &Path, broker: &str) -> io::Result<(Self, u64)> {
         let mut file = open(path)?;
-        let last = last_line(&mut file)?;
-        let text = last.strip_suffix('\n').unwrap_or(&last);
-        Ok(Self {
+        let tail = read_tail(&mut file)?;
+        let mut end_file = EndFile::beside(path);
+        let (end, lost) = match (last_whole_line(&tail), end_file.load()) {
+            (Some(end), noted) => {
+                let lost = noted.map_or(0, |noted| noted.number.saturating_sub(end.number));
+                (end, lost)
+            }
+            (None, Some(noted)) => (noted, 0),
+            (None, None) => (end_of_rotated(path).unwrap_or_default(), 0),
+        };
+        if lost == 0 {
+            end_file.save(&end);
+        }
+        let writer = Self {
             path: path.to_owned(),
             broker: broker.to_owned(),
             file,
-            end: ChainEnd::behind(text),
-            cut: text.len() == last.len() && !last.is_empty(),
-        })
+            end,
+            end_file,
+            cut: tail.last().is_some_and(|last| *last != b'\n'),
+        };
+        Ok((writer, lost))
     }
 
     fn write(&mut self, event: &AuditEvent, lost: u64) -> io::Result<()> {
@@ -152,10 +171,14 @@ impl FileWriter {
             true => format!("\n{line}\n"),
             false => format!("{line}\n"),
         };
-        // A part of the line may be written if this fails.
-        self.cut = true;
-        self.file.write_all(text.as_bytes())?;
-        self.cut = false;
+        let written = self.file.write_all(text.as_bytes());
+        self.cut = written.is_err();
+        // A line of which only the line break is missing belongs to the chain.
+        if self.cut && !read_tail(&mut self.file).is_ok_and(|tail| tail.ends_with(line.as_bytes()))
+        {
+            return written;
+        }
+        self.end_file.save(&end);
         self.end = end;
         Ok(())
     }
@@ -177,15 +200,32 @@ fn open(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-fn last_line(file: &mut File) -> io::Result<String> {
+fn read_tail(file: &mut File) -> io::Result<Vec<u8>> {
     let length = file.metadata()?.len();
-    let from = length.saturating_sub(LAST_LINE_BYTES_MAX);
-    file.seek(SeekFrom::Start(from))?;
-    let mut end = Vec::new();
-    file.read_to_end(&mut end)?;
-    let text = String::from_utf8_lossy(&end);
-    let last = text.split_inclusive('\n').next_back();
-    Ok(last.unwrap_or_default().to_owned())
+    file.seek(SeekFrom::Start(length.saturating_sub(LAST_LINE_BYTES_MAX)))?;
+    let mut tail = Vec::new();
+    file.take(LAST_LINE_BYTES_MAX).read_to_end(&mut tail)?;
+    Ok(tail)
+}
+
+fn last_whole_line(tail: &[u8]) -> Option<ChainEnd> {
+    tail.rsplit(|byte| *byte == b'\n')
+        .find_map(ChainEnd::behind)
+}
+
+/// The end of the file that logrotate has renamed last. Version 0.2 has written no [`EndFile`].
+fn end_of_rotated(path: &Path) -> Option<ChainEnd> {
+    let mut rotated = path.as_os_str().to_owned();
+    rotated.push(".1");
+    match File::open(&rotated).and_then(|mut file| read_tail(&mut file)) {
+        Ok(tail) => last_whole_line(&tail),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            let path = rotated.display();
+            tracing::warn!(%path, %error, "cannot read the rotated audit log; a new chain begins");
+            None
+        }
+    }
 }
 
 #[cfg(test)]
@@ -215,11 +255,12 @@ mod tests {
     fn check(paths: &[&Path]) -> Result<u64, String> {
         let mut check = ChainCheck::default();
         for path in paths {
-            for line in fs::read_to_string(path).unwrap().lines() {
+            check.begin_file();
+            for line in fs::read(path).unwrap().split(|byte| *byte == b'\n') {
                 check.add(line).map_err(|error| error.to_string())?;
             }
         }
-        Ok(check.lines())
+        Ok(check.lines)
     }
 
     #[test]
@@ -252,7 +293,7 @@ mod tests {
         assert!(
             check(&[&old, &path])
                 .unwrap_err()
-                .contains("1 line is missing before line 3")
+                .contains("1 line is missing before line 1")
         );
     }
 
@@ -273,5 +314,78 @@ mod tests {
         assert!(!log.has_failed());
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains("\"lost\":1"), "{text}");
+    }
+
+    /// One run of a broker.
+    fn run(path: &Path, topics: &[&str]) {
+        let log = AuditFile::open(path, "broker-1").unwrap();
+        for topic in topics {
+            log.write(event(topic));
+        }
+        log.finish(Duration::from_secs(10));
+        assert!(!log.has_failed());
+    }
+
+    #[test]
+    fn chain_continues_after_a_rotation_and_a_restart() {
+        type Rotation = fn(&Path);
+        let rotations: [Rotation; 3] = [
+            |path| fs::remove_file(path).unwrap(),
+            |path| fs::write(path, "").unwrap(),
+            // As version 0.2 and logrotate leave the folder.
+            |path| {
+                fs::remove_file(path.with_file_name(".audit.log.end")).unwrap();
+                fs::rename(path, path.with_file_name("audit.log.1")).unwrap();
+            },
+        ];
+        for rotate in rotations {
+            let folder = tempfile::tempdir().unwrap();
+            let [path, copy] = ["audit.log", "copy"].map(|name| folder.path().join(name));
+            run(&path, &["a", "b"]);
+            fs::copy(&path, &copy).unwrap();
+            rotate(&path);
+            run(&path, &[]);
+            run(&path, &["c"]);
+            assert_eq!(check(&[&copy, &path]), Ok(3));
+        }
+    }
+
+    #[test]
+    fn chain_continues_behind_a_line_that_is_cut_anywhere() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit.log");
+        run(&path, &["a"]);
+        let first = fs::read(&path).unwrap().len();
+        run(&path, &["bü"]);
+        let whole = fs::read(&path).unwrap();
+        let end_file = folder.path().join(".audit.log.end");
+        let end = fs::read(&end_file).unwrap();
+        for (length, zeros) in (first..whole.len() - 1).zip([0, 9].into_iter().cycle()) {
+            fs::write(&path, [&whole[..length], &vec![0; zeros]].concat()).unwrap();
+            fs::write(&end_file, &end).unwrap();
+            run(&path, &["c"]);
+            assert_eq!(check(&[&path]), Ok(2), "cut at {length}");
+            let text = fs::read(&path).unwrap();
+            assert!(String::from_utf8_lossy(&text).contains("\"lost\":1"));
+        }
+    }
+
+    #[test]
+    fn line_that_was_cut_later_is_missing() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit.log");
+        run(&path, &["a", "b", "c"]);
+        let text = fs::read_to_string(&path).unwrap();
+        let second = text.lines().nth(1).unwrap();
+        fs::write(&path, text.replace(second, &second[..40])).unwrap();
+        assert_eq!(
+            check(&[&path]).unwrap_err(),
+            "1 line is missing before line 3"
+        );
+        fs::write(&path, text.replace(second, "hello")).unwrap();
+        assert_eq!(
+            check(&[&path]).unwrap_err(),
+            "line 2 is no line of an audit log"
+        );
     }
 }
