@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 
 import pytest
@@ -69,3 +70,22 @@ def test_messages_without_an_answer_have_an_unknown_outcome() -> None:
 async def _publish_and_wait(producer: quorate.Producer) -> None:
     async with producer:
         await producer.send("abandoned")
+
+
+def test_revoked_client_learns_why_at_once() -> None:
+    async def main() -> None:
+        async with Cluster(3) as cluster:
+            client = await cluster.client()
+            producer = await client.producer("payments")
+            await producer.send("stored")
+            await (await client.producer("orders")).close()
+            subscription = await client.subscribe("orders")
+            member = await client.group("billing", ["orders"])
+            revoke = [os.environ["QUORATE_BIN"], "cert", "revoke", "admin/admin"]
+            # The command revokes its own certificate, so it may get no answer.
+            await (await asyncio.create_subprocess_exec(*revoke, env=cluster.environment)).wait()
+            for step in subscription.next, member.next, lambda: producer.send("refused"):
+                with pytest.raises(quorate.ConnectError, match="was revoked"):
+                    await asyncio.wait_for(step(), 8)
+
+    asyncio.run(main())

@@ -201,7 +201,10 @@ impl Pool {
             };
             match finished {
                 Some(Ok(Ok(dialled))) => return Ok(self.adopt(dialled)),
-                Some(Ok(Err(error))) => failures.add(error),
+                Some(Ok(Err(error))) => {
+                    self.links.lock().refusals.note_dial(&error);
+                    failures.add(error);
+                }
                 Some(Err(_)) => {}
                 None if more => {}
                 None => return Err(failures.into_error()),
@@ -273,14 +276,21 @@ struct DialFailures {
 impl DialFailures {
     fn add(&mut self, error: Error) {
         match is_refusal(&error) {
+            true if self.is_revoked() => {}
             true => self.refusal = Some(error),
             false => self.unreachable = Some(error),
         }
     }
 
-    /// The error for all attempts. It is a refusal only if every broker refused the client.
+    fn is_revoked(&self) -> bool {
+        let refusal = self.refusal.as_ref();
+        refusal.is_some_and(|refusal| refusal.code() == ErrorCode::REVOKED)
+    }
+
+    /// The error for all attempts. It is a refusal only if every broker refused the client, or one knows it as revoked.
     fn into_error(self) -> Error {
-        match (self.unreachable, self.refusal) {
+        let revoked = self.is_revoked();
+        match (self.unreachable.filter(|_| !revoked), self.refusal) {
             (Some(unreachable), Some(refusal)) => unreachable.and(&refusal),
             (Some(error), None) | (None, Some(error)) => error,
             (None, None) => Error::new(ErrorCode::CONNECT, "no server is known")

@@ -214,7 +214,10 @@ impl Pool {
     /// Whether a producer or subscription may still succeed after this error: one broker and this client do
     /// not accept each other, but another one does, or did until a moment ago.
     pub(crate) fn may_recover(&self, error: &Error) -> bool {
-        is_refusal(error) && !self.links.lock().refusals.are_final(self.clock.monotonic())
+        let refusals = &self.links.lock().refusals;
+        is_refusal(error)
+            && !refusals.is_revocation(error)
+            && !refusals.are_final(self.clock.monotonic())
     }
 
     pub(crate) fn brokers(&self) -> Vec<BrokerInfo> {

@@ -37,6 +37,8 @@ pub(super) struct Refusals {
     by_address: BTreeMap<String, BrokerRefusal>,
     /// Since when no broker accepts this client.
     everywhere_since: Option<Duration>,
+    /// A broker has refused the present identity files as revoked, and none has accepted the client since.
+    revoked: bool,
 }
 
 #[derive(Debug)]
@@ -72,6 +74,17 @@ impl Refusals {
     pub(super) fn accepted(&mut self, address: &str) {
         self.by_address.remove(address);
         self.everywhere_since = None;
+        self.revoked = false;
+    }
+
+    /// Notes why a new connection was not possible. One that merely ends may have had files that were replaced since.
+    pub(super) fn note_dial(&mut self, error: &Error) {
+        self.revoked |= error.code() == ErrorCode::REVOKED;
+    }
+
+    /// Whether the client's certificate is revoked. That holds for the whole cluster, so waiting does not help.
+    pub(super) fn is_revocation(&self, error: &Error) -> bool {
+        self.revoked && error.code() == ErrorCode::REVOKED
     }
 
     /// Notes why no known address could be used.
@@ -140,5 +153,18 @@ mod tests {
         refusals.note_everywhere(&Error::new(ErrorCode::CONNECT, "no answer"), s(220));
         refusals.note_everywhere(&refused(), s(225));
         assert!(!refusals.are_final(s(240)));
+    }
+
+    #[test]
+    fn revocation_is_final_once_the_present_files_are_refused() {
+        let mut refusals = Refusals::default();
+        let revoked = Error::new(ErrorCode::REVOKED, "revoked");
+        refusals.note("a:1", 7, &revoked, s(100));
+        assert!(!refusals.is_revocation(&revoked));
+        refusals.note_dial(&revoked);
+        refusals.note_dial(&Error::new(ErrorCode::CONNECT, "no answer"));
+        assert!(refusals.is_revocation(&revoked) && !refusals.is_revocation(&refused()));
+        refusals.accepted("a:1");
+        assert!(!refusals.is_revocation(&revoked));
     }
 }
