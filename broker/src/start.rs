@@ -467,6 +467,7 @@ impl Startup {
             origin: starting_point.origin,
             seeds: self.config.peers.clone(),
             fresh: starting_point.fresh,
+            founds_closed: node.founds_closed,
             preferred_leader: self.config.raft.preferred_leader,
             limits: metadata::Limits::from(&self.config.limits),
         };

@@ -57,6 +57,8 @@ pub(crate) struct NewBroker<'a> {
     pub(crate) name: &'a str,
     /// All brokers that the configuration names; none for the first one of a cluster.
     pub(crate) members: Vec<KnownBroker>,
+    /// Whether it founds a cluster without access rules.
+    pub(crate) founds_closed: bool,
 }
 
 #[derive(Serialize)]
@@ -75,6 +77,8 @@ struct Node<'a> {
     name: &'a str,
     cluster: &'a str,
     data_dir: PathBuf,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    initial_access: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -262,6 +266,7 @@ impl Machine {
                 name: broker.name,
                 cluster: broker.cluster,
                 data_dir: folders.data.clone(),
+                initial_access: broker.founds_closed.then_some("closed"),
             },
             listeners: Listeners {
                 client: format!("{any}:{}", self.port),

@@ -104,7 +104,7 @@ const fn key(
 }
 
 /// Every key, grouped by section.
-pub(crate) static KEYS: [Key; 58] = [
+pub(crate) static KEYS: [Key; 59] = [
     key(
         ("node", "id"),
         number(Unit::One, 1, 65_535),
@@ -128,6 +128,13 @@ pub(crate) static KEYS: [Key; 58] = [
         Form::Path,
         KeyDefault::Value("/var/lib/quorate"),
         "Folder for this broker's data. Each broker needs its own.",
+    ),
+    key(
+        ("node", "initial_access"),
+        Form::Word(&["open", "closed"]),
+        KeyDefault::Value("open"),
+        "Whether a cluster that this broker founds begins with the rule that allows every client everything, or without \
+         rules. It changes nothing in a cluster that exists.",
     ),
     key(
         ("listeners", "client"),

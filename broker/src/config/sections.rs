@@ -20,6 +20,8 @@ pub struct NodeConfig {
     pub cluster: String,
     /// The folder with the broker's data.
     pub data_dir: PathBuf,
+    /// Whether a cluster that this broker founds begins without access rules.
+    pub founds_closed: bool,
 }
 
 /// The addresses of this broker.
@@ -177,6 +179,7 @@ impl NodeConfig {
             name: settings.text("node.name").to_owned(),
             cluster: settings.text("node.cluster").to_owned(),
             data_dir: settings.text("node.data_dir").into(),
+            founds_closed: settings.text("node.initial_access") == "closed",
         }
     }
 }

@@ -51,6 +51,8 @@ pub struct Config {
     pub seeds: Vec<PeerSeed>,
     /// Whether the log of group 0 may be created: the data folder never held a complete group.
     pub fresh: bool,
+    /// Whether a cluster that this broker founds begins without access rules.
+    pub founds_closed: bool,
     /// Whether leadership returns to the first replica of a partition.
     pub preferred_leader: bool,
     /// Limits for new topics.

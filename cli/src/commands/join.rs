@@ -235,6 +235,7 @@ fn join_as_broker(
         id: joined.id.get(),
         name: &joined.name,
         members: members.collect(),
+        founds_closed: false,
     };
     let config = machine.write_config(&folders, broker)?;
     let started = folders.start_service()?;

@@ -129,3 +129,18 @@ fn three_machines_become_a_cluster() {
     let status = first.json(&["cluster", "status"]);
     assert_eq!(status["brokers"].as_array().unwrap().len(), 3, "{status}");
 }
+
+#[test]
+fn closed_cluster_keeps_the_rules_of_its_administrators() {
+    let home = Home::new();
+    let port = free_port().to_string();
+    let create = ["cluster", "create", "prod", "--closed", "--dir", "etc"];
+    let created =
+        home.json(&[&create[..], &["--advertise", "127.0.0.1", "--port", &port]].concat());
+    let broker = serve(&home, &created);
+    assert_eq!(home.json(&["acl", "list"])["rules"], serde_json::json!([]));
+    let opened = home.json(&["acl", "allow", "*", "all"]);
+    drop(broker);
+    let _broker = serve(&home, &created);
+    assert_eq!(home.json(&["acl", "list"])["rules"], opened["rules"]);
+}

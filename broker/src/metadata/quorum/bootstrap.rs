@@ -18,6 +18,7 @@ use quorate_storage::Storage;
 use quorate_storage::log_exists;
 use tokio::time::timeout;
 
+use crate::auth::AccessRules;
 use crate::config::PeerSeed;
 use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::directory::request_members;
@@ -25,6 +26,7 @@ use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::settings::Config;
 use crate::metadata::settings::Environment;
 use crate::metadata::settings::MetadataStartError;
+use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::apply::not_member;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::origin::ClusterOrigin;
@@ -214,6 +216,9 @@ async fn register(config: &Config, proposer: &Proposer) -> Result<(), MetadataEr
     let directory = proposer.directory();
     let begun = !directory.applied.topology.borrow().brokers().is_empty();
     if directory.origin.is_initial_member && !begun {
+        if config.founds_closed {
+            close_new_cluster(proposer).await?;
+        }
         let init = Command::InitCluster {
             voters: directory.origin.voters.clone(),
             seeds: directory.origin.seeds.clone(),
@@ -225,6 +230,31 @@ async fn register(config: &Config, proposer: &Proposer) -> Result<(), MetadataEr
         registration: config.registration.clone(),
     };
     proposer.propose(&register).await.map(drop)
+}
+
+/// Removes the default access rule if the cluster has no brokers yet. No broker accepts clients before it is registered, so
+/// the cluster is never open.
+async fn close_new_cluster(proposer: &Proposer) -> Result<(), MetadataError> {
+    // After a restart, this broker may not have applied the beginning of the log yet.
+    proposer.catch_up().await?;
+    let topology = &proposer.directory().applied.topology;
+    if !topology.borrow().brokers().is_empty() {
+        return Ok(());
+    }
+    // Level 1 does not store access rules.
+    proposer.propose(&Command::RaiseLevel { level: 2 }).await?;
+    let default = AccessRules::default().rules;
+    let close = Command::Access(AccessCommand {
+        version: 0,
+        remove: default.iter().map(|rule| rule.id).collect(),
+        add: Vec::new(),
+    });
+    // Another founder or an earlier attempt has removed it, and other rules may be on trial by now.
+    let removed = [ErrorCode::INVALID_ARGUMENT, ErrorCode::PRECONDITION_FAILED];
+    match proposer.propose(&close).await {
+        Err(error) if !removed.contains(&error.code) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Whether the registration may succeed later.

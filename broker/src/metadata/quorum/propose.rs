@@ -145,6 +145,43 @@ impl Proposer {
         tried.unwrap_or_else(|_| Err(retries.into_error()))
     }
 
+    /// Returns once a majority has confirmed that this broker's topology has every change from before the call. Cancel safe.
+    ///
+    /// # Errors
+    /// No majority answers before the deadline.
+    pub(crate) async fn catch_up(&self) -> Result<(), MetadataError> {
+        // Every version knows this command, and without replicas it changes nothing.
+        let nothing = Command::ReplicasRemoved {
+            broker: self.directory.own_id,
+            replicas: Vec::new(),
+        };
+        self.catch_up_with(&nothing).await
+    }
+
+    /// The same with a command that does no harm if it is committed after a failure was reported.
+    pub(crate) async fn catch_up_with(&self, command: &Command) -> Result<(), MetadataError> {
+        let unconfirmed = |reason: &str| {
+            let detail = format!(
+                "broker {} cannot confirm with a majority that its metadata is current ({reason}): try again, or use \
+                 another broker",
+                self.directory.own_id
+            );
+            MetadataError::new(ErrorCode::LEADER_UNKNOWN, detail)
+        };
+        let epoch = match self.propose(command).await {
+            Ok(Effect::Applied { epoch }) => epoch,
+            Ok(_) => return Err(unconfirmed("the command had an unexpected effect")),
+            Err(error) if error.code == ErrorCode::DISK_FULL => return Err(error),
+            Err(error) => return Err(unconfirmed(&error.detail)),
+        };
+        let mut topology = self.directory.applied.topology.subscribe();
+        let applied = topology.wait_for(|topology| topology.epoch() >= epoch);
+        match timeout(PROPOSE_TIME_MAX, applied).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(unconfirmed("it has not received the newest changes")),
+        }
+    }
+
     async fn retry_until_final(
         &self,
         command: &Command,

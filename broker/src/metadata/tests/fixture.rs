@@ -228,6 +228,7 @@ impl TestMachine {
             origin: Some(ClusterOrigin::new_cluster(BROKER, seeds)),
             seeds: Vec::new(),
             fresh,
+            founds_closed: false,
             preferred_leader: true,
             limits: Limits {
                 partitions_per_topic_max: 16,

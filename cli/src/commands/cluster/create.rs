@@ -23,6 +23,9 @@ pub(crate) struct Arguments {
     /// Folder for configuration, certificates and authorities [default: /etc/quorate]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Begin without access rules: a client may do only what an administrator allows it [default: every client may do everything]
+    #[arg(long)]
+    closed: bool,
     #[command(flatten)]
     machine: Machine,
 }
@@ -60,6 +63,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         id: 1,
         name: "broker-1",
         members: Vec::new(),
+        founds_closed: arguments.closed,
     };
     let config = machine.write_config(&folders, broker)?;
     let config = config.display().to_string();
@@ -85,5 +89,10 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
          then, for two more brokers: quorate cert token --role broker --uses 2 --ttl 1h",
         new_broker::next_step(&config, started)
     ));
+    if !arguments.closed {
+        output.note(
+            "the cluster is open: every client may do everything, until: quorate acl remove 1",
+        );
+    }
     Ok(Exit::Done)
 }

@@ -14,7 +14,7 @@ data:
   quorate.toml: |
     [node]
     cluster = "@NAME@"
-    data_dir = "/var/lib/quorate/data"
+    data_dir = "/var/lib/quorate/data"@ACCESS@
 
     [tls]
     peer_ca_file = "/etc/quorate/authority/peer-ca.pem"

@@ -38,6 +38,9 @@ pub(crate) struct Arguments {
     /// Container image, as your registry has it
     #[arg(long, value_name = "IMAGE", value_parser = image, default_value = concat!("quorate:", env!("CARGO_PKG_VERSION")))]
     image: String,
+    /// Begin without access rules: a client may do only what an administrator allows it [default: every client may do everything]
+    #[arg(long)]
+    closed: bool,
 }
 
 /// Runs a subcommand of `manifests`.
@@ -60,12 +63,17 @@ fn kubernetes(arguments: &Arguments, found_until: &str) -> String {
         )
     };
     let peers: Vec<_> = (1..=arguments.brokers).map(peer).collect();
+    let access = match arguments.closed {
+        true => "\n    initial_access = \"closed\"",
+        false => "",
+    };
     let values = [
         ("@NAME@", name.as_str()),
         ("@NAMESPACE@", namespace),
         ("@BROKERS@", &arguments.brokers.to_string()),
         ("@STORAGE@", &arguments.storage),
         ("@IMAGE@", &arguments.image),
+        ("@ACCESS@", access),
         ("@FOUND_UNTIL@", found_until),
         ("@PEERS@", &peers.join("\n\n")),
     ];
@@ -116,9 +124,11 @@ mod tests {
             brokers: 5,
             storage: "1Ti".to_owned(),
             image: "quorate:1".to_owned(),
+            closed: false,
         };
         let text = kubernetes(&arguments, "2026-12-23T00:00:00Z");
         assert!(!text.contains("@NAME") && !text.contains("@P"), "{text}");
+        assert!(!text.contains("@A") && !text.contains("initial_access"));
         assert_eq!(text.matches("[[peers]]").count(), 5);
         assert!(text.contains("addr = \"prod-5.prod.messaging.svc:4748\""));
     }
