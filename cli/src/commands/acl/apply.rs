@@ -12,6 +12,7 @@ use crate::commands::acl::rule::FileRule;
 use crate::commands::acl::rule::RuleLine;
 use crate::commands::acl::rule::RuleOutput;
 use crate::commands::acl::rule::RulesFile;
+use crate::commands::acl::scope;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -148,6 +149,7 @@ fn read(text: &str) -> Result<Vec<WantedRule>, String> {
             deny,
             to,
             on,
+            groups,
             note,
         } = rule;
         let (denies, principals) = match (allow, deny) {
@@ -155,17 +157,24 @@ fn read(text: &str) -> Result<Vec<WantedRule>, String> {
             (None, Some(principals)) => (true, principals),
             _ => return Err("a rule has either `allow` or `deny`".to_owned()),
         };
-        if to.is_empty() || on.is_empty() {
-            return Err(format!("the rule for {principals} needs `to` and `on`"));
+        if to.is_empty() || (on.is_empty() && groups.is_empty()) {
+            return Err(format!(
+                "the rule for {principals} needs `to`, and `on` or `groups`"
+            ));
         }
         let actions = Actions::parse(&to.join(","))?.to_string();
-        wanted.extend(on.into_iter().map(|on| WantedRule {
+        let rule = |actions, on| WantedRule {
             denies,
             principals: principals.clone(),
-            actions: actions.clone(),
+            actions,
             on,
             note: note.clone(),
-        }));
+        };
+        wanted.extend(on.iter().map(|on| rule(actions.clone(), on.clone())));
+        for group in &groups {
+            let actions = scope::group_actions(&actions, !on.is_empty())?;
+            wanted.push(rule(actions, scope::on_group(group)?));
+        }
     }
     Ok(wanted)
 }
@@ -191,6 +200,8 @@ mod tests {
         for (text, problem) in [
             ("", "it is empty"),
             ("# rules\n", "it is empty"),
+            (" \t\r\n\n", "it is empty"),
+            ("[[rule]]\nallow = 'client/a'\nto = ['see']", "needs"),
             ("[[rule]]\nto = ['see']\non = ['a']", "either"),
             (
                 "[[rule]]\nallow = 'a'\ndeny = 'b'\nto = ['see']\non = ['a']",

@@ -1,13 +1,15 @@
-//! `quorate acl allow|deny PRINCIPAL ACTIONS TOPIC` and `acl remove ID..`.
+//! `quorate acl allow|deny PRINCIPAL ACTIONS [TOPIC] [--group NAME]..` and `acl remove ID..`.
 
 use std::time::Duration;
 
 use quorate::AccessRule;
 use quorate::ChangeAccess;
 
+use crate::commands::acl::open_cluster::OpenCluster;
 use crate::commands::acl::rule::RuleLine;
 use crate::commands::acl::rule::RuleOutput;
 use crate::commands::acl::rule::RulesOutput;
+use crate::commands::acl::scope;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -62,9 +64,12 @@ pub(crate) struct RuleArguments {
     /// publish, consume, see, create, alter, delete, all of these, or monitor; several with commas
     #[arg(value_name = "ACTIONS")]
     actions: String,
-    /// Name of a topic, a beginning such as 'orders.*', or '*'
-    #[arg(value_name = "TOPIC", default_value = "*")]
-    topic: String,
+    /// Name of a topic, a beginning such as 'orders.*', or '*' [default: '*'; with --group: no topic]
+    #[arg(value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Name of a consumer group, or a beginning such as 'team-a.*'; consume joins, changes and deletes it, see lists and describes it
+    #[arg(long = "group", value_name = "NAME", value_parser = scope::on_group)]
+    groups: Vec<String>,
     /// Why the rule exists
     #[arg(long, value_name = "TEXT", default_value = "")]
     note: String,
@@ -90,27 +95,47 @@ pub(crate) struct RemoveArguments {
     private_key: PrivateKey,
 }
 
+impl RuleArguments {
+    /// The actions and the `on` of each rule: one for the topics, and one for each `--group`.
+    fn rules(&self) -> Result<Vec<(String, String)>, String> {
+        let all_topics = self.groups.is_empty().then(|| "*".to_owned());
+        let topic = self.topic.clone().or(all_topics);
+        let mut rules = Vec::from_iter(topic.map(|topic| (self.actions.clone(), topic)));
+        for on in &self.groups {
+            let actions = scope::group_actions(&self.actions, self.topic.is_some())?;
+            rules.push((actions, on.clone()));
+        }
+        Ok(rules)
+    }
+}
+
 pub(super) fn add(
     arguments: RuleArguments,
     denies: bool,
     invocation: &Invocation,
 ) -> Result<Exit, Failure> {
+    let rules = arguments.rules().map_err(Failure::usage)?;
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (principals, actions) = (arguments.principals, arguments.actions);
-    let (topic, note, mode) = (arguments.topic, arguments.note, arguments.mode);
-    runtime::run(async {
-        let added = settings.with_client(async |client| {
-            let change = client.admin().change_access();
-            let change = match denies {
-                true => change.deny(&principals, &actions, &topic),
-                false => change.allow(&principals, &actions, &topic),
+    let (principals, note, mode) = (arguments.principals, arguments.note, arguments.mode);
+    let output = &invocation.output;
+    runtime::run(settings.with_client(async |client| {
+        let admin = client.admin();
+        let mut change = admin.change_access();
+        for (actions, on) in &rules {
+            change = match denies {
+                true => change.deny(&principals, actions, on),
+                false => change.allow(&principals, actions, on),
             };
-            Ok(mode.apply_to(change.note(&note)).await?)
-        });
-        print(&added.await?, &invocation.output)?;
-        mode.note_to(&invocation.output);
+            change = change.note(&note);
+        }
+        print(&mode.apply_to(change).await?, output)?;
+        output.flush()?;
+        mode.note_to(output);
+        if !denies {
+            OpenCluster::warn(&admin, output).await;
+        }
         Ok(Exit::Done)
-    })
+    }))
 }
 
 pub(super) fn remove(arguments: RemoveArguments, invocation: &Invocation) -> Result<Exit, Failure> {

@@ -3,11 +3,14 @@
 mod apply;
 mod change;
 mod list;
+mod open_cluster;
 mod rule;
+mod scope;
 mod suggest;
 mod test;
 mod trial;
 
+pub(crate) use crate::commands::acl::open_cluster::OpenCluster;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -16,7 +19,7 @@ use crate::logging;
 /// The subcommands of `acl`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Allow clients to do something with topics
+    /// Allow clients to do something with topics, or reserve names of consumer groups for them
     Allow(change::RuleArguments),
     /// Deny it, whatever other rules allow
     Deny(change::RuleArguments),
@@ -24,7 +27,7 @@ pub(crate) enum Command {
     Remove(change::RemoveArguments),
     /// List the rules
     List(list::Arguments),
-    /// Show whether a client may do something with a topic, and why not
+    /// Show whether a client may do something with a topic or consumer group, and why not
     Test(test::Arguments),
     /// Print rules that allow what clients have done since their brokers started
     Suggest(suggest::Arguments),

@@ -6,6 +6,8 @@ use quorate::AccessRule;
 use serde::Deserialize;
 use serde::Serialize;
 
+use crate::commands::acl::scope::group_in;
+
 /// The JSON form of a rule.
 #[derive(Serialize)]
 pub(super) struct RuleOutput<'a> {
@@ -42,9 +44,12 @@ pub(super) struct RuleLine<'a>(pub(super) &'a AccessRule);
 impl fmt::Display for RuleLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rule = self.0;
-        let (effect, principals, actions, on) =
-            (effect(rule), &rule.principals, &rule.actions, &rule.on);
-        write!(f, "rule {}: {effect} {principals} {actions} {on}", rule.id)?;
+        let (effect, principals, actions) = (effect(rule), &rule.principals, &rule.actions);
+        write!(f, "rule {}: {effect} {principals} {actions} ", rule.id)?;
+        match group_in(&rule.on) {
+            Some(group) => write!(f, "--group {}", group.escape_debug())?,
+            None => f.write_str(&rule.on)?,
+        }
         match rule.note.as_str() {
             "" => Ok(()),
             note => write!(f, "   # {}", note.escape_debug()),
@@ -72,7 +77,10 @@ pub(super) struct FileRule {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) deny: Option<String>,
     pub(super) to: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) on: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) groups: Vec<String>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) note: String,
 }
@@ -80,12 +88,28 @@ pub(super) struct FileRule {
 impl From<&AccessRule> for FileRule {
     fn from(rule: &AccessRule) -> Self {
         let principals = |denies| (rule.denies == denies).then(|| rule.principals.clone());
+        let (on, groups) = topics_and_groups([rule.on.as_str()]);
         Self {
             allow: principals(false),
             deny: principals(true),
             to: rule.actions.split(',').map(str::to_owned).collect(),
-            on: vec![rule.on.clone()],
+            on,
+            groups,
             note: rule.note.clone(),
         }
     }
+}
+
+/// Divides the `on` of rules into the `on` and the `groups` of a file.
+pub(super) fn topics_and_groups<'a>(
+    all: impl IntoIterator<Item = &'a str>,
+) -> (Vec<String>, Vec<String>) {
+    let (mut topics, mut groups) = (Vec::new(), Vec::new());
+    for on in all {
+        match group_in(on) {
+            Some(group) => groups.push(group.to_owned()),
+            None => topics.push(on.to_owned()),
+        }
+    }
+    (topics, groups)
 }

@@ -7,6 +7,7 @@ use quorate::UsedAccess;
 
 use crate::commands::acl::rule::FileRule;
 use crate::commands::acl::rule::RulesFile;
+use crate::commands::acl::rule::topics_and_groups;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -52,21 +53,25 @@ fn rules(used: &[UsedAccess]) -> Vec<FileRule> {
         let actions = by_topic.entry((&one.principal, &one.on)).or_default();
         actions.insert(&one.action);
     }
-    let mut by_actions = BTreeMap::<(&str, BTreeSet<&str>), Vec<String>>::new();
+    let mut by_actions = BTreeMap::<(&str, BTreeSet<&str>), Vec<&str>>::new();
     for ((principal, on), mut actions) in by_topic {
         // Both include it.
         if actions.contains("publish") || actions.contains("consume") {
             actions.remove("see");
         }
         let topics = by_actions.entry((principal, actions)).or_default();
-        topics.push(on.to_owned());
+        topics.push(on);
     }
-    let rule = |((principal, actions), on): ((&str, BTreeSet<&str>), Vec<String>)| FileRule {
-        allow: Some(principal.to_owned()),
-        deny: None,
-        to: actions.into_iter().map(str::to_owned).collect(),
-        on,
-        note: String::new(),
+    let rule = |((principal, actions), all): ((&str, BTreeSet<&str>), Vec<&str>)| {
+        let (on, groups) = topics_and_groups(all);
+        FileRule {
+            allow: Some(principal.to_owned()),
+            deny: None,
+            to: actions.into_iter().map(str::to_owned).collect(),
+            on,
+            groups,
+            note: String::new(),
+        }
     };
     by_actions.into_iter().map(rule).collect()
 }

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use crate::commands::acl::scope;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -21,6 +22,9 @@ pub(crate) struct Arguments {
     /// Name of a topic, or a pattern
     #[arg(value_name = "TOPIC", default_value = "*")]
     topic: String,
+    /// Name of a consumer group, instead of a topic
+    #[arg(long, value_name = "NAME", value_parser = scope::on_group, conflicts_with = "topic")]
+    group: Option<String>,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -36,14 +40,12 @@ struct TestOutput<'a> {
 /// Exits with 1 if it is not allowed, so that scripts can use it.
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (principal, action, topic) = (arguments.principal, arguments.action, arguments.topic);
+    let (principal, action) = (arguments.principal, arguments.action);
+    let on = arguments.group.unwrap_or(arguments.topic);
     let output = &invocation.output;
     runtime::run(async {
         let tested = settings.with_client(async |client| {
-            Ok(client
-                .admin()
-                .test_access(&principal, &action, &topic)
-                .await?)
+            Ok(client.admin().test_access(&principal, &action, &on).await?)
         });
         let tested = tested.await?;
         let (allowed, reason) = (tested.allowed, tested.reason.as_str());
@@ -53,8 +55,9 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
             output.line("allowed")?;
         } else {
             output.line(format_args!("refused: {reason}"))?;
+            let (flag, name) = scope::group_in(&on).map_or(("", &*on), |name| ("--group ", name));
             output.note(format_args!(
-                "quorate acl allow '{principal}' {action} '{topic}'"
+                "quorate acl allow '{principal}' {action} {flag}'{name}'"
             ));
         }
         output.flush()?;

@@ -6,6 +6,7 @@ use quorate::Client;
 use quorate_json::ClusterView;
 use quorate_protocol::FEATURE_LEVELS;
 
+use crate::commands::acl::OpenCluster;
 use crate::commands::cluster::status_report::StatusReport;
 use crate::failure::Exit;
 use crate::failure::Failure;
@@ -63,6 +64,7 @@ async fn fetch(client: &Client) -> Result<StatusReport, Failure> {
     Ok(StatusReport {
         cluster: ClusterView::new(&status, &partitions),
         upgraded,
+        open: OpenCluster::find(&admin).await?,
     })
 }
 

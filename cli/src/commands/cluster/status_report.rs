@@ -6,6 +6,7 @@ use quorate_json::MetadataView;
 use quorate_json::PartitionCountsView;
 use quorate_protocol::quantity::rounded_size;
 
+use crate::commands::acl::OpenCluster;
 use crate::encoding;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -16,6 +17,7 @@ pub(super) struct StatusReport {
     pub(super) cluster: ClusterView,
     /// All brokers run a new version, but the cluster still has the feature level of the earlier one.
     pub(super) upgraded: bool,
+    pub(super) open: Option<OpenCluster>,
 }
 
 impl StatusReport {
@@ -39,6 +41,9 @@ impl StatusReport {
         self.show_partitions(output)?;
         for alarm in &self.cluster.alarms {
             output.line(format_args!("alarm {}: {}", alarm.code, alarm.text))?;
+        }
+        if let Some(OpenCluster { message, help }) = &self.open {
+            output.line(format_args!("{message}\n  help: {help}"))?;
         }
         if self.upgraded {
             output.line(

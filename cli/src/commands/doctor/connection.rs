@@ -10,6 +10,7 @@ use quorate::ClusterHealth;
 use quorate::ClusterStatus;
 use quorate_certs::Identity;
 
+use crate::commands::acl::OpenCluster;
 use crate::commands::doctor::check::Check;
 use crate::encoding;
 use crate::failure::Failure;
@@ -50,6 +51,7 @@ pub(super) async fn examine(
     checks.push(same_cluster(any.map(|answer| &answer.cluster), identity));
     if any.is_some() {
         checks.extend(health(settings).await);
+        checks.extend(access(settings).await);
     }
     checks
 }
@@ -108,6 +110,15 @@ async fn others(
         });
     }
     checks
+}
+
+/// Warns of a cluster in which every client may do everything.
+async fn access(settings: &Settings) -> Option<Check> {
+    let open = settings.with_client(async |client| OpenCluster::find(&client.admin()).await);
+    match open.await {
+        Ok(open) => open.map(|open| Check::warn("access", open.message).with_help(open.help)),
+        Err(failure) => Some(Check::warn("access", failure.message())),
+    }
 }
 
 /// Checks the health that the cluster reports.

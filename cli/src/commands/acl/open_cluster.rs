@@ -1,0 +1,63 @@
+//! Tells an administrator that access rules restrict nothing while one of them allows every client everything.
+
+use quorate::AccessRule;
+use quorate::Admin;
+use quorate::ErrorCode;
+
+use crate::failure::Failure;
+use crate::output::Output;
+
+/// The rules that leave a cluster open.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct OpenCluster {
+    /// What is the case.
+    pub(crate) message: String,
+    /// How to close the cluster.
+    pub(crate) help: String,
+}
+
+impl OpenCluster {
+    /// `None`: the cluster is closed, this client may not read the rules, or the broker has version 0.1, which has none.
+    pub(crate) async fn find(admin: &Admin) -> Result<Option<Self>, Failure> {
+        let unreadable = [ErrorCode::AUTHORIZATION_FAILED, ErrorCode::INVALID_ARGUMENT];
+        match admin.access_rules().await {
+            Ok(rules) => Ok(Self::of(&rules.rules)),
+            Err(error) if unreadable.contains(&error.code()) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Warns after a command that has succeeded, and so cannot fail any more.
+    pub(crate) async fn warn(admin: &Admin, output: &Output) {
+        match Self::find(admin).await {
+            Ok(Some(open)) if !output.is_quiet() => output.remark(&open.message, &open.help),
+            Ok(_) => {}
+            Err(failure) => output.warning(&failure),
+        }
+    }
+
+    fn of(rules: &[AccessRule]) -> Option<Self> {
+        let opens = |rule: &&AccessRule| {
+            !rule.denies
+                && matches!(rule.principals.as_str(), "*" | "client/*")
+                && rule.on == "*"
+                && rule.actions.split(',').any(|action| action == "all")
+        };
+        let ids = rules.iter().filter(opens).map(|rule| rule.id.to_string());
+        let ids: Vec<_> = ids.collect();
+        let first = ids.first()?;
+        let except = match rules.iter().any(|rule| rule.denies) {
+            true => ", unless a rule denies it",
+            false => "",
+        };
+        Some(Self {
+            message: format!(
+                "the cluster is open: rule {first} allows every client to publish to, read and delete every topic{except}"
+            ),
+            help: format!(
+                "close it with `quorate acl remove {}`; `quorate acl suggest` prints rules for the present clients",
+                ids.join(" ")
+            ),
+        })
+    }
+}
