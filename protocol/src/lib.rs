@@ -327,6 +327,7 @@ pub use produce::Rewind;
 pub use range_set::RangeSet;
 pub use revocation::ChangeRevocation;
 pub use revocation::ListRevocations;
+pub use revocation::RevocationChanged;
 pub use revocation::RevocationList;
 pub use revocation::RevocationText;
 pub use spelling::edit_distance;

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use crate::bounded::Bounded;
 use crate::bounded::Text;
+use crate::join::JoinTokenInfo;
 use crate::message::bodies;
 
 /// The refusal of a principal's certificates, HTTP tokens and logins.
@@ -35,6 +36,17 @@ pub struct ChangeRevocation {
     pub dry_run: bool,
 }
 
+/// The reply to a [`ChangeRevocation`] with the operation `REVOKE`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevocationChanged {
+    /// The revocation as it is stored.
+    pub revocation: RevocationText,
+    /// The open join tokens that were withdrawn, because the principal made them or they were for it.
+    pub withdrawn: Bounded<JoinTokenInfo, 1000>,
+    /// The join tokens that are still open, although the principal may have made them.
+    pub left_open: Bounded<JoinTokenInfo, 1000>,
+}
+
 /// Asks for the revocations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListRevocations {
@@ -52,6 +64,7 @@ pub struct RevocationList {
 bodies! {
     RevocationText,
     ChangeRevocation,
+    RevocationChanged,
     ListRevocations,
     RevocationList,
 }

@@ -85,6 +85,7 @@ pub use admin::RecordAddress;
 pub use admin::RedriveDeadLetters;
 pub use admin::ResetGroup;
 pub use admin::Revocation;
+pub use admin::RevocationReport;
 pub use admin::Revoke;
 pub use admin::TopicDescription;
 pub use admin::TopicSettings;

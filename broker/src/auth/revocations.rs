@@ -63,7 +63,7 @@ impl Revocations {
         let Some(found) = own.find(|one| one.refuses(credential)) else {
             return Ok(());
         };
-        let reason = match found.banned {
+        let reason = match found.banned && found.serial.is_empty() {
             true => "is refused, because an administrator has banned it",
             false => "was revoked: an administrator can let it join again with a new token",
         };
@@ -76,9 +76,17 @@ impl Revocations {
 }
 
 impl Revocation {
+    /// Whether it is about this serial number, or about all credentials if that is empty. Leading zeros do not count: DER has
+    /// `00` before a high first bit, and openssl prints the number without.
+    #[must_use]
+    pub fn has_serial(&self, serial: &str) -> bool {
+        self.serial.is_empty() == serial.is_empty()
+            && self.serial.trim_start_matches('0') == serial.trim_start_matches('0')
+    }
+
     fn refuses(&self, credential: Credential<'_>) -> bool {
         if !self.serial.is_empty() {
-            return self.serial == credential.serial;
+            return self.has_serial(credential.serial);
         }
         // Times of issue are whole seconds, so this also refuses what was issued in the same second.
         let until = Duration::from_micros(self.issued_until_us);
@@ -132,5 +140,17 @@ mod tests {
         assert_eq!(check("client/a", Some(1), "0c"), "");
         assert_eq!(check("client/aa", Some(1), "0b"), "");
         assert_eq!(check("admin/b", Some(1), "01"), "");
+    }
+
+    #[test]
+    fn serial_numbers_are_compared_as_numbers() {
+        let refuses = |stored, shown| {
+            let list = vec![revocation("client/a", stored, false)];
+            let revocations = Revocations { version: 1, list };
+            !reason(&revocations, "client/a", Some(1), shown).is_empty()
+        };
+        assert!(refuses("9f31", "009f31") && refuses("009f31", "9f31"));
+        assert!(refuses("b", "0b") && refuses("0", "00"));
+        assert!(!refuses("9f31", "9f3100") && !refuses("00", ""));
     }
 }

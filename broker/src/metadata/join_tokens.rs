@@ -1,11 +1,16 @@
 //! Creates, uses and withdraws join tokens.
 
+use quorate_protocol::JoinTokenInfo;
+use quorate_protocol::Text;
+
+use crate::auth::Credential;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
-use crate::metadata::handle::unexpected_effect;
 use crate::metadata::state::command::Command;
+use crate::metadata::state::credentials::CredentialCommand;
 use crate::metadata::state::join_tokens::JoinToken;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
+use crate::metadata::state::join_tokens::refused;
 
 impl Metadata {
     /// The join tokens, as far as this broker has applied the metadata, ordered by their end.
@@ -19,15 +24,32 @@ impl Metadata {
         u64::from_be_bytes(low).max(1)
     }
 
-    /// Stores a new token.
+    /// Stores a new token. Fails if the credential of its author was revoked before that: the token must not be handed out
+    /// then.
     pub(crate) async fn create_join_token(
         &self,
         token: JoinToken,
+        author: Credential<'_>,
         now_us: u64,
     ) -> Result<(), MetadataError> {
         self.require_feature_level(2).await?;
-        self.change_join_tokens(JoinTokenCommand::Create { token, now_us })
-            .await
+        let proposer = &self.shared.proposer;
+        proposer.catch_up().await?;
+        self.check_not_revoked(author)?;
+        let command = match self.feature_level() {
+            ..3 => Command::JoinToken(JoinTokenCommand::Create { token, now_us }),
+            _ => Command::Credential(CredentialCommand::CreateToken { token, now_us }),
+        };
+        self.propose(command).await?;
+        // A revocation between the check and the creation has not withdrawn this token.
+        proposer.catch_up().await?;
+        self.check_not_revoked(author)
+    }
+
+    /// A token that this broker knows to have been stored, unless it was withdrawn.
+    pub(super) fn join_token(&self, id: u64) -> Result<JoinToken, MetadataError> {
+        let token = self.join_tokens().into_iter().find(|token| token.id == id);
+        token.ok_or_else(|| refused("was withdrawn"))
     }
 
     /// Counts a use of a token for this key. Returns the token, unless it was used, was withdrawn or has expired.
@@ -39,9 +61,7 @@ impl Metadata {
     ) -> Result<JoinToken, MetadataError> {
         self.change_join_tokens(JoinTokenCommand::Use { id, key, now_us })
             .await?;
-        let tokens = self.join_tokens();
-        let token = tokens.into_iter().find(|token| token.id == id);
-        token.ok_or_else(unexpected_effect)
+        self.join_token(id)
     }
 
     /// Makes a token invalid. Returns how many programs had used it.
@@ -56,5 +76,17 @@ impl Metadata {
 
     async fn change_join_tokens(&self, command: JoinTokenCommand) -> Result<(), MetadataError> {
         self.propose_and_apply(Command::JoinToken(command)).await
+    }
+}
+
+impl From<&JoinToken> for JoinTokenInfo {
+    fn from(token: &JoinToken) -> Self {
+        Self {
+            id: token.id,
+            principal: Text::clipped(&token.principal),
+            expires_us: token.expires_us,
+            uses: token.uses,
+            used: u16::try_from(token.keys.len()).unwrap_or(u16::MAX),
+        }
     }
 }

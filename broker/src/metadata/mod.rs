@@ -16,6 +16,7 @@ mod error;
 mod feature_level;
 mod handle;
 mod history;
+mod issuing;
 mod join_tokens;
 mod quorum;
 mod reconciler;

@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use quorate_protocol::Bounded;
 use quorate_protocol::ChangeRevocation;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::JoinTokenInfo;
+use quorate_protocol::RevocationChanged;
 use quorate_protocol::RevocationList;
 use quorate_protocol::RevocationText;
 use quorate_protocol::Text;
@@ -16,7 +19,14 @@ use crate::auth::TrustDomain;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
+use crate::metadata::state::credentials::CredentialCommand;
+use crate::metadata::state::join_tokens::JoinToken;
+use crate::metadata::state::join_tokens::JoinTokenCommand;
 use crate::metadata::state::revocations::RevocationCommand;
+use crate::metadata::state::revocations::key;
+
+/// The most digits of a serial number. RFC 5280 allows 40.
+const SERIAL_DIGITS_MAX: usize = 64;
 
 impl Metadata {
     /// The credentials that are not accepted any more, as far as this broker has applied the metadata.
@@ -36,32 +46,116 @@ impl Metadata {
         }
     }
 
-    /// Refuses the credentials that a principal has now, or accepts them again.
+    /// Refuses the credentials that a principal has now and withdraws its join tokens, or accepts the credentials again.
     ///
     /// # Errors
     /// The principal or serial number is not valid, there is nothing to undo, or the change was not committed.
     pub async fn change_revocation(
         &self,
         wanted: &ChangeRevocation,
-    ) -> Result<RevocationText, MetadataError> {
+    ) -> Result<RevocationChanged, MetadataError> {
         self.require_feature_level(2).await?;
+        let principal = self.checked_principal(wanted.principal.as_str())?;
+        let serial = checked_serial(wanted.serial.as_str())?;
+        if !wanted.dry_run {
+            self.shared.proposer.catch_up().await?;
+        }
         let revocation = Revocation {
-            principal: self.checked_principal(wanted.principal.as_str())?,
-            serial: checked_serial(wanted.serial.as_str())?,
+            principal,
+            serial,
             issued_until_us: self.shared.clock.now_micros(),
             banned: wanted.ban,
         };
-        let reply = to_text(&revocation);
-        let command = Command::Revocation(RevocationCommand {
-            revocation,
-            undo: wanted.undo,
-        });
-        if wanted.dry_run {
-            self.shared.applied.state.read().clone().apply(command)?;
-        } else {
-            self.propose_and_apply(command).await?;
+        match wanted.undo {
+            true => self.undo_revocation(&revocation, wanted.dry_run).await,
+            false => self.revoke(&revocation, wanted.dry_run).await,
         }
-        Ok(reply)
+    }
+
+    async fn revoke(
+        &self,
+        wanted: &Revocation,
+        dry_run: bool,
+    ) -> Result<RevocationChanged, MetadataError> {
+        let command = Command::Credential(CredentialCommand::Revoke(wanted.clone()));
+        let mut state = self.shared.applied.state.read().clone();
+        let (mut revocation, mut ended) = (state.widened(wanted), state.join_tokens.sorted());
+        ended.retain(|token| token.ends_with(wanted));
+        state.apply(command.clone())?;
+        if !dry_run {
+            match state.feature_level {
+                ..3 => self.revoke_in_steps(revocation.clone(), &ended).await?,
+                _ => self.propose_and_apply(command).await?,
+            }
+            state = self.shared.applied.state.read().clone();
+            let mut stored = state.topology.revocations().list.iter();
+            let stored = stored.find(|stored| key(stored) == key(wanted));
+            revocation = stored.cloned().unwrap_or(revocation);
+        }
+        // Only administrators make tokens.
+        let may_be_author = wanted.principal.starts_with("admin/");
+        let mut left = state.join_tokens.sorted();
+        left.retain(|token| token.ends_with(wanted) || (may_be_author && token.author.is_empty()));
+        let open = |tokens: &[JoinToken]| {
+            let now_us = wanted.issued_until_us;
+            let open = tokens.iter().filter(|token| token.is_open(now_us));
+            Bounded::clipped(open.map(JoinTokenInfo::from))
+        };
+        Ok(RevocationChanged {
+            revocation: to_text(&revocation),
+            withdrawn: open(&ended),
+            left_open: open(&left),
+        })
+    }
+
+    /// Revokes with the commands of feature level 2. The tokens go first, or one could be used after the revocation.
+    async fn revoke_in_steps(
+        &self,
+        revocation: Revocation,
+        tokens: &[JoinToken],
+    ) -> Result<(), MetadataError> {
+        for token in tokens {
+            let withdraw = Command::JoinToken(JoinTokenCommand::Withdraw { id: token.id });
+            match self.shared.proposer.propose(&withdraw).await {
+                // `INVALID_ARGUMENT`: another request has withdrawn it.
+                Err(error) if error.code != ErrorCode::INVALID_ARGUMENT => return Err(error),
+                _ => {}
+            }
+        }
+        let now_us = self.shared.clock.now_micros();
+        let revocation = Revocation {
+            issued_until_us: revocation.issued_until_us.max(now_us),
+            ..revocation
+        };
+        let undo = false;
+        self.propose_and_apply(Command::Revocation(RevocationCommand { revocation, undo }))
+            .await
+    }
+
+    /// Version 0.2 has stored serial numbers as they were typed, so one certificate may have several revocations.
+    async fn undo_revocation(
+        &self,
+        wanted: &Revocation,
+        dry_run: bool,
+    ) -> Result<RevocationChanged, MetadataError> {
+        let mut stored = self.revocations().list.clone();
+        stored.retain(|one| one.principal == wanted.principal && one.has_serial(&wanted.serial));
+        if stored.is_empty() {
+            return Err(MetadataError::invalid(format!(
+                "there is no such revocation of {}: see quorate cert revoke --list",
+                wanted.principal
+            )));
+        }
+        for revocation in stored.into_iter().filter(|_| !dry_run) {
+            let undo = true;
+            self.propose_and_apply(Command::Revocation(RevocationCommand { revocation, undo }))
+                .await?;
+        }
+        Ok(RevocationChanged {
+            revocation: to_text(wanted),
+            withdrawn: Bounded::clipped([]),
+            left_open: Bounded::clipped([]),
+        })
     }
 
     fn checked_principal(&self, text: &str) -> Result<String, MetadataError> {
@@ -85,14 +179,32 @@ impl Metadata {
     }
 }
 
+/// A serial number as the bytes in a certificate, which is the only form that brokers of version 0.2 recognise.
 fn checked_serial(text: &str) -> Result<String, MetadataError> {
-    let digits: String = text.chars().filter(|c| *c != ':').collect();
-    match digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        true => Ok(digits.to_ascii_lowercase()),
-        false => Err(MetadataError::invalid(
-            "the serial number must be hexadecimal, as `quorate cert show` prints it",
-        )),
+    if text.is_empty() {
+        return Ok(String::new());
     }
+    let text = text.trim().to_ascii_lowercase();
+    let number = ["serial=", "0x"].iter();
+    let number = number.fold(text.as_str(), |text, start| text.trim_start_matches(start));
+    let digits = number.replace([':', ' '], "");
+    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(MetadataError::invalid(
+            "the serial number must be hexadecimal, as `quorate cert show` or `openssl x509 -serial` prints it",
+        ));
+    }
+    let digits = digits.trim_start_matches('0');
+    let padding = match digits.len() % 2 {
+        1 => "0",
+        _ if digits.starts_with(|first| first < '8') => "",
+        _ => "00",
+    };
+    if padding.len() + digits.len() > SERIAL_DIGITS_MAX {
+        return Err(MetadataError::invalid(format!(
+            "the serial number has more than {SERIAL_DIGITS_MAX} digits: revoke the principal without --serial"
+        )));
+    }
+    Ok(format!("{padding}{digits}"))
 }
 
 fn to_text(revocation: &Revocation) -> RevocationText {
@@ -101,5 +213,31 @@ fn to_text(revocation: &Revocation) -> RevocationText {
         serial: Text::clipped(&revocation.serial),
         issued_until_us: revocation.issued_until_us,
         banned: revocation.banned,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn serial_number_is_stored_as_in_a_certificate() {
+        for (typed, stored) in [
+            ("", ""),
+            ("9F31", "009f31"),
+            ("serial=9F31\n", "009f31"),
+            ("00:9f:31", "009f31"),
+            ("0x7f31", "7f31"),
+            ("00007f 31", "7f31"),
+            ("b", "0b"),
+            ("0", "00"),
+        ] {
+            assert_eq!(checked_serial(typed).unwrap(), stored);
+        }
+        assert!(checked_serial(&"7".repeat(SERIAL_DIGITS_MAX)).is_ok());
+        // Without digits it would stand for all credentials.
+        for wrong in [":", " ", "0x", "9g", &"8".repeat(SERIAL_DIGITS_MAX)] {
+            assert!(checked_serial(wrong).is_err(), "{wrong}");
+        }
     }
 }

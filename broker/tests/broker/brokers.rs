@@ -156,6 +156,11 @@ impl Brokers {
         self.site(id).peer.local_addr().unwrap()
     }
 
+    /// The folder of the cluster's authorities.
+    pub(crate) fn authorities(&self) -> PathBuf {
+        self.dir.path().join("pki")
+    }
+
     pub(crate) fn data_dir(&self, id: u16) -> PathBuf {
         self.dir.path().join(format!("data-{id}"))
     }

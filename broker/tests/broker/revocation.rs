@@ -13,6 +13,7 @@ use quorate_broker::InitMode;
 use quorate_broker::audit::AuditEvent;
 use quorate_broker::audit::AuditLog;
 use quorate_certs::Role;
+use quorate_certs::SigningRequest;
 
 use crate::brokers::Brokers;
 use crate::renewal::issue;
@@ -37,21 +38,36 @@ async fn refusal(broker: &Broker, dir: &Path) -> String {
     refused.to_string()
 }
 
+/// Far less than the 30 s for which a client waits after other refusals.
+async fn at_once<F: IntoFuture>(future: F) -> F::Output {
+    let limited = tokio::time::timeout(Duration::from_secs(8), future);
+    limited.await.unwrap()
+}
+
 #[tokio::test]
 async fn revocation_ends_connections_until_a_new_certificate() {
     let site = Site::new();
     let broker = site.start().await;
     let admin = connect(&site, broker.client_address()).await;
     within(admin.admin().create_topic("orders")).await.unwrap();
+    within(admin.admin().create_topic("other")).await.unwrap();
     let old = issue(&site, (Role::Client, "laptop"), (HOUR, DAY));
     let laptop = within(builder(&broker, &old)).await.unwrap();
+    within(laptop.publish("other", "x")).await.unwrap();
     let mut subscription = within(laptop.subscribe("orders")).await.unwrap();
+    let mut member = within(laptop.group("billing").topics(["orders"]))
+        .await
+        .unwrap();
     let revoked = within(admin.admin().revoke("client/laptop")).await.unwrap();
     assert_eq!(
         (revoked.principal.as_str(), revoked.banned),
         ("client/laptop", false)
     );
-    let ended = within(subscription.next()).await.unwrap().unwrap_err();
+    let ended = at_once(subscription.next()).await.unwrap().unwrap_err();
+    assert_eq!(ended.code(), ErrorCode::REVOKED, "{ended}");
+    let ended = at_once(member.next()).await.unwrap().unwrap_err();
+    assert_eq!(ended.code(), ErrorCode::REVOKED, "{ended}");
+    let ended = at_once(laptop.publish("other", "x")).await.unwrap_err();
     assert_eq!(ended.code(), ErrorCode::REVOKED, "{ended}");
     let text = refusal(&broker, &old).await;
     assert!(
@@ -107,7 +123,7 @@ async fn single_certificate_is_revoked_by_its_serial_number() {
         admin
             .admin()
             .revoke("client/till")
-            .serial(&serial.to_uppercase()),
+            .serial(&format!("00:{}", serial.to_uppercase())),
     )
     .await
     .unwrap();
@@ -141,6 +157,90 @@ async fn broker_without_contact_serves_clients_for_a_limited_time() {
     assert_eq!(reason.code(), ErrorCode::LEADER_UNKNOWN, "{reason}");
     drop(client);
     last.kill();
+}
+
+#[tokio::test]
+async fn client_with_new_files_outlasts_the_old_certificate() {
+    let site = Site::new();
+    let broker = site.start().await;
+    let admin = connect(&site, broker.client_address()).await;
+    within(admin.admin().create_topic("orders")).await.unwrap();
+    let dir = issue(&site, (Role::Client, "till"), (HOUR, DAY));
+    let serial = quorate_certs::inspect(&dir.join("cert.pem"))
+        .unwrap()
+        .serial;
+    let till = within(builder(&broker, &dir)).await.unwrap();
+    let mut subscription = within(till.subscribe("orders")).await.unwrap();
+    std::fs::remove_dir_all(&dir).unwrap();
+    issue(&site, (Role::Client, "till"), (HOUR, DAY));
+    let revoke = admin.admin().revoke("client/till").serial(&serial);
+    within(revoke).await.unwrap();
+    within(admin.publish("orders", "x")).await.unwrap();
+    within(subscription.next()).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn broker_without_a_majority_renews_nothing() {
+    let mut brokers = Brokers::new(3);
+    let authorities = brokers.authorities();
+    brokers.set("authority.dir", authorities.to_str().unwrap());
+    let mut runs = brokers.start_cluster(3).await;
+    let last = runs.pop().unwrap();
+    let client = brokers.application(std::slice::from_ref(&last)).await;
+    within(client.renew_certificate()).await.unwrap();
+    // The last broker still believes in its leader.
+    runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
+    within(client.renew_certificate()).await.unwrap_err();
+    drop(client);
+    last.kill();
+}
+
+#[tokio::test]
+async fn revocation_at_level_2_keeps_bans_and_names_tokens() {
+    let mut brokers = Brokers::new(1);
+    let authorities = brokers.authorities();
+    brokers.set("authority.dir", authorities.to_str().unwrap());
+    brokers.set_newest_level(1, 2);
+    let runs = brokers.start_cluster(1).await;
+    let client = brokers.application(&runs).await;
+    let admin = client.admin();
+    let mut ids = Vec::new();
+    for holder in ["admin/leaver", "admin/laptop"] {
+        let request = SigningRequest::create().unwrap().request;
+        ids.push(
+            within(admin.create_join_token(holder, &request))
+                .await
+                .unwrap()
+                .id,
+        );
+    }
+    let report = within(admin.revoke("admin/leaver").ban().report())
+        .await
+        .unwrap();
+    let open = within(admin.join_tokens()).await.unwrap();
+    assert_eq!((report.withdrawn[0].id, open[0].id), (ids[0], ids[1]));
+    assert_eq!(report.left_open, Some(open));
+    assert!(within(admin.revoke("admin/leaver")).await.unwrap().banned);
+    within(client.renew_certificate()).await.unwrap();
+    runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
+}
+
+#[tokio::test]
+async fn founders_close_a_new_cluster_and_no_other() {
+    for (first, rules) in [("closed", 0), ("open", 1)] {
+        let mut brokers = Brokers::new(3);
+        for (access, mode) in [(first, InitMode::Init), ("closed", InitMode::Open)] {
+            brokers.set("node.initial_access", access);
+            let mut runs = [1, 2, 3].map(|id| brokers.begin(id, mode, &[1, 2, 3]));
+            for run in &mut runs {
+                run.ready().await.unwrap();
+                let client = brokers.application(std::slice::from_ref(run)).await;
+                let listed = within(client.admin().access_rules()).await.unwrap();
+                assert_eq!(listed.rules.len(), rules);
+            }
+            runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
+        }
+    }
 }
 
 /// Keeps the lines in memory.

@@ -1,6 +1,11 @@
 //! `acl allow|deny|remove|list|test|apply`, over QUIC and HTTP.
 
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use rustix::process::Signal;
 
 use crate::process::Home;
 use crate::process::JsonProcess;
@@ -175,7 +180,14 @@ fn apply_names_removed_rules_and_refuses_an_empty_file() {
         std::fs::write(home.path("rules.toml"), text).unwrap();
         home.run(&[&["acl", "apply", "rules.toml"], options].concat())
     };
-    assert_eq!(apply(b"", &[]).code, 2);
+    let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xff\xfe\r\0\n\0"];
+    for empty in marks.into_iter().chain([&b""[..], b" \r\n\t", b"# none\n"]) {
+        let refused = apply(empty, &[]);
+        assert!(
+            refused.code == 2 && refused.stderr.contains("it is empty"),
+            "{refused:?}"
+        );
+    }
     let tried = apply(b"rule = []", &["--dry-run"]);
     assert!(
         tried.stdout.starts_with("would remove rule 1: allow *"),
@@ -217,4 +229,91 @@ fn token_file_with_a_wrong_mode_raises_an_alarm() {
         std::fs::set_permissions(file.unwrap(), PermissionsExt::from_mode(mode)).unwrap();
         assert!((0..2_000).any(|_| has_alarm() == alarm));
     }
+}
+
+#[test]
+fn open_cluster_is_named_until_it_is_closed() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let commands: [&[&str]; 4] = [
+        &[
+            "cert",
+            "token",
+            "--name",
+            "billing",
+            "--publish",
+            "orders.*",
+        ],
+        &["acl", "allow", "client/a", "publish", "a"],
+        &["cluster", "status"],
+        &["doctor"],
+    ];
+    for open in [true, false] {
+        for command in commands {
+            let ran = home.run(command);
+            let said = format!("{}{}", ran.stdout, ran.stderr);
+            assert_eq!(ran.code, 0, "{said}");
+            assert_eq!(said.contains("the cluster is open: rule 1"), open, "{said}");
+            assert_eq!(said.contains("quorate acl remove 1"), open, "{said}");
+        }
+        home.run(&["acl", "remove", "1"]);
+    }
+}
+
+#[test]
+fn revocation_names_the_tokens_that_it_withdraws() {
+    let (home, leaver) = (Home::new(), Home::new());
+    let _dev = cluster(&home);
+    let token =
+        |home: &Home, name| home.json(&["cert", "token", "--role", "admin", "--name", name]);
+    let text = |token: &serde_json::Value, key: &str| token[key].as_str().unwrap().to_owned();
+    let used = token(&home, "leaver");
+    leaver.json(&["join", &text(&used, "token")]);
+    let ended = [token(&leaver, "laptop"), token(&home, "leaver")];
+    let kept = token(&home, "other");
+    let tried = home.json(&["cert", "revoke", "admin/leaver", "--dry-run"]);
+    assert_eq!(tried["withdrawn_tokens"].as_array().unwrap().len(), 2);
+    let said = home
+        .run(&["cert", "revoke", "admin/leaver", "--ban"])
+        .stdout;
+    for token in &ended {
+        let line = format!("withdrew the join token {} for admin/", text(token, "id"));
+        assert!(said.contains(&line), "{said}");
+        let refused = Home::new().run(&["join", &text(token, "token")]);
+        assert!(refused.stderr.contains("was withdrawn"), "{refused:?}");
+    }
+    assert_eq!(said.lines().count(), 3, "{said}");
+    Home::new().json(&["join", &text(&kept, "token")]);
+    let again = home.run(&["cert", "revoke", "admin/leaver"]).stdout;
+    assert!(again.contains("stays banned"), "{again}");
+}
+
+#[test]
+fn rotated_audit_logs_are_read_in_any_order() {
+    let home = Home::new();
+    let setting = format!("logging.audit_file={}", home.text_path("audit.log"));
+    let names = ["audit.log.10.gz", "audit.log.2.gz", "audit.log"];
+    for name in names {
+        let mut dev = home.command(&["dev", "--nodes", "1", "--base-port", "0", "--json"]);
+        let mut dev = JsonProcess::start(dev.args(["--set", &setting]));
+        dev.event("ready");
+        home.json(&["topic", "create", name]);
+        dev.end(Signal::TERM);
+        if name != "audit.log" {
+            let file = std::fs::File::create(home.path(name)).unwrap();
+            let mut gzip = GzEncoder::new(file, Compression::default());
+            gzip.write_all(&std::fs::read(home.path("audit.log")).unwrap())
+                .unwrap();
+            gzip.finish().unwrap();
+            std::fs::remove_file(home.path("audit.log")).unwrap();
+        }
+    }
+    let checked = home.json(&["audit", names[2], names[0], names[1]]);
+    assert_eq!(
+        (&checked["ok"], &checked["lines"]),
+        (&true.into(), &3.into())
+    );
+    let gap = home.run(&["audit", names[2], names[0]]);
+    assert_eq!(gap.code, 1);
+    assert_eq!(gap.stdout, "audit.log: 1 line is missing before line 1\n");
 }

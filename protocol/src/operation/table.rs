@@ -138,6 +138,9 @@ operations! {
         /// The principals whose certificates are refused.
         LIST_REVOCATIONS = 53: ListRevocations(revocation::ListRevocations) -> revocation::RevocationList,
             Read, ManageCluster, "list_revocations", |_r| Resource::NONE;
+        /// As `CHANGE_REVOCATION`, and the reply names the join tokens that it concerns.
+        REVOKE = 54: Revoke(revocation::ChangeRevocation) -> revocation::RevocationChanged,
+            Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
     }
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its callers.

@@ -252,6 +252,7 @@ structs! {
     UsedAccessList { used more }
     ChangeRevocation { principal serial ban undo dry_run }
     RevocationText { principal serial issued_until_us banned }
+    RevocationChanged { revocation withdrawn left_open }
     ListRevocations { principal }
     RevocationList { revocations }
     ListHistory { about }
@@ -501,6 +502,7 @@ wire_types! {
         UsedAccessList: "used_access_list",
         ChangeRevocation: "change_revocation",
         RevocationText: "revocation",
+        RevocationChanged: "revocation_changed",
         ListRevocations: "list_revocations",
         RevocationList: "revocation_list",
         ListHistory: "list_history",

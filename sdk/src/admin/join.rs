@@ -61,6 +61,18 @@ pub struct JoinTokenSummary {
     pub used: u16,
 }
 
+impl From<&JoinTokenInfo> for JoinTokenSummary {
+    fn from(token: &JoinTokenInfo) -> Self {
+        Self {
+            id: token.id,
+            principal: token.principal.to_string(),
+            expires: time_of(token.expires_us),
+            uses: token.uses,
+            used: token.used,
+        }
+    }
+}
+
 /// The first certificate of a program.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -130,14 +142,7 @@ impl Admin {
     pub async fn join_tokens(&self) -> Result<Vec<JoinTokenSummary>> {
         let question = ListJoinTokens { id: 0 };
         let list: JoinTokenList = self.ask(rpc::LIST_JOIN_TOKENS, &question).await?;
-        let summary = |token: &JoinTokenInfo| JoinTokenSummary {
-            id: token.id,
-            principal: token.principal.to_string(),
-            expires: time_of(token.expires_us),
-            uses: token.uses,
-            used: token.used,
-        };
-        Ok(list.tokens.iter().map(summary).collect())
+        Ok(list.tokens.iter().map(JoinTokenSummary::from).collect())
     }
 
     /// Makes a join token invalid. Returns how many programs had used it.

@@ -66,6 +66,7 @@ pub use join::JoinedBroker;
 pub use join::JoinedCluster;
 pub use join::NewJoinToken;
 pub use revocations::Revocation;
+pub use revocations::RevocationReport;
 pub use revocations::Revoke;
 pub use survey::Partial;
 pub use topics::CreateTopic;

@@ -5,7 +5,10 @@ use std::pin::Pin;
 use std::time::SystemTime;
 
 use quorate_protocol::ChangeRevocation;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::JoinTokenInfo;
 use quorate_protocol::ListRevocations;
+use quorate_protocol::RevocationChanged;
 use quorate_protocol::RevocationList;
 use quorate_protocol::RevocationText;
 use quorate_protocol::Text;
@@ -14,6 +17,7 @@ use quorate_protocol::rpc;
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
 use crate::admin::Repeat;
+use crate::admin::join::JoinTokenSummary;
 use crate::clock::time_of;
 use crate::error::Error;
 use crate::error::Result;
@@ -32,6 +36,19 @@ pub struct Revocation {
     pub banned: bool,
 }
 
+/// A revocation, and what it did to join tokens.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RevocationReport {
+    /// The revocation as it is stored.
+    pub revocation: Revocation,
+    /// The open join tokens that were withdrawn, because the principal made them or they were for it.
+    pub withdrawn: Vec<JoinTokenSummary>,
+    /// The join tokens that still work, although the principal may have made them: those from before feature level 3 have
+    /// no author. `None`: the broker has version 0.2, which withdraws no token.
+    pub left_open: Option<Vec<JoinTokenSummary>>,
+}
+
 impl From<&RevocationText> for Revocation {
     fn from(revocation: &RevocationText) -> Self {
         let serial = Some(revocation.serial.to_string());
@@ -45,8 +62,8 @@ impl From<&RevocationText> for Revocation {
 }
 
 impl Admin {
-    /// Refuses the certificates, HTTP tokens and logins that a principal such as `client/billing` has now, and ends its
-    /// connections. Await the returned builder.
+    /// Refuses the certificates, HTTP tokens and logins that a principal such as `client/billing` has now, ends its
+    /// connections, and withdraws the join tokens that it made or that are for it. A ban stays. Await the returned builder.
     pub fn revoke(&self, principal: &str) -> Revoke {
         Revoke {
             admin: self.clone(),
@@ -118,7 +135,13 @@ impl Revoke {
         self
     }
 
-    async fn change(self) -> Result<Revocation> {
+    /// Makes the change as awaiting the builder does, and also returns the join tokens that it concerns.
+    ///
+    /// If this future is dropped, the change may be made or not.
+    ///
+    /// # Errors
+    /// See [`Revoke`].
+    pub async fn report(self) -> Result<RevocationReport> {
         let too_long = |what: &str| Error::invalid(format!("the {what} is too long"));
         let question = ChangeRevocation {
             principal: Text::try_from(self.principal).map_err(|_| too_long("principal"))?,
@@ -131,17 +154,35 @@ impl Revoke {
             maybe_done: "the certificates may have been revoked or accepted".to_owned(),
             check_with: "quorate cert revoke --list".to_owned(),
         };
-        let changed: RevocationText = self
-            .admin
-            .change(
-                rpc::CHANGE_REVOCATION,
-                &question,
-                Repeat::Forbidden,
-                &lost_answer,
-            )
-            .await?;
-        Ok(Revocation::from(&changed))
+        let (admin, once) = (&self.admin, Repeat::Forbidden);
+        let changed: Result<RevocationChanged> = admin
+            .change(rpc::REVOKE, &question, once, &lost_answer)
+            .await;
+        let tokens = |tokens: &[JoinTokenInfo]| tokens.iter().map(JoinTokenSummary::from).collect();
+        match changed {
+            Ok(changed) => Ok(RevocationReport {
+                revocation: Revocation::from(&changed.revocation),
+                withdrawn: tokens(&changed.withdrawn),
+                left_open: Some(tokens(&changed.left_open)),
+            }),
+            Err(error) if is_unknown_request(&error) => {
+                let op = rpc::CHANGE_REVOCATION;
+                let changed: RevocationText =
+                    admin.change(op, &question, once, &lost_answer).await?;
+                Ok(RevocationReport {
+                    revocation: Revocation::from(&changed),
+                    withdrawn: Vec::new(),
+                    left_open: None,
+                })
+            }
+            Err(error) => Err(error),
+        }
     }
+}
+
+/// Whether this is the answer of version 0.2 to an operation that it does not have.
+fn is_unknown_request(error: &Error) -> bool {
+    error.code() == ErrorCode::INVALID_ARGUMENT && error.to_string().contains("unknown request")
 }
 
 impl IntoFuture for Revoke {
@@ -149,6 +190,6 @@ impl IntoFuture for Revoke {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.change())
+        Box::pin(async move { Ok(self.report().await?.revocation) })
     }
 }

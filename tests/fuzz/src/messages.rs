@@ -121,6 +121,7 @@ pub fn run(input: &[u8]) {
         0xB3: RevocationText,
         0xB4: ListRevocations,
         0xB5: RevocationList,
+        0xE8: RevocationChanged,
         0xB6: ListHistory,
         0xB7: HistoryList,
         0xB8: CreateJoinToken,

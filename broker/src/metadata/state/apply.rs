@@ -75,6 +75,8 @@ pub(crate) struct State {
     /// Number of the newest consumer group.
     pub(crate) last_consumer_group: u32,
     pub(crate) join_tokens: JoinTokens,
+    /// The newest time that a broker has put into the certificate of a client, in microseconds since 1970.
+    pub(crate) last_issued_us: u64,
     pub(crate) access_trial: Option<AccessTrial>,
     pub(crate) history: History,
     /// The first voters of group 0.
@@ -93,6 +95,7 @@ impl Default for State {
             topology: Arc::default(),
             last_consumer_group: 0,
             join_tokens: JoinTokens::default(),
+            last_issued_us: 0,
             access_trial: None,
             history: History::default(),
             initial_voters: Vec::new(),
@@ -185,6 +188,7 @@ impl State {
             Command::Access(change) => self.change_access(change),
             Command::AccessTrial(change) => self.change_trial(change),
             Command::Revocation(change) => self.change_revocation(change),
+            Command::Credential(change) => self.change_credentials(change),
             Command::Noted { entry, command } => {
                 let effect = self.apply(*command)?;
                 self.history.add(entry);

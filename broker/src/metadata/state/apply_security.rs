@@ -7,12 +7,15 @@ use quorate_protocol::ErrorCode;
 use crate::auth::ACCESS_RULES_MAX;
 use crate::auth::AccessRule;
 use crate::auth::AccessRules;
+use crate::auth::Revocation;
 use crate::auth::Revocations;
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::access_trial::AccessTrial;
 use crate::metadata::state::access_trial::TrialCommand;
 use crate::metadata::state::apply::State;
+use crate::metadata::state::credentials::CredentialCommand;
+use crate::metadata::state::credentials::covering;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
 use crate::metadata::state::revocations::REVOCATIONS_MAX;
@@ -126,6 +129,41 @@ impl State {
         revocations.version += 1;
         let epoch = self.update_topology(|topology| topology.revocations = Arc::new(revocations));
         Ok(Effect::Applied { epoch })
+    }
+
+    pub(crate) fn change_credentials(
+        &mut self,
+        change: CredentialCommand,
+    ) -> Result<Effect, MetadataError> {
+        match change {
+            CredentialCommand::Issue { issued_us } => {
+                self.last_issued_us = covering(issued_us, self.last_issued_us);
+                Ok(self.unchanged())
+            }
+            CredentialCommand::CreateToken { token, now_us } => {
+                self.change_join_tokens(JoinTokenCommand::Create { token, now_us })
+            }
+            CredentialCommand::Revoke(wanted) => {
+                let effect = self.change_revocation(RevocationCommand {
+                    revocation: self.widened(&wanted),
+                    undo: false,
+                })?;
+                self.join_tokens.withdraw_for(&wanted);
+                Ok(effect)
+            }
+        }
+    }
+
+    /// A new revocation that also refuses what the one it replaces refused, and what brokers have issued so far.
+    pub(crate) fn widened(&self, wanted: &Revocation) -> Revocation {
+        let mut revocation = wanted.clone();
+        revocation.issued_until_us = covering(wanted.issued_until_us, self.last_issued_us);
+        let mut known = self.topology.revocations().list.iter();
+        if let Some(known) = known.find(|known| key(known) == key(wanted)) {
+            revocation.banned |= known.banned;
+            revocation.issued_until_us = known.issued_until_us.max(revocation.issued_until_us);
+        }
+        revocation
     }
 
     pub(crate) fn change_join_tokens(

@@ -70,6 +70,8 @@ const JOIN_TOKENS: u8 = 3;
 const ACCESS_TRIAL: u8 = 4;
 const REVOCATIONS: u8 = 5;
 const HISTORY: u8 = 6;
+/// The newest time of issue, and the authors of join tokens. Feature level 3.
+const CREDENTIALS: u8 = 7;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -137,6 +139,11 @@ fn encode_parts(writer: &mut Writer, state: &State) {
     if !state.history.is_empty() {
         writer.u8(HISTORY);
         state.history.encode(writer);
+    }
+    if state.last_issued_us > 0 || state.join_tokens.has_authors() {
+        writer.u8(CREDENTIALS);
+        writer.u64(state.last_issued_us);
+        state.join_tokens.encode_authors(writer);
     }
     writer.u8(END_OF_PARTS);
 }
@@ -214,6 +221,11 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     }
     if part == HISTORY {
         state.history = History::decode(reader)?;
+        part = reader.u8()?;
+    }
+    if part == CREDENTIALS {
+        state.last_issued_us = reader.u64()?;
+        state.join_tokens.decode_authors(reader)?;
         part = reader.u8()?;
     }
     match part {

@@ -19,6 +19,7 @@ use crate::config::PeerSeed;
 use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::access_trial::TrialCommand;
 use crate::metadata::state::consumer_groups::GroupCommand;
+use crate::metadata::state::credentials::CredentialCommand;
 use crate::metadata::state::encoding::decode_ids;
 use crate::metadata::state::encoding::decode_name;
 use crate::metadata::state::encoding::decode_registration;
@@ -60,6 +61,7 @@ const JOIN_TOKEN: u8 = 15;
 const ACCESS_TRIAL: u8 = 16;
 const REVOCATION: u8 = 17;
 const NOTED: u8 = 18;
+const CREDENTIAL: u8 = 19;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -175,6 +177,8 @@ pub(crate) enum Command {
     AccessTrial(TrialCommand),
     /// Refuses certificates, or accepts them again. Needs feature level 2.
     Revocation(RevocationCommand),
+    /// Issues or revokes credentials. Needs feature level 3.
+    Credential(CredentialCommand),
     /// Carries out the command. If it succeeds, the history gets the entry. Needs feature level 2.
     Noted {
         entry: HistoryEntry,
@@ -213,6 +217,7 @@ impl Command {
             Self::JoinToken(_) => JOIN_TOKEN,
             Self::AccessTrial(_) => ACCESS_TRIAL,
             Self::Revocation(_) => REVOCATION,
+            Self::Credential(_) => CREDENTIAL,
             Self::Noted { .. } => NOTED,
         }
     }
@@ -279,6 +284,7 @@ impl Command {
             Self::JoinToken(change) => change.encode(writer),
             Self::AccessTrial(change) => change.encode(writer),
             Self::Revocation(change) => change.encode(writer),
+            Self::Credential(change) => change.encode(writer),
             Self::Noted { entry, command } => {
                 entry.encode(writer);
                 command.encode_fields(writer);
@@ -355,6 +361,7 @@ impl Command {
             JOIN_TOKEN => Self::JoinToken(JoinTokenCommand::decode(reader)?),
             ACCESS_TRIAL => Self::AccessTrial(TrialCommand::decode(reader)?),
             REVOCATION => Self::Revocation(RevocationCommand::decode(reader)?),
+            CREDENTIAL => Self::Credential(CredentialCommand::decode(reader)?),
             ALTER_TOPIC => Self::AlterTopic {
                 id: TopicId::new(reader.u128()?),
                 change: TopicChange::decode(reader)?,
@@ -507,6 +514,7 @@ mod tests {
                 keep: true,
             }),
             revocation(),
+            Command::Credential(CredentialCommand::Issue { issued_us: 7 }),
             Command::Noted {
                 entry: HistoryEntry {
                     time_us: 1_700_000_000_000_000,

@@ -2,6 +2,7 @@
 
 use quorate_protocol::ErrorCode;
 
+use crate::auth::Revocation;
 use crate::metadata::error::MetadataError;
 use crate::partition::codec::CodecError;
 use crate::partition::codec::Reader;
@@ -28,6 +29,8 @@ pub(crate) struct JoinToken {
     pub(crate) uses: u16,
     /// The keys that were certified. The same key may ask again, because an answer can be lost.
     pub(crate) keys: Vec<u128>,
+    /// The administrator that made it, such as `admin/alice`; empty if it was stored below feature level 3.
+    pub(crate) author: String,
 }
 
 /// A change of the join tokens.
@@ -92,7 +95,30 @@ impl JoinTokenCommand {
 }
 
 impl JoinToken {
-    fn encode(&self, writer: &mut Writer) {
+    /// Whether another program can still join with it.
+    pub(crate) fn is_open(&self, now_us: u64) -> bool {
+        self.expires_us > now_us && self.keys.len() < usize::from(self.uses)
+    }
+
+    /// Whether a revocation withdraws the token. A used one counts too, because its key may ask again. The revocation of one
+    /// certificate leaves the tokens for its principal, but that certificate may have made tokens.
+    pub(crate) fn ends_with(&self, revocation: &Revocation) -> bool {
+        let is_holder = self.principal == revocation.principal && revocation.serial.is_empty();
+        is_holder || self.author == revocation.principal
+    }
+
+    pub(crate) fn encode_author(&self, writer: &mut Writer) {
+        writer.text(&self.author);
+    }
+
+    pub(crate) fn decode_author(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        let author = reader.text("bytes of a join token's author", PRINCIPAL_BYTES_MAX)?;
+        author.clone_into(&mut self.author);
+        Ok(())
+    }
+
+    /// Writes the fields of feature level 2.
+    pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.u64(self.id);
         writer.text(&self.principal);
         writer.u64(self.expires_us);
@@ -104,7 +130,7 @@ impl JoinToken {
         }
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let id = reader.u64()?;
         let principal = reader.text("bytes of a join token's principal", PRINCIPAL_BYTES_MAX)?;
         let principal = principal.to_owned();
@@ -118,6 +144,7 @@ impl JoinToken {
             lifetime_s,
             uses,
             keys: keys.collect::<Result<_, _>>()?,
+            author: String::new(),
         })
     }
 }
@@ -142,6 +169,27 @@ impl JoinTokens {
 
     pub(crate) const fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(crate) fn has_authors(&self) -> bool {
+        self.0.iter().any(|token| !token.author.is_empty())
+    }
+
+    /// Writes the author of each token, in the order of [`encode`](Self::encode).
+    pub(crate) fn encode_authors(&self, writer: &mut Writer) {
+        for token in &self.0 {
+            token.encode_author(writer);
+        }
+    }
+
+    pub(crate) fn decode_authors(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        let mut tokens = self.0.iter_mut();
+        tokens.try_for_each(|token| token.decode_author(reader))
+    }
+
+    /// Removes the tokens that end with a revocation.
+    pub(crate) fn withdraw_for(&mut self, revocation: &Revocation) {
+        self.0.retain(|token| !token.ends_with(revocation));
     }
 
     /// The tokens, ordered by their end.
@@ -179,10 +227,6 @@ impl JoinTokens {
     }
 
     fn use_token(&mut self, id: u64, key: u128, now_us: u64) -> Result<(), MetadataError> {
-        let refused = |reason: &str| {
-            let detail = format!("the join token {reason}: ask an administrator for a new one");
-            MetadataError::new(ErrorCode::REVOKED, detail)
-        };
         let known = self.0.iter_mut().find(|token| token.id == id);
         let token = known.ok_or_else(|| refused("was withdrawn"))?;
         if token.expires_us <= now_us {
@@ -198,6 +242,12 @@ impl JoinTokens {
     }
 }
 
+/// The error for the holder of a token that cannot be used.
+pub(crate) fn refused(reason: &str) -> MetadataError {
+    let detail = format!("the join token {reason}: ask an administrator for a new one");
+    MetadataError::new(ErrorCode::REVOKED, detail)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -210,6 +260,7 @@ mod tests {
             lifetime_s: 0,
             uses,
             keys: Vec::new(),
+            author: String::new(),
         }
     }
 

@@ -10,6 +10,7 @@ mod apply_topic;
 pub(super) mod checkpoint;
 pub(super) mod command;
 pub(super) mod consumer_groups;
+pub(super) mod credentials;
 pub(super) mod effect;
 pub(super) mod encoding;
 pub(super) mod history;

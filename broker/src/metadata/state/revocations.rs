@@ -10,7 +10,7 @@ use crate::partition::codec::Writer;
 pub(crate) const REVOCATIONS_MAX: usize = 4_000;
 const TEXT_BYTES_MAX: usize = 256;
 
-/// Adds a revocation, or removes the one with the same principal and serial number.
+/// Adds or replaces a revocation, or removes the one with the same principal and serial number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RevocationCommand {
     pub(crate) revocation: Revocation,
@@ -50,14 +50,14 @@ pub(crate) fn decode_revocations(reader: &mut Reader<'_>) -> Result<Revocations,
     Ok(Revocations { version, list })
 }
 
-fn encode_revocation(writer: &mut Writer, revocation: &Revocation) {
+pub(crate) fn encode_revocation(writer: &mut Writer, revocation: &Revocation) {
     writer.text(&revocation.principal);
     writer.text(&revocation.serial);
     writer.u64(revocation.issued_until_us);
     writer.u8(u8::from(revocation.banned));
 }
 
-fn decode_revocation(reader: &mut Reader<'_>) -> Result<Revocation, CodecError> {
+pub(crate) fn decode_revocation(reader: &mut Reader<'_>) -> Result<Revocation, CodecError> {
     let mut text = || {
         reader
             .text("bytes of a revocation", TEXT_BYTES_MAX)

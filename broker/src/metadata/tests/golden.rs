@@ -30,6 +30,7 @@ use crate::metadata::state::command::Command;
 use crate::metadata::state::command::CommandId;
 use crate::metadata::state::command::LoggedCommand;
 use crate::metadata::state::consumer_groups::GroupCommand;
+use crate::metadata::state::credentials::CredentialCommand;
 use crate::metadata::state::history::HistoryEntry;
 use crate::metadata::state::join_tokens::JoinToken;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
@@ -220,6 +221,7 @@ fn join_tokens_have_stable_bytes() {
                 lifetime_s: 3_600,
                 uses: 3,
                 keys: vec![5 << 100],
+                author: String::new(),
             },
             now_us: 1_700_000_000_000_000,
         })
@@ -284,6 +286,49 @@ fn revocations_trials_and_history_have_stable_bytes() {
     }
     let bytes = checkpoint::encode(&state);
     assert!(stored("checkpoint.v2.security", &bytes) == bytes);
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+}
+
+#[test]
+fn changes_of_credentials_have_stable_bytes() {
+    let now_us = 1_700_000_000_000_000;
+    let token = JoinToken {
+        id: 7 << 50,
+        principal: "client/billing".to_owned(),
+        expires_us: 1_700_000_600_000_000,
+        lifetime_s: 3_600,
+        uses: 3,
+        keys: Vec::new(),
+        author: "admin/alice".to_owned(),
+    };
+    let revocation = Revocation {
+        principal: "client/laptop".to_owned(),
+        serial: String::new(),
+        issued_until_us: now_us,
+        banned: true,
+    };
+    let changes = [
+        (
+            "command.issue",
+            CredentialCommand::Issue { issued_us: now_us },
+        ),
+        (
+            "command.create_token",
+            CredentialCommand::CreateToken { token, now_us },
+        ),
+        ("command.revoke", CredentialCommand::Revoke(revocation)),
+    ];
+    let mut state = state_of_level_1();
+    state.apply(Command::RaiseLevel { level: 3 }).unwrap();
+    for (sequence, (name, change)) in (60..).zip(changes) {
+        let logged = logged(sequence, Command::Credential(change));
+        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+        assert_eq!(stored(name, &bytes), bytes);
+        assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
+        state.apply(logged.command).unwrap();
+    }
+    let bytes = checkpoint::encode(&state);
+    assert!(stored("checkpoint.v2.credentials", &bytes) == bytes);
     assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
 }
 

@@ -2,6 +2,7 @@
 
 mod clocks;
 mod commands;
+mod credentials;
 mod fixture;
 mod golden;
 mod moves;

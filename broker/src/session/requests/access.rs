@@ -13,8 +13,8 @@ use quorate_protocol::ListAccessRules;
 use quorate_protocol::ListRevocations;
 use quorate_protocol::ListUsedAccess;
 use quorate_protocol::Permission;
+use quorate_protocol::RevocationChanged;
 use quorate_protocol::RevocationList;
-use quorate_protocol::RevocationText;
 use quorate_protocol::ShowAccessTrial;
 use quorate_protocol::TestAccess;
 use quorate_protocol::Text;
@@ -119,15 +119,16 @@ pub(super) fn list_used(session: &Session, wanted: &ListUsedAccess) -> UsedAcces
 pub(super) async fn revoke(
     running: &Running<'_>,
     wanted: &ChangeRevocation,
-) -> Result<RevocationText, Refusal> {
-    let revocation = running.metadata.change_revocation(wanted).await?;
+) -> Result<RevocationChanged, Refusal> {
+    let changed = running.metadata.change_revocation(wanted).await?;
+    let revocation = &changed.revocation;
     if !wanted.dry_run {
         let (session, request) = (running.session, running.number);
         let (id, by, undone) = (session.id(), session.identity(), wanted.undo);
         let (principal, serial) = (revocation.principal.as_str(), revocation.serial.as_str());
         tracing::info!(session = %id, request, %by, principal, serial, undone, "certificates revoked");
     }
-    Ok(revocation)
+    Ok(changed)
 }
 
 pub(super) fn list_revocations(session: &Session, wanted: &ListRevocations) -> RevocationList {

@@ -22,7 +22,9 @@ pub(super) fn is_change(request: &ClientRequest) -> bool {
         ClientRequest::ClusterChange(wanted, _) => wanted.dry_run,
         ClientRequest::ChangeAccessRules(wanted, _) => wanted.dry_run,
         ClientRequest::TryAccessRules(wanted, _) => wanted.change.dry_run,
-        ClientRequest::ChangeRevocation(wanted, _) => wanted.dry_run,
+        ClientRequest::ChangeRevocation(wanted, _) | ClientRequest::Revoke(wanted, _) => {
+            wanted.dry_run
+        }
         _ => false,
     };
     request.spec().effect == OpEffect::Change && !is_dry_run
@@ -76,7 +78,7 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
         ClientRequest::EndAccessTrial(wanted, _) if wanted.keep => "access.keep".clone_into(name),
         ClientRequest::CreateJoinToken(wanted, _) => *on = wanted.principal.to_string(),
         ClientRequest::WithdrawJoinToken(wanted, _) => *on = format!("join/{:016x}", wanted.id),
-        ClientRequest::ChangeRevocation(wanted, _) => {
+        ClientRequest::ChangeRevocation(wanted, _) | ClientRequest::Revoke(wanted, _) => {
             match (wanted.undo, wanted.ban) {
                 (true, _) => "certificate.accept".clone_into(name),
                 (false, true) => "certificate.ban".clone_into(name),

@@ -26,7 +26,6 @@ use quorate_protocol::Text;
 use quorate_protocol::WithdrawJoinToken;
 
 use crate::auth::CertificateAuthority;
-use crate::auth::Credential;
 use crate::auth::Principal;
 use crate::auth::Role;
 use crate::auth::requested_key;
@@ -80,8 +79,14 @@ pub(super) async fn create(
         lifetime_s: wanted.lifetime_s,
         uses: wanted.uses,
         keys: Vec::new(),
+        author: format!(
+            "{}/{}",
+            session.identity().role(),
+            session.identity().name()
+        ),
     };
-    metadata.create_join_token(token, now_us).await?;
+    let author = session.connection().credential();
+    metadata.create_join_token(token, author, now_us).await?;
     let (principal, token) = (session.identity(), token_name(id));
     tracing::info!(session = %session.id(), request, %principal, token, holder, "join token created");
     Ok(JoinTokenCreated {
@@ -97,13 +102,7 @@ pub(super) fn list(session: &Session, wanted: ListJoinTokens) -> JoinTokenList {
     let wanted = tokens
         .iter()
         .filter(|token| wanted.id == 0 || wanted.id == token.id);
-    let infos = wanted.map(|token| JoinTokenInfo {
-        id: token.id,
-        principal: Text::clipped(&token.principal),
-        expires_us: token.expires_us,
-        uses: token.uses,
-        used: count(token.keys.len()),
-    });
+    let infos = wanted.map(JoinTokenInfo::from);
     JoinTokenList {
         tokens: Bounded::clipped(infos),
     }
@@ -138,7 +137,7 @@ pub(super) async fn join(
     }
     let holder = parse(session, &token.principal)?;
     let lifetime = Duration::from_secs(token.lifetime_s.into());
-    let now = time_after_revocation(session, &holder).await?;
+    let now = metadata.time_of_joining(id, &holder).await?;
     let issued = authority.certify(
         (holder.role(), holder.name()),
         signing_request,
@@ -156,7 +155,7 @@ pub(super) async fn join(
 }
 
 /// Issues a new certificate for the key that the client has just proved to have. Every client may renew its own.
-pub(super) fn renew_certificate(
+pub(super) async fn renew_certificate(
     running: &Running<'_>,
     wanted: RenewCertificate,
 ) -> Result<CertificateRenewed, Refusal> {
@@ -165,13 +164,14 @@ pub(super) fn renew_certificate(
         let detail = "this broker renews no certificates: authority.dir is not set";
         return Err(Refusal::new(ErrorCode::INVALID_ARGUMENT, detail));
     };
-    // A broker without contact to the others may not know that this certificate was revoked.
+    // Without a leader, the confirmation of a majority would only fail later.
     if running.metadata.health().leader.is_none() {
         let detail = "this broker has no contact to the metadata's leader at the moment";
         return Err(Refusal::new(ErrorCode::LEADER_UNKNOWN, detail));
     }
     let longest = (wanted.lifetime_s > 0).then(|| Duration::from_secs(wanted.lifetime_s.into()));
-    let now = Duration::from_micros(session.now_micros());
+    let shown = session.connection().credential();
+    let now = running.metadata.time_of_renewal(shown).await?;
     let renewed = authority.renew(&session.certificate(), longest, now);
     let renewed = renewed.map_err(|error| {
         tracing::warn!(session = %session.id(), request, %error, "cannot renew the certificate of a client");
@@ -184,25 +184,6 @@ pub(super) fn renew_certificate(
     let (principal, until_s) = (session.identity(), renewed.not_after.as_secs());
     tracing::info!(session = %session.id(), request, %principal, until_s, "renewed the certificate of a client");
     Ok(reply)
-}
-
-/// The time of a new certificate. One from the same second as a revocation would be refused, so this waits for the next.
-async fn time_after_revocation(session: &Session, holder: &Principal) -> Result<Duration, Refusal> {
-    let check = || {
-        let now = Duration::from_micros(session.now_micros());
-        let new = Credential {
-            principal: holder,
-            issued: Some(Duration::from_secs(now.as_secs())),
-            serial: "",
-        };
-        let revocations = session.service().metadata().revocations();
-        revocations.check(new).map(|()| now)
-    };
-    if let Ok(now) = check() {
-        return Ok(now);
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    check().map_err(|revoked| Refusal::new(ErrorCode::REVOKED, revoked.to_string()))
 }
 
 /// What the holder of the token that this client has connected with becomes.

@@ -177,13 +177,14 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::ShowAccessTrial(r, rpc) => rpc.reply(&access::show_trial(session, *r)),
         R::ListUsedAccess(r, rpc) => rpc.reply(&access::list_used(session, r)),
         R::TestAccess(r, rpc) => rpc.reply(&access::test(session, r)?),
-        R::ChangeRevocation(r, rpc) => rpc.reply(&access::revoke(at, r).await?),
+        R::ChangeRevocation(r, rpc) => rpc.reply(&access::revoke(at, r).await?.revocation),
+        R::Revoke(r, rpc) => rpc.reply(&access::revoke(at, r).await?),
         R::ListRevocations(r, rpc) => rpc.reply(&access::list_revocations(session, r)),
         R::CreateJoinToken(r, rpc) => rpc.reply(&join::create(at, r).await?),
         R::ListJoinTokens(r, rpc) => rpc.reply(&join::list(session, *r)),
         R::WithdrawJoinToken(r, rpc) => rpc.reply(&join::withdraw(at, *r).await?),
         R::JoinCluster(r, rpc) => rpc.reply(&join::join(at, r).await?),
         R::JoinAsBroker(r, rpc) => rpc.reply(&join::join_as_broker(at, r).await?),
-        R::RenewCertificate(r, rpc) => rpc.reply(&join::renew_certificate(at, *r)?),
+        R::RenewCertificate(r, rpc) => rpc.reply(&join::renew_certificate(at, *r).await?),
     })
 }

@@ -1,8 +1,12 @@
 //! `quorate cert revoke`: refuses certificates before they expire.
 
+use quorate::JoinTokenSummary;
 use quorate::Revocation;
+use quorate::RevocationReport;
 use serde::Serialize;
 
+use crate::commands::cert::token;
+use crate::commands::cert::token::ListedToken;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -17,7 +21,7 @@ pub(crate) struct Arguments {
     /// Client, administrator or gateway, such as client/billing
     #[arg(value_name = "PRINCIPAL", required_unless_present = "list")]
     principal: Option<String>,
-    /// Refuse new certificates too
+    /// Refuse new certificates too, until --undo
     #[arg(long, conflicts_with = "undo")]
     ban: bool,
     /// Refuse only the certificate with this serial number; those renewed from it have others
@@ -58,6 +62,15 @@ impl From<Revocation> for RevocationOutput {
 }
 
 #[derive(Serialize)]
+struct RevokedOutput {
+    #[serde(flatten)]
+    revocation: RevocationOutput,
+    withdrawn_tokens: Vec<ListedToken>,
+    /// `None`: the broker does not say.
+    open_tokens: Option<Vec<ListedToken>>,
+}
+
+#[derive(Serialize)]
 struct ListOutput {
     revocations: Vec<RevocationOutput>,
 }
@@ -82,30 +95,46 @@ pub(super) fn run(mut arguments: Arguments, invocation: &Invocation) -> Result<E
             true => change.dry_run(),
             false => change,
         };
-        print(change.await?, &arguments, output)
+        print(change.report().await?, &arguments, output)
     }))
 }
 
-fn print(changed: Revocation, arguments: &Arguments, output: &Output) -> Result<Exit, Failure> {
+fn print(
+    report: RevocationReport,
+    arguments: &Arguments,
+    output: &Output,
+) -> Result<Exit, Failure> {
     if output.is_json() {
-        output.object(&RevocationOutput::from(changed))?;
+        let listed = |state, tokens: &[JoinTokenSummary]| {
+            let listed = tokens.iter().map(|token| ListedToken::new(token, state));
+            listed.collect::<Vec<_>>()
+        };
+        output.object(&RevokedOutput {
+            revocation: RevocationOutput::from(report.revocation),
+            withdrawn_tokens: listed("withdrawn", &report.withdrawn),
+            open_tokens: report.left_open.map(|tokens| listed("open", &tokens)),
+        })?;
         return Ok(Exit::Done);
     }
-    let (principal, since) = (
-        &changed.principal,
-        quorate_json::timestamp(changed.issued_until),
-    );
-    match (arguments.undo, changed.banned, &changed.serial) {
-        (true, ..) => output.line(format_args!("{principal} is accepted again"))?,
-        (_, true, _) => output.line(format_args!("{principal} is refused from now on"))?,
-        (.., Some(serial)) => {
-            output.line(format_args!(
-                "the certificate {serial} of {principal} is refused"
-            ))?;
+    let changed = &report.revocation;
+    let principal = &changed.principal;
+    output.line(match (arguments.undo, changed.banned, &changed.serial) {
+        (true, _, None) => format!("{principal} is accepted again"),
+        (true, _, Some(serial)) => {
+            format!("the certificate {serial} of {principal} is accepted again")
         }
-        (.., None) => output.line(format_args!(
-            "everything that {principal} got until {since} is refused"
-        ))?,
+        (.., Some(serial)) => format!("the certificate {serial} of {principal} is refused"),
+        (_, true, None) if arguments.ban => format!("{principal} is refused from now on"),
+        (_, true, None) => {
+            format!("{principal} stays banned, until: quorate cert revoke {principal} --undo")
+        }
+        (_, false, None) => {
+            let until = quorate_json::timestamp(changed.issued_until);
+            format!("everything that {principal} got until {until} is refused")
+        }
+    })?;
+    if !arguments.undo {
+        print_tokens(&report, arguments.dry_run, output)?;
     }
     if arguments.dry_run {
         output.note("this was a dry run: nothing was changed");
@@ -113,6 +142,39 @@ fn print(changed: Revocation, arguments: &Arguments, output: &Output) -> Result<
         output.note("the owner can join again with a new token: quorate cert token");
     }
     Ok(Exit::Done)
+}
+
+fn print_tokens(report: &RevocationReport, dry_run: bool, output: &Output) -> Result<(), Failure> {
+    let principal = &report.revocation.principal;
+    let verb = if dry_run {
+        "would withdraw"
+    } else {
+        "withdrew"
+    };
+    for one in &report.withdrawn {
+        let (id, holder) = (token::to_text(one.id), &one.principal);
+        output.line(format_args!("{verb} the join token {id} for {holder}"))?;
+    }
+    for one in report.left_open.iter().flatten() {
+        let (id, holder) = (token::to_text(one.id), &one.principal);
+        output.line(format_args!(
+            "the join token {id} for {holder} still works, and {principal} may have made it: \
+             quorate cert token --withdraw {id}"
+        ))?;
+    }
+    if report.left_open.is_none() {
+        output.remark(
+            "the broker has an earlier version, which withdraws no join tokens",
+            "quorate cert token --list shows them, and quorate cert token --withdraw ID ends one",
+        );
+    }
+    output.flush()?;
+    if principal.starts_with("admin/") {
+        output.note(format_args!(
+            "programs that have joined with its tokens keep their certificates: quorate cluster history {principal}"
+        ));
+    }
+    Ok(())
 }
 
 fn list(revocations: Vec<Revocation>, output: &Output) -> Result<Exit, Failure> {
@@ -130,8 +192,8 @@ fn list(revocations: Vec<Revocation>, output: &Output) -> Result<Exit, Failure> 
     }
     let row = |one: RevocationOutput| {
         let refused = match (one.banned, one.serial) {
-            (true, _) => "everything".to_owned(),
-            (false, Some(serial)) => format!("certificate {serial}"),
+            (true, None) => "everything".to_owned(),
+            (_, Some(serial)) => format!("certificate {serial}"),
             (false, None) => format!("issued until {}", one.issued_until),
         };
         vec![one.principal, refused]

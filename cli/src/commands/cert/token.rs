@@ -14,6 +14,7 @@ use quorate_certs::SigningRequest;
 use serde::Serialize;
 
 use crate::clock;
+use crate::commands::acl::OpenCluster;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -109,13 +110,26 @@ struct ListOutput {
 }
 
 #[derive(Serialize)]
-struct ListedToken {
+pub(super) struct ListedToken {
     id: String,
     principal: String,
     state: &'static str,
     uses: u16,
     used: u16,
     expires: String,
+}
+
+impl ListedToken {
+    pub(super) fn new(token: &JoinTokenSummary, state: &'static str) -> Self {
+        Self {
+            id: to_text(token.id),
+            principal: token.principal.clone(),
+            state,
+            uses: token.uses,
+            used: token.used,
+            expires: quorate_json::timestamp(token.expires),
+        }
+    }
 }
 
 pub(super) fn run(mut arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
@@ -130,7 +144,7 @@ pub(super) fn run(mut arguments: Arguments, invocation: &Invocation) -> Result<E
             return withdrawn_output(id, used, output);
         }
         if arguments.list {
-            return list(client.admin().join_tokens().await?, output);
+            return list(&client.admin().join_tokens().await?, output);
         }
         create(client, &arguments, output).await
     }))
@@ -169,6 +183,10 @@ async fn create(client: &Client, arguments: &Arguments, output: &Output) -> Resu
         },
     };
     let token = token.to_text().map_err(|error| local(&error))?;
+    // Rules do not restrict what the other roles get.
+    if arguments.role == Role::Client {
+        OpenCluster::warn(&admin, output).await;
+    }
     if output.is_json() {
         output.object(&TokenOutput {
             token,
@@ -189,19 +207,15 @@ async fn create(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     Ok(Exit::Done)
 }
 
-fn list(tokens: Vec<JoinTokenSummary>, output: &Output) -> Result<Exit, Failure> {
+fn list(tokens: &[JoinTokenSummary], output: &Output) -> Result<Exit, Failure> {
     let now = clock::wall();
-    let tokens = tokens.into_iter().map(|token| ListedToken {
-        id: to_text(token.id),
-        state: match () {
+    let tokens = tokens.iter().map(|token| {
+        let state = match () {
             () if token.used >= token.uses => "used",
             () if token.expires <= now => "expired",
             () => "open",
-        },
-        principal: token.principal,
-        uses: token.uses,
-        used: token.used,
-        expires: quorate_json::timestamp(token.expires),
+        };
+        ListedToken::new(token, state)
     });
     let tokens: Vec<_> = tokens.collect();
     if output.is_json() {
@@ -236,7 +250,7 @@ fn withdrawn_output(id: u64, used: u16, output: &Output) -> Result<Exit, Failure
     Ok(Exit::Done)
 }
 
-fn to_text(id: u64) -> String {
+pub(super) fn to_text(id: u64) -> String {
     format!("{id:016x}")
 }
 

@@ -1,0 +1,54 @@
+//! What revocations do to the state, in the orders that commands can have in the log.
+
+use crate::auth::Revocation;
+use crate::metadata::state::apply::State;
+use crate::metadata::state::command::Command;
+use crate::metadata::state::credentials::CredentialCommand;
+use crate::metadata::state::revocations::RevocationCommand;
+
+fn revocation(issued_until_us: u64, banned: bool) -> Revocation {
+    Revocation {
+        principal: "client/laptop".to_owned(),
+        serial: String::new(),
+        issued_until_us,
+        banned,
+    }
+}
+
+fn revoke(issued_until_us: u64, banned: bool) -> Command {
+    Command::Credential(CredentialCommand::Revoke(revocation(
+        issued_until_us,
+        banned,
+    )))
+}
+
+fn after(commands: impl IntoIterator<Item = Command>) -> Vec<Revocation> {
+    let mut state = State::default();
+    for command in commands {
+        state.apply(command).unwrap();
+    }
+    state.topology.revocations().list.clone()
+}
+
+#[test]
+fn revocation_covers_a_renewal_that_overtook_it() {
+    let issue = |issued_us| Command::Credential(CredentialCommand::Issue { issued_us });
+    let stored = after([issue(9_000_000), issue(8_000_000), revoke(5_000_000, false)]);
+    assert_eq!(stored, [revocation(9_000_000, false)]);
+}
+
+#[test]
+fn second_revocation_accepts_nothing_again() {
+    let stored = after([revoke(9, true), revoke(5, false)]);
+    assert_eq!(stored, [revocation(9, true)]);
+}
+
+#[test]
+fn command_of_level_2_replaces_a_ban_as_in_version_0_2() {
+    let replace = |revocation| {
+        let undo = false;
+        Command::Revocation(RevocationCommand { revocation, undo })
+    };
+    let stored = after([revocation(9, true), revocation(5, false)].map(replace));
+    assert_eq!(stored, [revocation(5, false)]);
+}
