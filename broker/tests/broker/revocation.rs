@@ -180,6 +180,23 @@ async fn client_with_new_files_outlasts_the_old_certificate() {
 }
 
 #[tokio::test]
+async fn revoked_client_learns_why_while_a_broker_is_down() {
+    let brokers = Brokers::new(3);
+    let mut runs = brokers.start_cluster(3).await;
+    let client = brokers.application(&runs).await;
+    let create = client.admin().create_topic("orders").partitions(12);
+    within(create).await.unwrap();
+    let mut subscription = within(client.subscribe("orders")).await.unwrap();
+    runs.pop().unwrap().kill();
+    let admin = brokers.application(&runs).await;
+    // It revokes its own certificate, so the answer may not arrive.
+    drop(within(admin.admin().revoke("admin/admin")).await);
+    let ended = at_once(subscription.next()).await.unwrap().unwrap_err();
+    assert_eq!(ended.code(), ErrorCode::REVOKED, "{ended}");
+    runs.into_iter().for_each(crate::brokers::BrokerRun::kill);
+}
+
+#[tokio::test]
 async fn broker_without_a_majority_renews_nothing() {
     let mut brokers = Brokers::new(3);
     let authorities = brokers.authorities();

@@ -24,6 +24,9 @@ use crate::timers::Timers;
 
 /// How long the first server may take before the next one is tried too.
 const STAGGER: Duration = Duration::from_millis(100);
+/// How long the other servers may take once one has refused the certificate as revoked. That one may not have heard that the
+/// revocation was taken back.
+const REVOKED_WAIT: Duration = Duration::from_millis(500);
 /// The longest wait between two attempts while a request has no answer. Requests have a time limit,
 /// and the wait may have grown to several seconds before they were made.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -41,7 +44,13 @@ impl Pool {
         if let Some(link) = self.usable(None) {
             return Ok(link);
         }
+        let had_to_wait = self.dialling.try_lock().is_err();
         let mut backoff = self.dialling.lock().await;
+        // The callers that waited for an attempt share its answer, or each would wait for a broker that is down.
+        let revoked = |error: &Error| had_to_wait && error.code() == ErrorCode::REVOKED;
+        if let Some(error) = self.no_broker().filter(revoked) {
+            return Err(error);
+        }
         loop {
             if let Some(link) = self.usable(None) {
                 return Ok(link);
@@ -197,6 +206,7 @@ impl Pool {
             let finished = tokio::select! {
                 finished = dials.join_next() => finished,
                 () = self.executor.sleep(STAGGER), if more => continue,
+                () = self.executor.sleep(REVOKED_WAIT), if failures.is_revoked() => None,
                 () = self.cancel.cancelled() => return Err(Error::closed("client")),
             };
             match finished {
