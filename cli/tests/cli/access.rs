@@ -317,3 +317,33 @@ fn rotated_audit_logs_are_read_in_any_order() {
     assert_eq!(gap.code, 1);
     assert_eq!(gap.stdout, "audit.log: 1 line is missing before line 1\n");
 }
+
+#[test]
+fn group_names_are_reserved_listed_and_applied() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let allow = ["acl", "allow", "client/team-a/*", "publish,consume", "a.*"];
+    let added = home.run(&[&allow[..], &["--group", "team-a.*", "--group", "old"]].concat());
+    assert_eq!(
+        added.stdout,
+        "rule 2: allow client/team-a/* publish,consume a.*\n\
+         rule 3: allow client/team-a/* consume --group team-a.*\n\
+         rule 4: allow client/team-a/* consume --group old\n"
+    );
+    let denied = home.json(&["acl", "deny", "client/team-a/test", "all", "--group", "old"]);
+    assert_eq!(denied["rules"].as_array().unwrap().len(), 1, "no topic");
+    let test = |client, group| home.run(&["acl", "test", client, "consume", "--group", group]);
+    assert_eq!(test("client/team-a/till", "team-a.jobs").code, 0);
+    assert_eq!(test("client/team-a/test", "old").code, 1);
+    let refused = test("client/team-b/crm", "team-a.jobs");
+    assert!(
+        refused.stderr.contains("--group 'team-a.jobs'"),
+        "{refused:?}"
+    );
+    let printed = home.run(&["acl", "list", "--toml"]).stdout;
+    assert!(printed.contains("groups = [\"team-a.*\"]"), "{printed}");
+    std::fs::write(home.path("rules.toml"), printed).unwrap();
+    assert_eq!(home.json(&["acl", "apply", "rules.toml"])["unchanged"], 5);
+    let longest = |bytes| home.run(&["acl", "allow", "*", "see", "--group", &"g".repeat(bytes)]);
+    assert_eq!((longest(122).code, longest(123).code), (0, 2));
+}
