@@ -50,7 +50,7 @@ pub(super) async fn run(
         duration: PUBLISHING_MAX,
         ..steady
     };
-    let mut measured = phase::run_during(context, &plan, catching_up).await?;
+    let mut measured = Box::pin(phase::run_during(context, &plan, catching_up)).await?;
     measured.until = measured.caught_up.unwrap_or(measured.until);
     let recovery = FollowerRecovery {
         missed_bytes: missed.saturating_mul(context.params.size_bytes as u64),

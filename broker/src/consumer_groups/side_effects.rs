@@ -86,7 +86,7 @@ impl Participant {
                 "dead_letter" => {
                     let own = rules.check(&self.principal, Permission::Publish, Some(value));
                     own.map_err(|denied| denied.to_string())
-                        .and(disclosure.clone())
+                        .and_then(|_| disclosure.clone())
                 }
                 _ => Ok(()),
             };

@@ -29,6 +29,22 @@ fn found_until(manifests: &str) -> &str {
     rest.split_once('"').unwrap().0
 }
 
+/// Asks the broker at the port `client` for its access rules.
+fn assert_closed(home: &Home, authority: &Path, client: u16) {
+    let servers = format!("localhost:{client}");
+    let mut list = home.command(&["acl", "list", "--json", "--servers", &servers]);
+    for (flag, file) in [
+        ("--ca-file", "ca.pem"),
+        ("--cert-file", "cert.pem"),
+        ("--key-file", "key.pem"),
+    ] {
+        list.arg(flag)
+            .arg(authority.join("admins/admin").join(file));
+    }
+    let listed = crate::process::CommandOutput::of(&mut list).objects();
+    assert_eq!(listed, [serde_json::json!({ "rules": [] })]);
+}
+
 #[test]
 fn pods_found_a_cluster_until_its_time_is_over() {
     let home = Home::new();
@@ -78,18 +94,7 @@ fn pods_found_a_cluster_until_its_time_is_over() {
     };
     let mut broker = JsonProcess::start(&mut serve(found_until(&printed)));
     broker.event("ready");
-    let servers = format!("localhost:{client}");
-    let mut list = home.command(&["acl", "list", "--json", "--servers", &servers]);
-    for (flag, file) in [
-        ("--ca-file", "ca.pem"),
-        ("--cert-file", "cert.pem"),
-        ("--key-file", "key.pem"),
-    ] {
-        list.arg(flag)
-            .arg(authority.join("admins/admin").join(file));
-    }
-    let listed = crate::process::CommandOutput::of(&mut list).objects();
-    assert_eq!(listed, [serde_json::json!({ "rules": [] })]);
+    assert_closed(&home, &authority, client);
     drop(broker);
     // The volume is still there, so the time does not matter.
     let over = "2026-01-01T00:00:00Z";

@@ -251,11 +251,9 @@ impl Command {
             Self::DeleteTopic { name } => writer.text(name.as_str()),
             Self::ReplicasCreated { broker, replicas }
             | Self::ReplicasRemoved { broker, replicas } => {
-                encode_report(writer, *broker, replicas);
+                encode_report(writer, *broker, replicas)
             }
-            Self::AllocateProducerIds { principal } => {
-                writer.u64(principal.get());
-            }
+            Self::AllocateProducerIds { principal } => writer.u64(principal.get()),
             Self::ClaimProducerName {
                 principal,
                 name,
@@ -464,16 +462,6 @@ mod tests {
             resume(principal, Some("till-7".into())),
             resume(principal, None),
             Command::RaiseLevel { level: 2 },
-            Command::Access(AccessCommand {
-                version: 3,
-                remove: vec![1],
-                add: AccessRules::default().rules,
-            }),
-            Command::JoinToken(JoinTokenCommand::Use {
-                id: 7,
-                key: u128::MAX - 9,
-                now_us: 1_700_000_000_000_000,
-            }),
             Command::Group(GroupCommand::Create {
                 name: "billing".into(),
                 created_us: 1_700_000_000_000_000,
@@ -501,6 +489,16 @@ mod tests {
 
     fn security() -> Vec<Command> {
         vec![
+            Command::Access(AccessCommand {
+                version: 3,
+                remove: vec![1],
+                add: AccessRules::default().rules,
+            }),
+            Command::JoinToken(JoinTokenCommand::Use {
+                id: 7,
+                key: u128::MAX - 9,
+                now_us: 1_700_000_000_000_000,
+            }),
             Command::AccessTrial(TrialCommand::Begin {
                 change: AccessCommand {
                     version: 0,
