@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access;
 mod cluster;
 mod event;
 mod group;
@@ -14,6 +15,9 @@ mod record;
 mod time;
 mod topic;
 
+pub use access::ChangeView;
+pub use access::HistoryView;
+pub use access::RuleView;
 pub use cluster::AlarmView;
 pub use cluster::BrokerView;
 pub use cluster::ClusterView;

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use quorate::AccessRule;
 use quorate_broker::auth::Actions;
+use quorate_json::RuleView;
 use serde::Serialize;
 
 use crate::commands::acl::change;
 use crate::commands::acl::change::ChangeMode;
 use crate::commands::acl::rule::FileRule;
 use crate::commands::acl::rule::RuleLine;
-use crate::commands::acl::rule::RuleOutput;
 use crate::commands::acl::rule::RulesFile;
 use crate::commands::acl::scope;
 use crate::failure::Exit;
@@ -99,8 +99,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 #[derive(Serialize)]
 struct AppliedOutput<'a> {
     /// The new rules.
-    rules: Vec<RuleOutput<'a>>,
-    removed: Vec<RuleOutput<'a>>,
+    rules: Vec<RuleView<'a>>,
+    removed: Vec<RuleView<'a>>,
     unchanged: usize,
 }
 
@@ -113,8 +113,8 @@ fn print(
 ) -> Result<(), Failure> {
     if output.is_json() {
         return output.object(&AppliedOutput {
-            rules: added.iter().map(RuleOutput::from).collect(),
-            removed: removed.iter().map(RuleOutput::from).collect(),
+            rules: added.iter().map(RuleView::from).collect(),
+            removed: removed.iter().map(RuleView::from).collect(),
             unchanged,
         });
     }

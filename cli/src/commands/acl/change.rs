@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use quorate::AccessRule;
 use quorate::ChangeAccess;
+use quorate_json::RuleView;
 
 use crate::commands::acl::open_cluster::OpenCluster;
 use crate::commands::acl::rule::RuleLine;
-use crate::commands::acl::rule::RuleOutput;
 use crate::commands::acl::rule::RulesOutput;
 use crate::commands::acl::scope;
 use crate::failure::Exit;
@@ -169,7 +169,7 @@ pub(super) fn remove(arguments: RemoveArguments, invocation: &Invocation) -> Res
 /// Prints rules.
 pub(super) fn print(rules: &[AccessRule], output: &Output) -> Result<(), Failure> {
     if output.is_json() {
-        let rules = rules.iter().map(RuleOutput::from).collect();
+        let rules = rules.iter().map(RuleView::from).collect();
         return output.object(&RulesOutput { rules });
     }
     for rule in rules {

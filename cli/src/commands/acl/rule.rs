@@ -3,39 +3,16 @@
 use std::fmt;
 
 use quorate::AccessRule;
+use quorate_json::RuleView;
 use serde::Deserialize;
 use serde::Serialize;
 
 use crate::commands::acl::scope::group_in;
 
-/// The JSON form of a rule.
-#[derive(Serialize)]
-pub(super) struct RuleOutput<'a> {
-    id: u32,
-    effect: &'static str,
-    principals: &'a str,
-    actions: Vec<&'a str>,
-    on: &'a str,
-    note: &'a str,
-}
-
 /// The JSON form of several rules.
 #[derive(Serialize)]
 pub(super) struct RulesOutput<'a> {
-    pub(super) rules: Vec<RuleOutput<'a>>,
-}
-
-impl<'a> From<&'a AccessRule> for RuleOutput<'a> {
-    fn from(rule: &'a AccessRule) -> Self {
-        Self {
-            id: rule.id,
-            effect: effect(rule),
-            principals: &rule.principals,
-            actions: rule.actions.split(',').collect(),
-            on: &rule.on,
-            note: &rule.note,
-        }
-    }
+    pub(super) rules: Vec<RuleView<'a>>,
 }
 
 /// The text form of a rule: the command that adds it.

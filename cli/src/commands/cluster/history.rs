@@ -1,7 +1,7 @@
 //! `quorate cluster history`: shows the newest changes and their authors.
 
-use quorate::HistoryEntry;
-use serde::Serialize;
+use quorate_json::ChangeView;
+use quorate_json::HistoryView;
 
 use crate::failure::Exit;
 use crate::failure::Failure;
@@ -22,51 +22,23 @@ pub(crate) struct Arguments {
     private_key: PrivateKey,
 }
 
-#[derive(Serialize)]
-struct HistoryOutput {
-    changes: Vec<ChangeOutput>,
-}
-
-#[derive(Serialize)]
-struct ChangeOutput {
-    time: String,
-    principal: String,
-    #[serde(rename = "do")]
-    action: String,
-    on: String,
-    detail: String,
-}
-
-impl From<HistoryEntry> for ChangeOutput {
-    fn from(entry: HistoryEntry) -> Self {
-        Self {
-            time: quorate_json::timestamp(entry.time),
-            principal: entry.principal,
-            action: entry.action,
-            on: entry.on,
-            detail: entry.detail,
-        }
-    }
-}
-
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
     let (about, output) = (arguments.about, &invocation.output);
     runtime::run(settings.with_client(async |client| {
-        let changes = client.admin().history(&about).await?;
-        let changes: Vec<_> = changes.into_iter().map(ChangeOutput::from).collect();
+        let history = HistoryView::from(client.admin().history(&about).await?);
         if output.is_json() {
-            output.object(&HistoryOutput { changes })?;
+            output.object(&history)?;
             return Ok(Exit::Done);
         }
-        if changes.is_empty() {
+        if history.changes.is_empty() {
             output.note(
                 "no change is known; changes from before `quorate cluster finalize` are not noted",
             );
             return Ok(Exit::Done);
         }
-        let row = |one: ChangeOutput| vec![one.time, one.principal, one.action, one.on, one.detail];
-        let rows = changes.into_iter().map(row).collect();
+        let row = |one: ChangeView| vec![one.time, one.principal, one.action, one.on, one.detail];
+        let rows = history.changes.into_iter().map(row).collect();
         output.table(&["TIME", "WHO", "DID", "ON", "DETAIL"], rows)?;
         Ok(Exit::Done)
     }))
