@@ -12,11 +12,13 @@ use tokio_util::task::TaskTracker;
 
 use crate::access::LoginCookies;
 use crate::access::LoginLinks;
+use crate::access::Logouts;
 use crate::access::RateLimiter;
 use crate::access::Tokens;
 use crate::caller_clients::CallerClients;
 use crate::clock::GatewayClock;
 use crate::config::Limits;
+use crate::host::AccessChange;
 use crate::host::Caller;
 use crate::host::Host;
 use crate::live::TopicFeeds;
@@ -44,6 +46,7 @@ pub(crate) struct AppState {
     pub(crate) tokens: Tokens,
     pub(crate) login_links: LoginLinks,
     pub(crate) login_cookies: LoginCookies,
+    pub(crate) logouts: Logouts,
     pub(crate) rate_limiter: RateLimiter,
     pub(crate) clock: GatewayClock,
     pub(crate) tracker: TaskTracker,
@@ -101,6 +104,10 @@ impl App {
 
     pub(crate) fn login_cookies(&self) -> &LoginCookies {
         &self.shared.login_cookies
+    }
+
+    pub(crate) fn logouts(&self) -> &Logouts {
+        &self.shared.logouts
     }
 
     pub(crate) fn rate_limiter(&self) -> &RateLimiter {
@@ -192,14 +199,41 @@ impl App {
         checked.map_err(Problem::forbidden)
     }
 
-    /// Waits until this caller may not subscribe to one of these topics any more.
+    /// Refuses a caller whose credentials were revoked, or that has logged out.
+    pub(crate) fn check_credentials(&self, caller: &Caller) -> Result<(), Problem> {
+        let checked = self.host().check_revocation(caller);
+        checked.map_err(Problem::unauthorized)?;
+        match caller.login().map(|login| self.logouts().contains(login)) {
+            None | Some(Ok(false)) => Ok(()),
+            Some(Ok(true)) => Err(Problem::unauthorized(
+                "this login was ended; run `quorate gateway login` for a new link",
+            )),
+            Some(Err(error)) => Err(Problem::internal(format!(
+                "cannot check the login: make gateway.login_dir readable for the broker ({error})"
+            ))),
+        }
+    }
+
+    /// Resolves at the next change of access rules, revocations or logouts.
+    pub(crate) fn access_changed(&self) -> AccessChange {
+        let (of_host, mut logouts) = (self.host().access_changed(), self.logouts().watch());
+        AccessChange::new(async move {
+            tokio::select! {
+                () = of_host => {}
+                Ok(()) = logouts.changed() => {}
+            }
+        })
+    }
+
+    /// Waits until this caller's credentials are refused, or it may not subscribe to one of these topics any more.
     pub(crate) async fn access_withdrawn(&self, caller: &Caller, topics: &[String]) {
         loop {
             // Created before the check, so that no change is missed.
-            let changed = self.host().access_changed();
-            if topics
-                .iter()
-                .any(|topic| self.check_following(caller, topic).is_err())
+            let changed = self.access_changed();
+            if self.check_credentials(caller).is_err()
+                || topics
+                    .iter()
+                    .any(|topic| self.check_following(caller, topic).is_err())
             {
                 return;
             }

@@ -20,6 +20,7 @@ pub struct Caller {
     until: Option<Duration>,
     issued: Option<Duration>,
     serial: Option<Arc<str>>,
+    login: Option<Arc<str>>,
 }
 
 impl Caller {
@@ -32,6 +33,7 @@ impl Caller {
             until,
             issued: None,
             serial: None,
+            login: None,
         }
     }
 
@@ -46,6 +48,17 @@ impl Caller {
     pub fn with_serial(self, serial: &str) -> Self {
         let serial = Some(serial.into());
         Self { serial, ..self }
+    }
+
+    /// The same caller with what identifies the login of its browser.
+    pub(crate) fn with_login(self, login: &str) -> Self {
+        let login = Some(login.into());
+        Self { login, ..self }
+    }
+
+    /// What identifies the caller's login; `None`: it has a token or a certificate.
+    pub(crate) fn login(&self) -> Option<&str> {
+        self.login.as_deref()
     }
 
     /// The time since 1970 at which the credentials were issued; `None`: unknown, perhaps long ago.

@@ -43,6 +43,7 @@ use tokio_util::task::TaskTracker;
 use crate::access::AllowedOrigins;
 use crate::access::LoginCookies;
 use crate::access::LoginLinks;
+use crate::access::Logouts;
 use crate::access::RateLimiter;
 use crate::access::Tokens;
 use crate::app::App;
@@ -146,6 +147,7 @@ impl Gateway {
             limits: config.limits,
             topics_in_memory: config.topics_in_memory,
             tokens,
+            logouts: Logouts::new(config.login_dir.clone()),
             login_links: LoginLinks::new(config.login_dir),
             login_cookies: LoginCookies::new(&config.key),
             clock,

@@ -44,8 +44,7 @@ pub(crate) fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Problem> 
     {
         return Err(Problem::unauthorized("these credentials have expired"));
     }
-    let checked = app.host().check_revocation(&caller);
-    checked.map_err(|revoked| refused(Problem::unauthorized(revoked)))?;
+    app.check_credentials(&caller).map_err(refused)?;
     app.rate_limiter().count(&caller, app.clock().monotonic())?;
     Ok(caller)
 }

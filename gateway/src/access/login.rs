@@ -1,7 +1,10 @@
-//! `GET /login`: exchanges the token of a one-time link for a login cookie.
+//! `GET /login`: exchanges the token of a one-time link for a login cookie. `POST /logout` ends the login.
 
 use axum::extract::State;
+use axum::http::HeaderMap;
 use axum::http::HeaderValue;
+use axum::http::Method;
+use axum::http::StatusCode;
 use axum::http::header;
 use axum::response::IntoResponse;
 use axum::response::Redirect;
@@ -9,13 +12,32 @@ use axum::response::Response;
 use serde::Deserialize;
 
 use crate::app::App;
+use crate::host::Caller;
 use crate::problem::Problem;
 use crate::rest::QueryParameters;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
+/// Headers with which browsers say that no person has opened the address yet.
+const PURPOSES: [&str; 4] = ["sec-purpose", "purpose", "x-purpose", "x-moz"];
+/// Parts of the `User-Agent` of chats that fetch a link to show a preview, in lower case.
+const PREVIEWERS: [&str; 8] = [
+    "slackbot",
+    "discordbot",
+    "telegrambot",
+    "twitterbot",
+    "mattermost-bot",
+    "facebookexternalhit",
+    "skypeuripreview",
+    "whatsapp/",
+];
+
 pub(crate) fn routes() -> Routes {
-    Routes::default().get("/login", Guard::Public, login)
+    Routes::default().get("/login", Guard::Public, login).post(
+        "/logout",
+        Guard::Authenticated,
+        logout,
+    )
 }
 
 #[derive(Deserialize)]
@@ -26,6 +48,8 @@ struct LoginQuery {
 
 async fn login(
     State(app): State<App>,
+    method: Method,
+    headers: HeaderMap,
     link: Result<QueryParameters<LoginQuery>, Problem>,
 ) -> Result<Response, Problem> {
     // The error does not repeat the query, because the query holds the token.
@@ -34,6 +58,15 @@ async fn login(
             "the login link is incomplete: open it exactly as `quorate gateway login` printed it";
         Problem::invalid(detail)
     })?;
+    let uncached = [(header::CACHE_CONTROL, "no-store")];
+    if method == Method::HEAD {
+        return Ok(uncached.into_response());
+    }
+    if is_preview(&headers) {
+        // A browser discards a prefetch that has failed, and asks again when the link is opened.
+        let detail = "a preview does not log in: open the link in a browser";
+        return Ok((uncached, Problem::forbidden(detail)).into_response());
+    }
     let now = app.clock().wall();
     let redeemed = app
         .login_links()
@@ -49,8 +82,43 @@ async fn login(
         )
     })?;
     tracing::info!(%caller, "browser logged in");
-    let cookie = app.login_cookies().cookie(caller.principal(), now);
+    let cookie = app
+        .login_cookies()
+        .cookie(caller.principal(), &link.token, now);
     let cookie =
         HeaderValue::from_str(&cookie).map_err(|error| Problem::internal(error.to_string()))?;
     Ok(([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response())
+}
+
+fn is_preview(headers: &HeaderMap) -> bool {
+    let has = |name: &str, words: &[&str]| {
+        let value = headers.get(name).and_then(|value| value.to_str().ok());
+        let value = value.unwrap_or_default().to_ascii_lowercase();
+        words.iter().any(|word| value.contains(word))
+    };
+    PURPOSES
+        .iter()
+        .any(|name| has(name, &["prefetch", "preview"]))
+        || has("user-agent", &PREVIEWERS)
+}
+
+async fn logout(State(app): State<App>, caller: Caller) -> Result<Response, Problem> {
+    let login = caller.login().map(str::to_owned).ok_or_else(|| {
+        Problem::invalid("this request has a token or a certificate, not a login: `quorate cert revoke` ends those")
+    })?;
+    let (storing, now) = (app.clone(), app.clock().wall());
+    let stored = app
+        .tracker()
+        .spawn_blocking(move || storing.logouts().add(&login, now));
+    let stored = stored
+        .await
+        .unwrap_or_else(|error| Err(std::io::Error::other(error)));
+    stored.map_err(|error| {
+        Problem::internal(format!(
+            "cannot store the logout ({error}): the broker needs a gateway.login_dir that it may write"
+        ))
+    })?;
+    tracing::info!(%caller, "browser logged out");
+    let removal = [(header::SET_COOKIE, app.login_cookies().removal())];
+    Ok((StatusCode::NO_CONTENT, removal).into_response())
 }

@@ -3,7 +3,7 @@
 //! Browsers do not separate cookies by port, so the name of the cookie depends on the signing key:
 //! a login at one gateway does not replace that at another one on the same host.
 //!
-//! The gateway stores no sessions. The signing key is derived from the gateway's private key, so a
+//! The gateway stores only logouts. The signing key is derived from the gateway's private key, so a
 //! login survives a restart and ends when that key is replaced.
 
 use std::time::Duration;
@@ -14,6 +14,8 @@ use axum::http::header;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use crate::access::tokens::hash;
+use crate::access::tokens::hex;
 use crate::host::Caller;
 use crate::host::Host;
 
@@ -48,15 +50,25 @@ impl LoginCookies {
         }
     }
 
-    /// The value of `Set-Cookie` that logs a browser in. `now` is the time since 1970.
-    pub(crate) fn cookie(&self, principal: &str, now: Duration) -> String {
-        let claim = format!("{}.{principal}", (now + LIFETIME).as_secs());
+    /// The value of `Set-Cookie` that logs a browser in. `now` is the time since 1970. `link` is the token of the link
+    /// that was used up: it tells this login from another one of the same second.
+    pub(crate) fn cookie(&self, principal: &str, link: &str, now: Duration) -> String {
+        let (until, link) = ((now + LIFETIME).as_secs(), hex(&hash(link)));
+        let claim = format!("{until}-{link}.{principal}");
         let signature = hmac::sign(&self.key, claim.as_bytes());
         let claim = URL_SAFE_NO_PAD.encode(claim);
         let signature = URL_SAFE_NO_PAD.encode(signature.as_ref());
         let age = LIFETIME.as_secs();
         format!(
             "{}={claim}.{signature}; Path=/; Max-Age={age}; Secure; HttpOnly; SameSite=Strict",
+            self.name
+        )
+    }
+
+    /// The value of `Set-Cookie` that makes a browser forget its login.
+    pub(crate) fn removal(&self) -> String {
+        format!(
+            "{}=; Path=/; Max-Age=0; Secure; HttpOnly; SameSite=Strict",
             self.name
         )
     }
@@ -76,10 +88,17 @@ impl LoginCookies {
         hmac::verify(&self.key, &claim, &signature).ok()?;
         let claim = String::from_utf8(claim).ok()?;
         let (until, principal) = claim.split_once('.')?;
+        // Cookies of version 0.2 name no link.
+        let until = until.split_once('-').map_or(until, |(until, _)| until);
+        let login = format!("{until}-{}", hex(&hash(&claim)));
         let until = Duration::from_secs(until.parse().ok()?);
         let caller = host.named(principal).ok()?;
         let issued = until.checked_sub(LIFETIME);
-        Some(Caller::new(caller.principal(), Some(until)).issued_at(issued))
+        Some(
+            Caller::new(caller.principal(), Some(until))
+                .issued_at(issued)
+                .with_login(&login),
+        )
     }
 }
 

@@ -65,7 +65,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             subscribers: Subscribers::new(app.limits(), replies),
             requests: PendingRequests::default(),
             timer: SocketTimer::new(app.clock()),
-            access_changed: app.host().access_changed(),
+            access_changed: app.access_changed(),
             stop: Box::pin(app.stop().clone().cancelled_owned()),
             message_budget: None,
             replies,
@@ -116,7 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             }
             while Pin::new(&mut self.access_changed).poll(cx).is_ready() {
                 // Created before the check, so that no change is missed.
-                self.access_changed = self.app.host().access_changed();
+                self.access_changed = self.app.access_changed();
                 if let Err(problem) = self.check_access() {
                     let end = SessionEnd::by_gateway(close_reason::POLICY, problem.detail());
                     return Poll::Ready(end);
@@ -139,8 +139,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
 
     /// Checks whether the caller may still follow its topics.
     fn check_access(&self) -> Result<(), Problem> {
-        let checked = self.app.host().check_revocation(&self.caller);
-        checked.map_err(Problem::unauthorized)?;
+        self.app.check_credentials(&self.caller)?;
         let mut topics = self.subscribers.topics();
         topics.try_for_each(|topic| self.app.check_following(&self.caller, topic))
     }

@@ -91,6 +91,25 @@ impl HttpClient {
         answer
     }
 
+    /// Opens a stream, and returns its body.
+    pub(crate) async fn open(
+        &mut self,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> hyper::body::Incoming {
+        let request = Request::get(path).header("host", &self.host);
+        let request = headers.iter().fold(request, |request, (name, value)| {
+            request.header(*name, *value)
+        });
+        let answer = within(
+            self.sender
+                .send_request(request.body(Body::default()).unwrap()),
+        );
+        let answer = answer.await.unwrap();
+        assert_eq!(answer.status(), 200);
+        answer.into_body()
+    }
+
     pub(crate) async fn get(&mut self, path: &str) -> HttpResponse {
         self.with_headers("GET", path, &[], "").await
     }

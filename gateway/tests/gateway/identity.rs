@@ -193,6 +193,85 @@ async fn login_link_works_once() {
     assert_eq!(browser.get("/login?token=../tokens").await.status, 401);
 }
 
+/// A new login link of an administrator.
+fn login_link(server: &TestServer) -> String {
+    let (links, until) = (
+        server.dir.path().join("links"),
+        Duration::from_secs(4_000_000_000),
+    );
+    let token = quorate_gateway::make_link(&links, "admin/root", until).unwrap();
+    format!("/login?token={token}")
+}
+
+#[tokio::test]
+async fn previews_use_up_no_login_link() {
+    let server = TestServer::start().await;
+    let link = login_link(&server);
+    let mut browser = HttpClient::connect(&server, None).await;
+    for (method, header, status) in [
+        ("HEAD", ("accept", "*/*"), 200),
+        ("GET", ("sec-purpose", "prefetch;prerender"), 403),
+        ("GET", ("user-agent", "Slackbot-LinkExpanding 1.0"), 403),
+    ] {
+        let answer = browser.with_headers(method, &link, &[header], "").await;
+        assert_eq!(answer.status, status);
+        assert!(!answer.headers.contains_key("set-cookie"));
+    }
+    assert_eq!(browser.get(&link).await.status, 303);
+}
+
+#[tokio::test]
+async fn logout_ends_one_login_with_its_copies_and_streams() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    assert_eq!(admin.put("/v1/topics/orders", "{}").await.status, 201);
+    assert_eq!(admin.post("/logout", "").await.status, 400);
+    let mut browser = HttpClient::connect(&server, None).await;
+    let mut cookies = Vec::new();
+    for _ in 0..2 {
+        let answer = browser.get(&login_link(&server)).await;
+        let cookie = answer.headers["set-cookie"].to_str().unwrap();
+        cookies.push(cookie.split(';').next().unwrap().to_owned());
+    }
+    let [ended, other] = [0, 1].map(|at| ("cookie", cookies[at].as_str()));
+    let mut reader = HttpClient::connect(&server, None).await;
+    let follow = [ended, ("accept", "text/event-stream")];
+    let stream = reader.open("/v1/topics/orders/records", &follow).await;
+    let foreign = [ended, ("origin", "https://other.example")];
+    assert_eq!(
+        browser
+            .with_headers("POST", "/logout", &foreign, "")
+            .await
+            .status,
+        403
+    );
+    let answer = browser.with_headers("POST", "/logout", &[ended], "").await;
+    assert_eq!(answer.status, 204);
+    assert!(
+        answer.headers["set-cookie"]
+            .to_str()
+            .unwrap()
+            .contains("Max-Age=0")
+    );
+    assert_eq!(
+        browser
+            .with_headers("GET", TOPICS, &[ended], "")
+            .await
+            .status,
+        401
+    );
+    assert_eq!(
+        browser
+            .with_headers("GET", TOPICS, &[other], "")
+            .await
+            .status,
+        200
+    );
+    within(http_body_util::BodyExt::collect(stream))
+        .await
+        .unwrap();
+}
+
 #[tokio::test]
 async fn logins_at_two_gateways_do_not_replace_each_other() {
     let servers = [TestServer::start().await, TestServer::start().await];
