@@ -267,19 +267,46 @@ impl Brokers {
 
     /// The Rust client, with the addresses of all these brokers.
     pub(crate) async fn application(&self, runs: &[BrokerRun]) -> quorate::Client {
-        let addresses: Vec<_> = runs.iter().map(|run| run.client.to_string()).collect();
-        let admin = &self.certificates.admin;
-        let builder = quorate::Client::builder()
-            .servers(&addresses.join(","))
-            .ca_file(&admin.ca_file)
-            .cert_file(&admin.cert_file)
-            .key_file(admin.key_file.as_ref().unwrap());
-        within(builder).await.unwrap()
+        connect(runs, &self.certificates.admin).await
+    }
+
+    /// The same with a new certificate for this role and name.
+    pub(crate) async fn application_of(
+        &self,
+        runs: &[BrokerRun],
+        role: Role,
+        name: &str,
+    ) -> quorate::Client {
+        let request = IssueRequest {
+            role,
+            name: name.to_owned(),
+            sans: if role == Role::Broker {
+                hosts()
+            } else {
+                Vec::new()
+            },
+            ttl: None,
+            csr: None,
+            out: Some(TempDir::new_in(self.dir.path()).unwrap().keep()),
+            now: now(),
+        };
+        let authority = Authority::load(&self.certificates.dir).unwrap();
+        connect(runs, &authority.issue(&request).unwrap()).await
     }
 
     pub(crate) async fn client(&self, run: &BrokerRun) -> Client {
         within(Client::connect(tls_of(&self.certificates), run.client)).await
     }
+}
+
+async fn connect(runs: &[BrokerRun], identity: &quorate_certs::Issued) -> quorate::Client {
+    let addresses: Vec<_> = runs.iter().map(|run| run.client.to_string()).collect();
+    let builder = quorate::Client::builder()
+        .servers(&addresses.join(","))
+        .ca_file(&identity.ca_file)
+        .cert_file(&identity.cert_file)
+        .key_file(identity.key_file.as_ref().unwrap());
+    within(builder).await.unwrap()
 }
 
 impl BrokerRun {

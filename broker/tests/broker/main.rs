@@ -45,6 +45,7 @@ mod revocation;
 mod ring;
 mod sdk;
 mod subscribe;
+mod teams;
 mod threads;
 mod topic_changes;
 mod topics;

@@ -17,7 +17,7 @@ use crate::world::within;
 const JOBS: usize = 1_000;
 
 /// Waits for something that takes several rounds of a periodic task.
-async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     let checking = async {
         loop {

@@ -7,6 +7,7 @@
 )]
 
 mod access;
+mod access_walk;
 mod arguments;
 mod bench;
 mod broker;
@@ -19,6 +20,7 @@ mod dashboard;
 mod development;
 mod expiry;
 mod http;
+mod https;
 mod javascript;
 mod joining;
 mod limits;

@@ -167,6 +167,16 @@ impl Admin {
         Self::new(&self.handle.with_caller(caller))
     }
 
+    /// Sends any request of the protocol once, for tests of the brokers. Not part of the stable interface.
+    ///
+    /// # Errors
+    /// The broker refuses it, or does not answer.
+    #[doc(hidden)]
+    pub async fn request(&self, op: OpSpec, body: Bytes) -> Result<Bytes> {
+        self.exchange(op, body, None, &mut None, &mut SendState::default())
+            .await
+    }
+
     /// Returns all topics that this client may see, ordered by name.
     ///
     /// If this future is dropped, the request ends.

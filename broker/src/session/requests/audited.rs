@@ -7,6 +7,7 @@ use quorate_protocol::ClusterChange;
 use quorate_protocol::ClusterChangeKind;
 use quorate_protocol::OpEffect;
 use quorate_protocol::quantity::counted;
+use quorate_protocol::rpc;
 
 use crate::audit::AuditedAction;
 
@@ -48,6 +49,9 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
         }
         ClientRequest::ChangeGroup(wanted, _) => {
             *name = format!("group.{:?}", wanted.kind).to_ascii_lowercase()
+        }
+        ClientRequest::SurveyGroup(wanted, _) if wanted.for_change => {
+            rpc::CHANGE_GROUP.spec.audit_name.clone_into(name);
         }
         ClientRequest::SetGroup(wanted, _) => {
             if wanted.create {
@@ -126,7 +130,6 @@ mod tests {
     use quorate_protocol::ListTopics;
     use quorate_protocol::Permission;
     use quorate_protocol::Text;
-    use quorate_protocol::rpc;
 
     use super::*;
 

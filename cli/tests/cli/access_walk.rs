@@ -1,0 +1,493 @@
+//! Walks the table of operations and all HTTP routes: allowed or denied, an operation has the same answer, the same lines in the audit
+//! log and the same metric over every protocol.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use quorate::Client;
+use quorate::Storage;
+use quorate_protocol::*;
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::broker::home;
+use crate::https::HttpsCaller;
+use crate::process::Home;
+use crate::process::JsonProcess;
+use crate::process::read;
+
+/// One way to do something.
+#[derive(Clone, Copy, Debug)]
+enum Way {
+    /// A request over QUIC.
+    Ask(Op),
+    /// One kind of `CHANGE_GROUP`.
+    Change(GroupChangeKind),
+    /// `SET_GROUP` that creates.
+    CreateGroup,
+    /// Streams over QUIC.
+    Publish(&'static str),
+    Subscribe,
+    Read,
+    Join,
+    /// A method and a path of the OpenAPI document, a query, and a body.
+    Http(&'static str, &'static str, &'static str),
+    Events(&'static str, &'static str),
+    Socket(&'static str),
+}
+
+use Way::*;
+
+/// The ways of a row do the same. The requests that are not named here are walked too: they have no route.
+#[rustfmt::skip]
+const ROWS: &[&[Way]] = &[
+    &[Ask(Op::LIST_TOPICS), Http("GET /v1/topics", "", ""), Http("GET /topics", "", ""), Http("GET /stats", "", "")],
+    &[Ask(Op::DESCRIBE_TOPIC), Http("GET /v1/topics/{name}", "", "")],
+    &[Ask(Op::CREATE_TOPIC), Http("PUT /v1/topics/{name}", "", "{}"), Http("POST /topics", "", r#"{"name":"walk"}"#)],
+    &[Ask(Op::ALTER_TOPIC), Http("PATCH /v1/topics/{name}", "", r#"{"retention_time":"1h"}"#)],
+    &[Ask(Op::DELETE_TOPIC), Http("DELETE /v1/topics/{name}", "", ""), Http("DELETE /topics/{name}", "", "")],
+    &[Ask(Op::DELETE_RECORDS), Http("DELETE /v1/topics/{name}/records", "?before=latest", "")],
+    &[Ask(Op::FIND_NEWEST), Http("GET /v1/topics/{name}/keys/{key}", "", "")],
+    &[Ask(Op::CLUSTER_STATUS), Http("GET /v1/cluster", "", "")],
+    &[Http("GET /metrics", "", "")],
+    &[Ask(Op::LIST_GROUP_PAGE), Ask(Op::LIST_GROUPS), Http("GET /v1/groups", "", "")],
+    &[Ask(Op::DESCRIBE_GROUP_WORK), Ask(Op::DESCRIBE_GROUP), Ask(Op::LIST_GROUP_MEMBERS), Ask(Op::SURVEY_GROUP), Http("GET /v1/groups/{name}", "", "")],
+    &[Ask(Op::LIST_PARKED), Ask(Op::LIST_ASIDE), Http("GET /v1/groups/{name}/aside", "", "")],
+    &[CreateGroup, Http("PUT /v1/groups/{name}", "", r#"{"order":"none"}"#)],
+    &[Ask(Op::SET_GROUP), Http("PATCH /v1/groups/{name}", "", r#"{"order":"none"}"#)],
+    &[Ask(Op::CHANGE_GROUP), Http("DELETE /v1/groups/{name}", "", "")],
+    &[Change(GroupChangeKind::RESET), Http("POST /v1/groups/{name}/reset", "", r#"{"to":"earliest","topic":"walk"}"#)],
+    &[Change(GroupChangeKind::REDRIVE), Http("POST /v1/groups/{name}/redrive", "", r#"{"topic":"walk"}"#)],
+    &[Ask(Op::DROP_PARKED), Http("POST /v1/groups/{name}/drop", "", r#"{"records":["walk/0@0"]}"#)],
+    &[Ask(Op::ANSWER_LEASES), Ask(Op::SETTLE_LOANS), Http("POST /v1/groups/{name}/settle", "", r#"{"ack":["RECEIPT"]}"#)],
+    &[Publish("walk"), Http("POST /v1/topics/{name}/records", "", r#"{"value":"x"}"#), Socket(r#"{"type":"publish","topic":"walk","message":{"payload":"x"}}"#)],
+    &[Publish("keys"), Http("PUT /v1/topics/{name}/keys/{key}", "", r#"{"value":"x"}"#), Http("DELETE /v1/topics/{name}/keys/{key}", "", "")],
+    &[Read, Http("GET /v1/topics/{name}/records", "", "")],
+    &[Subscribe, Events("GET /v1/topics/{name}/records", ""), Socket(r#"{"type":"subscribe","topic":"walk","client_id":"c"}"#)],
+    &[
+        Join,
+        Http("POST /v1/groups/{name}/take", "", r#"{"topics":["walk"],"wait_ms":1}"#),
+        Events("GET /v1/groups/{name}/take", "?topics=walk"),
+        Socket(r#"{"type":"join","group":"crew","topics":["walk"]}"#),
+    ],
+];
+
+/// Routes that need credentials and no permission. The requests of a WebSocket have their own.
+const WITHOUT_PERMISSION: [&str; 3] = ["GET /openapi.json", "GET /v1/ws", "GET /ws"];
+
+/// What one attempt has left behind, with `CALLER` for its principal.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Trace {
+    refusal: Option<String>,
+    /// `do`, `on` and `result`.
+    audit: BTreeSet<[String; 3]>,
+    /// The increase of `quorate_authz_denied_total`, by label.
+    denials: BTreeMap<String, u64>,
+}
+
+struct Walk {
+    home: Home,
+    servers: String,
+    gateway: SocketAddr,
+    admin: Client,
+    /// By principal. Each attempt has another one.
+    traces: BTreeMap<String, Trace>,
+}
+
+async fn connect(servers: &str, identity: &std::path::Path) -> Client {
+    let builder = Client::builder()
+        .servers(servers)
+        .ca_file(identity.join("ca.pem"));
+    let builder = builder
+        .cert_file(identity.join("cert.pem"))
+        .key_file(identity.join("key.pem"));
+    builder.await.unwrap()
+}
+
+/// A valid body that names the topic `walk` and the group `crew`, if it names any.
+fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
+    let op = match way {
+        Ask(op) => op,
+        CreateGroup => Op::SET_GROUP,
+        _ => Op::CHANGE_GROUP,
+    };
+    let zeros = (0..256).map(|length| Bytes::from(vec![0; length]));
+    let mut decoded =
+        zeros.filter_map(|zeros| Some((ClientRequest::decode(op, &zeros).ok()??, zeros)));
+    let (request, zeros) = decoded.next().unwrap();
+    let (topic, name) = (Text::clipped("walk"), Text::clipped("crew"));
+    let answers = |empty| SettleLoans {
+        group: name.clone(),
+        topic: walk,
+        ..empty
+    };
+    let setting = |name, value| GroupSetting {
+        name: Text::clipped(name),
+        value: Text::clipped(value),
+    };
+    let body = match request {
+        ClientRequest::Metadata(r, _) => MetadataRequest {
+            topics: Bounded::clipped([topic]),
+            ..r
+        }
+        .to_bytes(),
+        ClientRequest::CreateTopic(r, _) => {
+            let settings = TopicSettings::default();
+            CreateTopic {
+                name: topic,
+                partitions: 1,
+                settings,
+                ..r
+            }
+            .to_bytes()
+        }
+        ClientRequest::AlterTopic(r, _) => {
+            let changes =
+                Bounded::clipped([(Text::clipped("retention_time"), Text::clipped("1h"))]);
+            AlterTopic {
+                name: topic,
+                changes,
+                ..r
+            }
+            .to_bytes()
+        }
+        ClientRequest::DeleteTopic(r, _) => DeleteTopic { name: topic, ..r }.to_bytes(),
+        ClientRequest::DeleteRecords(r, _) => DeleteRecords {
+            name: topic,
+            before: Start::Latest.into(),
+            ..r
+        }
+        .to_bytes(),
+        ClientRequest::DescribeTopic(..) => DescribeTopic { name: topic }.to_bytes(),
+        ClientRequest::FindNewest(r, _) => FindNewest { topic: keys, ..r }.to_bytes(),
+        ClientRequest::DescribeGroup(r, _) | ClientRequest::DescribeGroupWork(r, _) => {
+            DescribeGroup { name, ..r }.to_bytes()
+        }
+        ClientRequest::ListGroupMembers(r, _) => ListGroupMembers { name, ..r }.to_bytes(),
+        ClientRequest::SurveyGroup(r, _) => SurveyGroup { name, ..r }.to_bytes(),
+        ClientRequest::ListAside(r, _) => ListAside { name, ..r }.to_bytes(),
+        ClientRequest::ListParked(r, _) => ListParked { name, ..r }.to_bytes(),
+        ClientRequest::SetGroup(..) => {
+            let settings = Bounded::clipped([setting("order", "none")]);
+            SetGroup {
+                name,
+                settings,
+                create: matches!(way, CreateGroup),
+            }
+            .to_bytes()
+        }
+        ClientRequest::ChangeGroup(r, _) => match way {
+            Change(kind) => ChangeGroup {
+                kind,
+                name,
+                topic,
+                start: Start::Earliest.into(),
+                ..r
+            }
+            .to_bytes(),
+            _ => ChangeGroup {
+                kind: GroupChangeKind::DELETE,
+                name,
+                ..r
+            }
+            .to_bytes(),
+        },
+        ClientRequest::DropParked(r, _) => DropParked {
+            name,
+            at: PartitionCursor { topic, ..r.at },
+            dry_run: true,
+            ..r
+        }
+        .to_bytes(),
+        ClientRequest::SettleLoans(r, _) => answers(r).to_bytes(),
+        ClientRequest::AnswerLeases(r, _) => AnswerLeases {
+            answers: answers(r.answers.clone()),
+            ..r
+        }
+        .to_bytes(),
+        _ => zeros,
+    };
+    (op, body)
+}
+
+fn spec(op: Op) -> OpSpec {
+    *rpc::ALL.iter().find(|spec| spec.code == op.get()).unwrap()
+}
+
+impl Walk {
+    fn issue(&self, principal: &str) -> PathBuf {
+        let (role, name) = principal.split_once('/').unwrap();
+        let out = format!("identities/{principal}");
+        self.home
+            .json(&["cert", "issue", role, name, "--ca", "ca", "--out", &out]);
+        self.home.path(&out)
+    }
+
+    /// Creates what earlier attempts may have deleted. Returns the ids of the two topics.
+    async fn prepare(&self) -> [TopicId; 2] {
+        let admin = self.admin.admin();
+        let _exists = admin.create_topic("walk").await.is_err();
+        admin
+            .create_topic("keys")
+            .storage(Storage::Compacted)
+            .if_not_exists()
+            .await
+            .unwrap();
+        admin
+            .create_group("crew")
+            .set("order", "none")
+            .await
+            .unwrap();
+        // This waits for the leaders.
+        self.admin.read("keys").await.unwrap();
+        self.admin.read("walk").await.unwrap();
+        [
+            admin.topic("walk").await.unwrap().summary.id,
+            admin.topic("keys").await.unwrap().summary.id,
+        ]
+    }
+
+    async fn denials(&self) -> BTreeMap<String, u64> {
+        let admin = HttpsCaller::new(self.gateway, &self.home.path("ca/admins/admin"));
+        let (_, metrics) = admin.request("GET /metrics", "").await;
+        let lines = metrics
+            .lines()
+            .filter_map(|line| line.strip_prefix("quorate_authz_denied_total"));
+        let count = |line: &str| {
+            line.split_once(' ')
+                .map(|(label, count)| (label.to_owned(), count.parse().unwrap()))
+        };
+        lines.filter_map(count).collect()
+    }
+
+    /// Returns the refusal, if the attempt is denied.
+    async fn over_quic(
+        &self,
+        way: Way,
+        identity: &std::path::Path,
+        ids: [TopicId; 2],
+    ) -> Option<String> {
+        let client = connect(&self.servers, identity).await;
+        let error = match way {
+            Publish(topic) => client
+                .publish(topic, quorate::Message::new("x").key("k"))
+                .await
+                .err(),
+            Subscribe => client.subscribe("walk").await.err(),
+            Read => client.read("walk").await.err(),
+            Join => client.group("crew").topics(["walk"]).await.err(),
+            _ => {
+                let (op, body) = body(way, ids);
+                client.admin().request(spec(op), body).await.err()
+            }
+        };
+        let refusal = error.filter(|error| error.code() == ErrorCode::AUTHORIZATION_FAILED);
+        refusal.map(|error| error.to_string())
+    }
+
+    async fn over_http(
+        &self,
+        way: Way,
+        identity: &std::path::Path,
+        [walk, _]: [TopicId; 2],
+    ) -> Option<String> {
+        let caller = HttpsCaller::new(self.gateway, identity);
+        let fill = |route: &str, query: &str| {
+            let route = route
+                .replace("{name}/keys/{key}", "keys/keys/k")
+                .replace("groups/{name}", "groups/crew");
+            route.replace("{name}", "walk") + query
+        };
+        let (status, body) = match way {
+            Http(route, query, body) => {
+                let receipt = format!("r1-{}-{walk}-0-0-1-7", MemberId::new(1));
+                caller
+                    .request(&fill(route, query), &body.replace("RECEIPT", &receipt))
+                    .await
+            }
+            Events(route, query) => caller.events(&fill(route, query)).await,
+            Socket(request) => {
+                let reply = caller.socket(request).await;
+                assert!(
+                    reply["type"] == "ack" || reply["error"]["code"] == "FORBIDDEN",
+                    "{reply}"
+                );
+                return reply["error"]["message"].as_str().map(str::to_owned);
+            }
+            _ => unreachable!(),
+        };
+        let problem = || serde_json::from_str::<Value>(&body).expect(&body);
+        (status == 403).then(|| problem()["detail"].as_str().unwrap().to_owned())
+    }
+
+    /// Does something as a new principal whose name begins so, and returns that principal.
+    async fn attempt(&mut self, way: Way, beginning: &str) -> String {
+        let principal = format!("{beginning}/{}", self.traces.len());
+        let (identity, ids) = (self.issue(&principal), self.prepare().await);
+        let before = self.denials().await;
+        let refusal = match way {
+            Http(..) | Events(..) | Socket(_) => self.over_http(way, &identity, ids).await,
+            _ => self.over_quic(way, &identity, ids).await,
+        };
+        let mut denials = self.denials().await;
+        denials
+            .iter_mut()
+            .for_each(|(label, count)| *count -= before.get(label).unwrap_or(&0));
+        denials.retain(|_, count| *count > 0);
+        // The SDK puts the place before the broker's sentence.
+        let refusal =
+            refusal.map(|text| format!("CALLER{}", text.split_once(&principal).expect(&text).1));
+        let trace = Trace {
+            refusal,
+            denials,
+            ..Trace::default()
+        };
+        self.traces.insert(principal.clone(), trace);
+        principal
+    }
+
+    fn read_audit_log(&mut self) {
+        for line in read(&self.home.path("audit.log")).lines() {
+            let line: Value = serde_json::from_str(line).unwrap();
+            let field = |name: &str| line[name].as_str().unwrap().to_owned();
+            if let Some(trace) = self.traces.get_mut(&field("principal")) {
+                trace.audit.insert(["do", "on", "result"].map(field));
+            }
+        }
+    }
+}
+
+/// The beginnings of the principals that may do this, and of those that may not.
+fn principals(way: Way) -> (Option<&'static str>, Option<&'static str>) {
+    let permission = match way {
+        Ask(Op::METADATA) => Permission::Describe,
+        Ask(op) => spec(op).permission,
+        _ => Permission::Publish,
+    };
+    match permission {
+        Permission::Connect => (Some("client/other"), None),
+        // Joining has its own tests, with tokens.
+        Permission::Join => (None, Some("admin/any")),
+        Permission::ManageCluster => (Some("admin/any"), Some("client/all")),
+        Permission::InitProducer => (Some("client/other"), Some("gateway/any")),
+        Permission::Describe => (Some("client/all"), Some("client/other")),
+        Permission::DescribeGroup | Permission::ManageGroup
+            if !matches!(way, Ask(Op::DROP_PARKED)) =>
+        {
+            (Some("client/all"), Some("client/none"))
+        }
+        _ if matches!(way, CreateGroup) => (Some("client/all"), Some("client/none")),
+        _ => (Some("client/all"), Some("client/sees")),
+    }
+}
+
+async fn start() -> (Walk, JsonProcess) {
+    let home = home();
+    let log = format!("logging.audit_file={}", home.text_path("audit.log"));
+    let settings = ["gateway.listen=127.0.0.1:0", "logging.audit=access", &log];
+    let mut serve = home.command(&["serve", "--config", "quorate.toml", "--json", "--init"]);
+    let mut broker =
+        JsonProcess::start(serve.args(settings.iter().flat_map(|setting| ["--set", setting])));
+    let ready = broker.event("ready");
+    let servers = ready["client"].as_str().unwrap().to_owned();
+    let admin = connect(&servers, &home.path("ca/admins/admin")).await;
+    let rules = admin
+        .admin()
+        .change_access()
+        .remove(1)
+        .allow("client/all/*", "all,monitor", "*");
+    let rules = rules
+        .allow("client/sees/*", "see", "*")
+        .allow("client/sees/*", "all", "other");
+    rules.allow("client/other/*", "all", "other").await.unwrap();
+    let walk = Walk {
+        gateway: ready["gateway"].as_str().unwrap().parse().unwrap(),
+        traces: BTreeMap::new(),
+        home,
+        servers,
+        admin,
+    };
+    (walk, broker)
+}
+
+#[tokio::test]
+async fn every_operation_is_decided_alike_over_every_protocol() {
+    let (mut walk, mut broker) = start().await;
+    let has_row = |op| {
+        ROWS.concat()
+            .iter()
+            .any(|way| matches!(way, Ask(named) if *named == op))
+    };
+    let ops = rpc::ALL.iter().map(|spec| Op::new(spec.code));
+    let mut rows: Vec<Vec<Way>> = ROWS.iter().map(|row| row.to_vec()).collect();
+    rows.extend(ops.filter(|op| !has_row(*op)).map(|op| vec![Ask(op)]));
+    let mut attempts = Vec::new();
+    for row in &rows {
+        let (allowed, denied) = principals(row[0]);
+        for (beginning, is_allowed) in [(allowed, true), (denied, false)] {
+            let Some(beginning) = beginning else { continue };
+            let mut alike = Vec::new();
+            for way in row {
+                alike.push((*way, walk.attempt(*way, beginning).await));
+            }
+            attempts.push((is_allowed, alike));
+        }
+    }
+    assert_eq!(broker.end(Signal::TERM), Some(0));
+    walk.read_audit_log();
+    let mut counts = [0; 2];
+    for (is_allowed, alike) in &attempts {
+        let first = &walk.traces[&alike[0].1];
+        for (way, principal) in alike {
+            assert_eq!(&walk.traces[principal], first, "{way:?} as {principal}");
+        }
+        let refused = first
+            .audit
+            .iter()
+            .filter(|[.., result]| result != "ok" && !is_allowed);
+        let traces = [
+            u64::from(first.refusal.is_some()),
+            refused.count() as u64,
+            first.denials.values().sum(),
+        ];
+        assert_eq!(traces, [u64::from(!is_allowed); 3], "{alike:?}: {first:?}");
+        counts[usize::from(*is_allowed)] += alike.len();
+    }
+    let (requests, [denied, allowed]) = (rpc::ALL.len(), counts);
+    let summary = format!(
+        "{requests} requests and {} routes: {allowed} attempts allowed, {denied} denied",
+        routes().len()
+    );
+    writeln!(std::io::stderr(), "{summary}").unwrap();
+}
+
+fn routes() -> BTreeSet<&'static str> {
+    let route = |way| match way {
+        Http(route, ..) | Events(route, _) => Some(route),
+        _ => None,
+    };
+    ROWS.concat().into_iter().filter_map(route).collect()
+}
+
+#[test]
+fn walk_has_every_route_that_needs_credentials() {
+    let document: Value =
+        serde_json::from_str(include_str!("../../../gateway/openapi.json")).unwrap();
+    let mut documented = BTreeSet::new();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        for (method, route) in methods.as_object().unwrap() {
+            if method != "parameters" && route["security"] != serde_json::json!([]) {
+                documented.insert(format!("{} {path}", method.to_uppercase()));
+            }
+        }
+    }
+    let walked = routes().into_iter().chain(WITHOUT_PERMISSION);
+    assert_eq!(
+        walked.map(str::to_owned).collect::<BTreeSet<_>>(),
+        documented
+    );
+}

@@ -1,0 +1,113 @@
+//! HTTP requests and WebSockets to a gateway, with a client certificate.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use futures_util::SinkExt;
+use futures_util::StreamExt;
+use rustls::ClientConfig;
+use rustls::RootCertStore;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::PrivateKeyDer;
+use rustls_pki_types::ServerName;
+use rustls_pki_types::pem::PemObject;
+use serde_json::Value;
+use tokio::io::AsyncBufReadExt;
+use tokio::io::AsyncReadExt;
+use tokio::io::AsyncWriteExt;
+use tokio::io::BufReader;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::Role;
+
+pub(crate) struct HttpsCaller {
+    gateway: SocketAddr,
+    tls: TlsConnector,
+}
+
+impl HttpsCaller {
+    /// `identity` is a directory as `cert issue` writes it.
+    pub(crate) fn new(gateway: SocketAddr, identity: &Path) -> Self {
+        let chain = |name: &str| {
+            let certificates = CertificateDer::pem_file_iter(identity.join(name)).unwrap();
+            certificates.map(Result::unwrap).collect::<Vec<_>>()
+        };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(chain("ca.pem"));
+        let key = PrivateKeyDer::from_pem_file(identity.join("key.pem")).unwrap();
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let tls = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain("cert.pem"), key)
+            .unwrap();
+        let tls = TlsConnector::from(Arc::new(tls));
+        Self { gateway, tls }
+    }
+
+    /// Returns the status, and the connection behind the head of the response.
+    async fn send(
+        &self,
+        request: &str,
+        headers: &str,
+        body: &str,
+    ) -> (u16, BufReader<TlsStream<TcpStream>>) {
+        let (gateway, length) = (self.gateway, body.len());
+        let tcp = TcpStream::connect(gateway).await.unwrap();
+        let stream = self.tls.connect(ServerName::from(gateway.ip()), tcp).await;
+        let mut stream = BufReader::new(stream.unwrap());
+        let text = format!(
+            "{request} HTTP/1.1\r\nHost: {gateway}\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
+        );
+        stream.write_all(text.as_bytes()).await.unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            assert_ne!(
+                stream.read_line(&mut head).await.unwrap(),
+                0,
+                "{request}: {head}"
+            );
+        }
+        (head[9..12].parse().unwrap(), stream)
+    }
+
+    /// Returns the status and the body for a request such as `GET /metrics`.
+    pub(crate) async fn request(&self, request: &str, body: &str) -> (u16, String) {
+        let headers = "Content-Type: application/json\r\nConnection: close\r\n";
+        let (status, mut stream) = self.send(request, headers, body).await;
+        let mut body = String::new();
+        stream.read_to_string(&mut body).await.unwrap();
+        (status, body)
+    }
+
+    /// Asks for server-sent events, and ends the stream once it is accepted.
+    pub(crate) async fn events(&self, request: &str) -> (u16, String) {
+        let headers = "Accept: text/event-stream\r\nConnection: close\r\n";
+        let (status, mut stream) = self.send(request, headers, "").await;
+        let mut body = String::new();
+        if status != 200 {
+            stream.read_to_string(&mut body).await.unwrap();
+        }
+        (status, body)
+    }
+
+    /// Sends one request on a new WebSocket, and returns its reply.
+    pub(crate) async fn socket(&self, request: &str) -> Value {
+        let headers = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                       Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
+        let (status, stream) = self.send("GET /v1/ws", headers, "").await;
+        assert_eq!(status, 101);
+        let mut socket = WebSocketStream::from_raw_socket(stream, Role::Client, None).await;
+        socket.send(Message::text(request)).await.unwrap();
+        loop {
+            if let Message::Text(reply) = socket.next().await.unwrap().unwrap() {
+                return serde_json::from_str(&reply).unwrap();
+            }
+        }
+    }
+}
