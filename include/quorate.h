@@ -681,9 +681,9 @@ quorate_status_t quorate_publish_after(struct quorate_client_t *client,
  * Returns in `*json` what the client did or noticed by itself, such as
  * `{"event":"disconnected","address":"b1:4747","error":{..}}`. Free it with `quorate_string_free`.
  * The events are `connected`, `disconnected`, `reconnecting`, `leader_changed`, `topic_created`,
- * `throttled`, `delivery_failed`, `unavailable`, `lagging`, `certificate_expiring`,
- * `certificate_renewed` and `draining`; later versions may have others. The client keeps the latest
- * 256 since `quorate_connect`, and each is returned to one caller.
+ * `throttled`, `delivery_failed`, `unavailable`, `lagging`, `settings_inherited`,
+ * `certificate_expiring`, `certificate_renewed` and `draining`; later versions may have others.
+ * The client keeps the latest 256 since `quorate_connect`, and each is returned to one caller.
  * Waits for an event, with `timeout_ms` 0 not at all and with -1 without a limit. Call it from any
  * thread.
  *
@@ -1054,7 +1054,9 @@ quorate_status_t quorate_consumer_next_independent(struct quorate_consumer_t *co
 /**
  * Returns in `*json` the order of a member's group and the partitions that the member owns, each
  * with the offset of its first record that is not done:
- * `{"order":"partition","partitions":[{"offset":42,"partition":0,"topic":"orders"}]}`. Free it with
+ * `{"inherited":[],"order":"partition","partitions":[{"offset":42,"partition":0,"topic":"orders"}]}`.
+ * `inherited` has the settings of the group that the member has not asked for, or that have no
+ * effect for it, each with `name`, `value` and perhaps `ignored_because`. Free it with
  * `quorate_string_free`.
  * Does not block. Call it from any thread.
  *
@@ -1063,7 +1065,8 @@ quorate_status_t quorate_consumer_next_independent(struct quorate_consumer_t *co
  * The caller promises:
  * `json` is NULL or points to memory for a string.
  */
-quorate_status_t quorate_consumer_assignment(struct quorate_consumer_t *consumer, char **json);
+quorate_status_t quorate_consumer_assignment(struct quorate_consumer_t *consumer,
+                                             char **json);
 
 /**
  * As `quorate_consumer_close`. A member with a name ("group.member") gives its partitions back too,

@@ -22,6 +22,7 @@ mod memory_limit;
 pub mod metadata;
 pub mod metrics;
 mod monitor;
+mod monitor_compatibility;
 pub mod partition;
 pub mod peers;
 mod recovery_log;

@@ -131,7 +131,9 @@ pub unsafe extern "C" fn quorate_consumer_next_independent(
 
 /// Returns in `*json` the order of a member's group and the partitions that the member owns, each
 /// with the offset of its first record that is not done:
-/// `{"order":"partition","partitions":[{"offset":42,"partition":0,"topic":"orders"}]}`. Free it with
+/// `{"inherited":[],"order":"partition","partitions":[{"offset":42,"partition":0,"topic":"orders"}]}`.
+/// `inherited` has the settings of the group that the member has not asked for, or that have no
+/// effect for it, each with `name`, `value` and perhaps `ignored_because`. Free it with
 /// `quorate_string_free`.
 /// Does not block. Call it from any thread.
 ///

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use quorate::Group;
 use quorate::GroupRecord;
 use quorate::PartitionNotices;
+use quorate_json::InheritedView;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -235,7 +236,8 @@ impl GroupReader {
             json!({"topic": *topic, "partition": partition.get(), "offset": offset.get()})
         });
         let order = group.settings().order.to_string();
-        Ok(json!({"order": order, "partitions": owned.collect::<Vec<_>>()}))
+        let inherited: Vec<_> = group.inherited().iter().map(InheritedView::from).collect();
+        Ok(json!({"inherited": inherited, "order": order, "partitions": owned.collect::<Vec<_>>()}))
     }
 
     /// Closes the member; with `leave`, one with a name gives its partitions back too. Stops waiting

@@ -13,13 +13,22 @@ const KEPT_MAX: usize = 1_000;
 #[derive(Debug)]
 pub(crate) struct CallerClients {
     own: Client,
+    /// Only a broker may name callers. A gateway with another certificate does everything with the rights of that one.
+    names_callers: bool,
     kept: Mutex<BTreeMap<String, Client>>,
 }
 
 impl CallerClients {
-    pub(crate) fn new(own: Client) -> Self {
-        let kept = Mutex::default();
-        Self { own, kept }
+    pub(crate) async fn new(own: Client) -> Self {
+        let principal = own.admin().cluster().await.map(|cluster| cluster.principal);
+        // The form is spiffe://CLUSTER/ROLE/NAME.
+        let is_other =
+            principal.is_ok_and(|principal| principal.split('/').nth(3) != Some("broker"));
+        Self {
+            own,
+            names_callers: !is_other,
+            kept: Mutex::default(),
+        }
     }
 
     /// The client that may do what this caller may.
@@ -29,6 +38,9 @@ impl CallerClients {
 
     /// The same by the caller's principal.
     pub(crate) fn named(&self, principal: &str) -> Client {
+        if !self.names_callers {
+            return self.own.clone();
+        }
         let mut kept = self.kept.lock();
         if let Some(client) = kept.get(principal) {
             return client.clone();

@@ -19,6 +19,7 @@ mod listener;
 mod live;
 mod problem;
 mod producer_cache;
+mod producer_owners;
 mod queue_members;
 mod request_log;
 mod rest;
@@ -136,10 +137,10 @@ impl Gateway {
         let connections_max = config.limits.connections_max;
         let clock = GatewayClock::start();
         let feeds = TopicFeeds::new(client.clone(), clock, &tracker, &stop, &config.limits);
-        let clients = Arc::new(CallerClients::new(client));
+        let clients = Arc::new(CallerClients::new(client).await);
         let app = App::new(AppState {
             feeds,
-            producers: ProducerCache::new(Arc::clone(&clients)),
+            producers: ProducerCache::new(Arc::clone(&clients), Arc::clone(&host), clock),
             queue_members: QueueMembers::new(Arc::clone(&clients), clock),
             clients,
             host: Arc::clone(&host),

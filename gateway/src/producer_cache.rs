@@ -1,5 +1,5 @@
-//! Keeps one producer per principal, topic and ack level, so that the messages of its requests share
-//! batches.
+//! Keeps producers open, by principal, topic and ack level, so that the messages of many requests
+//! share batches.
 //!
 //! Publishing over HTTP never creates a topic, even if the cluster creates topics for native
 //! clients.
@@ -16,21 +16,30 @@ use quorate::Message;
 use quorate::Outcome;
 use quorate::Producer;
 use quorate::Receipt;
+use quorate_protocol::Access;
+use quorate_protocol::Permission;
 
 use crate::caller_clients::CallerClients;
+use crate::clock::GatewayClock;
 use crate::host::Caller;
+use crate::host::Host;
+use crate::producer_owners::ProducerChoice;
+use crate::producer_owners::ProducerOwners;
 
 /// Largest number of topics with open producers, counted for each principal; beyond it, the least
 /// recently used ones are closed.
 const TOPICS_MAX: usize = 1_000;
 
-/// A principal and a topic.
-type ProducerKey = (String, String);
+/// A principal and a topic. Without a principal, the producer that callers share.
+type ProducerKey = (Option<String>, String);
 
 /// The open producers.
 #[derive(Debug)]
 pub(crate) struct ProducerCache {
     clients: Arc<CallerClients>,
+    host: Arc<dyn Host>,
+    clock: GatewayClock,
+    owners: Mutex<ProducerOwners>,
     open: Mutex<OpenProducers>,
 }
 
@@ -48,9 +57,16 @@ struct TopicProducers {
 }
 
 impl ProducerCache {
-    pub(crate) fn new(clients: Arc<CallerClients>) -> Self {
+    pub(crate) fn new(
+        clients: Arc<CallerClients>,
+        host: Arc<dyn Host>,
+        clock: GatewayClock,
+    ) -> Self {
         Self {
             clients,
+            host,
+            clock,
+            owners: Mutex::default(),
             open: Mutex::default(),
         }
     }
@@ -67,7 +83,7 @@ impl ProducerCache {
         ack: Option<AckLevel>,
         messages: &[Message],
     ) -> Result<Vec<Result<Receipt, Error>>, Error> {
-        let key = &(caller.principal().to_owned(), topic.to_owned());
+        let key = &self.key(caller, topic);
         let producer = match self.find(key, ack) {
             None => self.open(key, ack).await?,
             Some(producer) => {
@@ -95,7 +111,7 @@ impl ProducerCache {
         ack: Option<AckLevel>,
         message: Message,
     ) -> Result<Delivery, Error> {
-        let key = &(caller.principal().to_owned(), topic.to_owned());
+        let key = &self.key(caller, topic);
         if let Some(producer) = self.find(key, ack) {
             match producer.send(message.clone()).await {
                 Err(error) if is_outdated(&error) => {
@@ -105,6 +121,31 @@ impl ProducerCache {
             }
         }
         self.open(key, ack).await?.send(message).await
+    }
+
+    /// The producer for a caller. No broker learns the caller of a shared one, so only an authorized caller gets that.
+    fn key(&self, caller: &Caller, topic: &str) -> ProducerKey {
+        let (now, publisher) = (
+            self.clock.monotonic(),
+            (caller.principal().to_owned(), topic.to_owned()),
+        );
+        for (principal, topic) in self.owners.lock().sweep(now) {
+            self.open.lock().topics.remove(&(Some(principal), topic));
+        }
+        let choice = self.owners.lock().choose(now, &publisher);
+        let access = Access::to(Permission::Publish).on(topic);
+        let shares = match choice {
+            ProducerChoice::Own => false,
+            ProducerChoice::Shared { is_new: true } => {
+                self.host.authorize_stream(caller, access).is_ok()
+            }
+            ProducerChoice::Shared { is_new: false } => self
+                .host
+                .check(caller, access.permission, access.topic)
+                .is_ok(),
+        };
+        let (principal, topic) = publisher;
+        ((!shares).then_some(principal), topic)
     }
 
     fn find(&self, key: &ProducerKey, ack: Option<AckLevel>) -> Option<Producer> {
@@ -120,7 +161,10 @@ impl ProducerCache {
 
     async fn open(&self, key: &ProducerKey, ack: Option<AckLevel>) -> Result<Producer, Error> {
         let (principal, topic) = key;
-        let client = self.clients.named(principal);
+        let client = match principal {
+            Some(principal) => self.clients.named(principal),
+            None => self.clients.unrestricted().clone(),
+        };
         let _exists = client.admin().topic(topic).await?;
         let mut builder = client.producer(topic);
         if let Some(level) = ack {

@@ -258,3 +258,16 @@ def test_stop_ends_idle_handlers(topic: str) -> None:
                 await asyncio.wait_for(running, 20)
 
     asyncio.run(main())
+
+
+def test_member_is_told_what_it_inherits(topic: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def main() -> None:
+        async with quorate.Client() as client:
+            await _publish(client, topic, 1)
+            await client.admin.create_group(topic, order="none")
+            async with client.group(topic, [topic]) as group:
+                assert group.inherited == [{"name": "order", "value": "none"}]
+
+    caplog.set_level("INFO", "quorate")
+    asyncio.run(main())
+    assert caplog.messages == [f"group {topic}: group.order = none is inherited"]

@@ -17,7 +17,7 @@ const LAYERS: [(&str, u8); 12] = [
     ("clock", 0),
     ("metrics", 0),
 ];
-const TOP: [&str; 16] = [
+const TOP: [&str; 17] = [
     "lib.rs",
     "broker.rs",
     "certificate.rs",
@@ -33,6 +33,7 @@ const TOP: [&str; 16] = [
     "folder.rs",
     "watch.rs",
     "monitor.rs",
+    "monitor_compatibility.rs",
     "environment.rs",
 ];
 

@@ -420,7 +420,10 @@ async fn groups_need_all_topics_until_an_upgrade_is_finalized() {
         .change_access()
         .allow("client/a/*", "consume", "group:a.*");
     let refused = within(reserve).await.unwrap_err();
-    assert!(refused.to_string().contains("feature level 3"), "{refused}");
+    assert!(
+        refused.to_string().contains("cluster finalize"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]

@@ -48,7 +48,7 @@ const ROWS: &[&[Way]] = &[
     &[Ask(Op::LIST_TOPICS), Http("GET /v1/topics", "", ""), Http("GET /topics", "", ""), Http("GET /stats", "", "")],
     &[Ask(Op::DESCRIBE_TOPIC), Http("GET /v1/topics/{name}", "", "")],
     &[Ask(Op::CREATE_TOPIC), Http("PUT /v1/topics/{name}", "", "{}"), Http("POST /topics", "", r#"{"name":"walk"}"#)],
-    &[Ask(Op::ALTER_TOPIC), Http("PATCH /v1/topics/{name}", "", r#"{"retention_time":"1h"}"#)],
+    &[Ask(Op::ALTER_TOPIC), Http("PATCH /v1/topics/{name}", "", r#"{"retention_bytes":"9999999999"}"#)],
     &[Ask(Op::DELETE_TOPIC), Http("DELETE /v1/topics/{name}", "", ""), Http("DELETE /topics/{name}", "", "")],
     &[Ask(Op::DELETE_RECORDS), Http("DELETE /v1/topics/{name}/records", "?before=latest", "")],
     &[Ask(Op::FIND_NEWEST), Http("GET /v1/topics/{name}/keys/{key}", "", "")],
@@ -64,7 +64,7 @@ const ROWS: &[&[Way]] = &[
     &[Change(GroupChangeKind::REDRIVE), Http("POST /v1/groups/{name}/redrive", "", r#"{"topic":"walk"}"#)],
     &[Ask(Op::DROP_PARKED), Http("POST /v1/groups/{name}/drop", "", r#"{"records":["walk/0@0"]}"#)],
     &[Ask(Op::ANSWER_LEASES), Ask(Op::SETTLE_LOANS), Http("POST /v1/groups/{name}/settle", "", r#"{"ack":["RECEIPT"]}"#)],
-    &[Publish("walk"), Http("POST /v1/topics/{name}/records", "", r#"{"value":"x"}"#), Socket(r#"{"type":"publish","topic":"walk","message":{"payload":"x"}}"#)],
+    &[Publish("walk"), Http("POST /v1/topics/{name}/records", "", r#"{"records":[{"value":"x"}]}"#), Socket(r#"{"type":"publish","topic":"walk","message":{"payload":"x"}}"#)],
     &[Publish("keys"), Http("PUT /v1/topics/{name}/keys/{key}", "", r#"{"value":"x"}"#), Http("DELETE /v1/topics/{name}/keys/{key}", "", "")],
     &[Read, Http("GET /v1/topics/{name}/records", "", "")],
     &[Subscribe, Events("GET /v1/topics/{name}/records", ""), Socket(r#"{"type":"subscribe","topic":"walk","client_id":"c"}"#)],
@@ -146,8 +146,10 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
             .to_bytes()
         }
         ClientRequest::AlterTopic(r, _) => {
-            let changes =
-                Bounded::clipped([(Text::clipped("retention_time"), Text::clipped("1h"))]);
+            let changes = Bounded::clipped([(
+                Text::clipped("retention_bytes"),
+                Text::clipped("9999999999"),
+            )]);
             AlterTopic {
                 name: topic,
                 changes,
@@ -320,8 +322,16 @@ impl Walk {
             }
             _ => unreachable!(),
         };
-        let problem = || serde_json::from_str::<Value>(&body).expect(&body);
-        (status == 403).then(|| problem()["detail"].as_str().unwrap().to_owned())
+        // The receipt is made up.
+        assert!(
+            status != 400 || body.contains("no receipts"),
+            "{way:?}: {body}"
+        );
+        let problem: Value = serde_json::from_str(&body).ok().filter(|_| status == 403)?;
+        let reason = problem
+            .get("detail")
+            .unwrap_or_else(|| &problem["error"]["message"]);
+        Some(reason.as_str().unwrap().to_owned())
     }
 
     /// Does something as a new principal whose name begins so, and returns that principal.
@@ -388,7 +398,12 @@ fn principals(way: Way) -> (Option<&'static str>, Option<&'static str>) {
 async fn start() -> (Walk, JsonProcess) {
     let home = home();
     let log = format!("logging.audit_file={}", home.text_path("audit.log"));
-    let settings = ["gateway.listen=127.0.0.1:0", "logging.audit=access", &log];
+    let settings = [
+        "gateway.listen=127.0.0.1:0",
+        "logging.level=error",
+        "logging.audit=access",
+        &log,
+    ];
     let mut serve = home.command(&["serve", "--config", "quorate.toml", "--json", "--init"]);
     let mut broker =
         JsonProcess::start(serve.args(settings.iter().flat_map(|setting| ["--set", setting])));
@@ -490,4 +505,70 @@ fn walk_has_every_route_that_needs_credentials() {
         walked.map(str::to_owned).collect::<BTreeSet<_>>(),
         documented
     );
+}
+
+#[tokio::test]
+async fn dead_letter_over_http_needs_the_callers_right() {
+    let (walk, _broker) = start().await;
+    let admin = walk.admin.admin();
+    for topic in ["other", "payments"] {
+        admin.create_topic(topic).await.unwrap();
+    }
+    let group = admin.create_group("resize").set("order", "none");
+    group.set("dead_letter", "payments").await.unwrap();
+    for (principal, letters) in [("client/other/worker", 0), ("client/all/worker", 1)] {
+        walk.admin.publish("other", "job").await.unwrap();
+        let worker = HttpsCaller::new(walk.gateway, &walk.issue(principal));
+        let (_, taken) = worker
+            .request("POST /v1/groups/resize/take", r#"{"topics":["other"]}"#)
+            .await;
+        let taken: Value = serde_json::from_str(&taken).unwrap();
+        let inherited = &taken["inherited"][0];
+        assert_eq!(inherited["value"], "payments", "{taken}");
+        assert_eq!(inherited["ignored_because"].is_string(), letters == 0);
+        let reject = serde_json::json!({"reject": [{"receipt": taken["records"][0]["receipt"]}]});
+        let (status, _) = worker
+            .request("POST /v1/groups/resize/settle", &reject.to_string())
+            .await;
+        assert_eq!(status, 200);
+        assert_eq!(
+            walk.admin.read("payments").await.unwrap().records.len(),
+            letters
+        );
+    }
+    let parked = admin.list_aside("resize", None).await.unwrap();
+    assert!(
+        format!("{parked:?}").contains("client/other/worker may not"),
+        "{parked:?}"
+    );
+}
+
+#[tokio::test]
+async fn callers_of_the_shared_producer_are_audited_too() {
+    let (mut walk, mut broker) = start().await;
+    let caller = HttpsCaller::new(walk.gateway, &walk.issue("client/all/first"));
+    let publish = async |caller: &HttpsCaller, topic: &str| {
+        let request = format!("POST /v1/topics/{topic}/records");
+        caller
+            .request(&request, r#"{"records":[{"value":"x"}]}"#)
+            .await
+            .0
+    };
+    walk.prepare().await;
+    assert_eq!(publish(&caller, "walk").await, 200);
+    // One more than have a producer of their own.
+    for number in 0..128 {
+        let principal = format!("client/all/{number}");
+        let caller = HttpsCaller::new(walk.gateway, &walk.issue(&principal));
+        assert_eq!(publish(&caller, "walk").await, 200);
+        walk.traces.insert(principal, Trace::default());
+    }
+    walk.traces
+        .insert("broker/broker-7".to_owned(), Trace::default());
+    assert_eq!(broker.end(Signal::TERM), Some(0));
+    walk.read_audit_log();
+    let line = ["publish", "walk", "ok"].map(str::to_owned);
+    for (principal, trace) in &walk.traces {
+        assert!(trace.audit.contains(&line), "{principal}");
+    }
 }

@@ -37,7 +37,7 @@ fn every_handler_is_described() {
     }
 }
 
-/// The paths of all `.route("..")` calls below a folder.
+/// The paths of all routes that are registered below a folder: each stands before its guard.
 fn collect(folder: &Path, routes: &mut Vec<String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -46,11 +46,14 @@ fn collect(folder: &Path, routes: &mut Vec<String>) {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();
-        let calls = text.split(".route(").skip(1);
-        routes.extend(calls.filter_map(|rest| {
-            let (_, rest) = rest.split_once('"')?;
-            rest.split_once('"').map(|(route, _)| route.to_owned())
-        }));
+        let text: String = text.split_whitespace().collect();
+        let mut before_guards: Vec<_> = text.split("\",Guard::").collect();
+        before_guards.pop();
+        routes.extend(
+            before_guards
+                .iter()
+                .filter_map(|before| Some(before.rsplit_once('"')?.1.to_owned())),
+        );
     }
 }
 

@@ -107,6 +107,7 @@ class Group(Opened):
         if self._stopped:
             self._reader.close()
         self._client._children.add(self)
+        _log_inherited(self.name, handle)
         self._topic_check = asyncio.ensure_future(
             _check_topics(self._client, self.name, self.topics)
         )
@@ -339,6 +340,12 @@ class Group(Opened):
         owned = self._described()["partitions"]
         return {(one["topic"], one["partition"]): one["offset"] for one in owned}
 
+    @property
+    def inherited(self) -> list[Json]:
+        """The settings of the group that this member has not asked for, or that have no effect for
+        it, each with `name`, `value` and perhaps `ignored_because`."""
+        return list(self._described()["inherited"])
+
     def _described(self) -> Json:
         return taken_json(quick.quorate_consumer_assignment, self._open_handle())
 
@@ -411,6 +418,16 @@ class _Iteration:
         record = await self._group.__anext__()
         self._latest = [record]
         return record
+
+
+def _log_inherited(group: str, handle: int) -> None:
+    """Names the settings that a new member has from its group."""
+    for setting in taken_json(quick.quorate_consumer_assignment, handle)["inherited"]:
+        text = f"group {group}: group.{setting['name']} = {setting['value']}"
+        if reason := setting.get("ignored_because"):
+            logger.warning("%s has no effect for this member: %s", text, reason)
+        else:
+            logger.info("%s is inherited", text)
 
 
 async def _check_topics(client: Client, group: str, topics: Sequence[str]) -> None:

@@ -420,6 +420,7 @@ class Group(_Opened):
     topics: tuple[str, ...] = _attribute("topics")
     lag: int = _attribute("lag")
     assignment: dict[tuple[str, int], int] = _attribute("assignment")
+    inherited: list[_admin.Json] = _attribute("inherited")
 
     def __iter__(self) -> Iterator[GroupRecord]:
         return _Iteration(self)

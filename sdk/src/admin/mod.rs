@@ -169,6 +169,8 @@ impl Admin {
 
     /// Sends any request of the protocol once, for tests of the brokers. Not part of the stable interface.
     ///
+    /// If this future is dropped, the request may be carried out or not.
+    ///
     /// # Errors
     /// The broker refuses it, or does not answer.
     #[doc(hidden)]
