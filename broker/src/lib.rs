@@ -25,6 +25,7 @@ mod monitor;
 mod monitor_compatibility;
 pub mod partition;
 pub mod peers;
+pub mod quotas;
 mod recovery_log;
 mod reload;
 pub mod replication;

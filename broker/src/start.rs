@@ -206,6 +206,11 @@ impl Startup {
         self.environment.clock.monotonic().saturating_sub(began)
     }
 
+    fn spawn_until_stopped(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.stop.clone();
+        self.tracker.spawn(stop.run_until_cancelled_owned(work));
+    }
+
     /// Accepts clients, and starts the tasks that watch for failures.
     fn accept_clients(
         &self,
@@ -237,21 +242,13 @@ impl Startup {
         self.tracker
             .spawn(watch.watch_state(groups.clone(), metadata.clone()));
         let folder = data.root().to_owned();
-        let contact = Arc::clone(&service).watch_contact();
-        let stopped = stop.clone();
-        self.tracker.spawn(async move {
-            let _stopped = stopped.run_until_cancelled(contact).await;
-        });
+        self.spawn_until_stopped(Arc::clone(&service).watch_contact());
+        self.spawn_until_stopped(Arc::clone(&service).follow_quotas());
         if let Some(log) = self.environment.audit.clone() {
             let (status, stop) = (Arc::clone(&self.local_status), stop.clone());
             self.tracker.spawn(watch_audit_log(log, status, stop));
         }
-        let leaders = Arc::clone(&service).follow_leaders();
-        let stopped = stop.clone();
-        self.tracker.spawn(async move {
-            // If the broker stops first, no client is left to notify.
-            let _stopped = stopped.run_until_cancelled(leaders).await;
-        });
+        self.spawn_until_stopped(Arc::clone(&service).follow_leaders());
         let local_status = Arc::clone(&self.local_status);
         let metrics = Arc::clone(&self.metrics);
         let config = &self.config.storage;

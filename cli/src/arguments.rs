@@ -22,6 +22,7 @@ use crate::commands::group;
 use crate::commands::join;
 use crate::commands::manifests;
 use crate::commands::publish;
+use crate::commands::quota;
 use crate::commands::read;
 use crate::commands::serve;
 use crate::commands::sub;
@@ -117,6 +118,9 @@ pub(crate) enum Command {
     /// Allow and deny clients the use of topics
     #[command(subcommand)]
     Acl(acl::Command),
+    /// Limit the rates and connections of clients
+    #[command(subcommand)]
+    Quota(quota::Command),
     /// Get a certificate and a context from a token that an administrator has created
     Join(join::Arguments),
     /// Create and show certificates

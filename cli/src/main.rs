@@ -21,6 +21,7 @@ mod open_files;
 #[cfg(feature = "otlp")]
 mod otlp;
 mod output;
+mod quota_notes;
 mod random;
 mod record_line;
 mod runtime;
@@ -113,6 +114,7 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         Command::Group(command) => commands::group::run(command, invocation),
         Command::Join(arguments) => commands::join::run(&arguments, invocation),
         Command::Acl(command) => commands::acl::run(command, invocation),
+        Command::Quota(command) => commands::quota::run(command, invocation),
         Command::Cert(command) => commands::cert::run(command, invocation),
         Command::Cluster(command) => commands::cluster::run(command, invocation),
         Command::Manifests(command) => commands::manifests::run(&command, invocation),

@@ -44,6 +44,11 @@ enum Body {
         partition: u32,
         error: ErrorBody,
     },
+    QuotaReached {
+        quota: String,
+        limit: &'static str,
+        bytes_per_second: u64,
+    },
     DeliveryFailed {
         topic: String,
         partition: u32,
@@ -220,6 +225,16 @@ fn of_client(event: &Event) -> Body {
         },
         Event::Draining { address } => Body::Draining {
             address: address.to_string(),
+        },
+        Event::QuotaReached {
+            quota,
+            limit,
+            bytes_per_second,
+            ..
+        } => Body::QuotaReached {
+            quota: quota.to_string(),
+            limit: limit.name(),
+            bytes_per_second: *bytes_per_second,
         },
         Event::Closed => Body::Closed,
         _ => Body::Other,

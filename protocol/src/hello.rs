@@ -41,6 +41,9 @@ pub const FEATURE_FAILING_JOBS: u64 = 4;
 /// broker or client that knows the frame `Inherited`.
 pub const FEATURE_CALLERS: u64 = 8;
 
+/// The bit in `features` of a broker or client that knows the frame `Throttled`.
+pub const FEATURE_QUOTAS: u64 = 16;
+
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";
 

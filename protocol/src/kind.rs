@@ -38,6 +38,8 @@ wire_code! {
         NACK = 0x22,
         /// Publishing resumes at a sequence.
         REWIND = 0x23,
+        /// The broker delays the stream because of a quota.
+        THROTTLED = 0x24,
         /// Credit for the broker to send more records.
         CREDIT = 0x30,
         /// Stored batches, verbatim.

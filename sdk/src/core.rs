@@ -21,6 +21,7 @@ use quorate_protocol::Outcome;
 use quorate_protocol::ProducerGranted;
 use quorate_protocol::Rpc;
 use quorate_protocol::Text;
+use quorate_protocol::Throttled;
 use quorate_protocol::TopicId;
 use quorate_protocol::TopicInfo;
 use quorate_protocol::TopicList;
@@ -45,9 +46,11 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::event::Event;
 use crate::event::EventBus;
+use crate::event::QuotaLimit;
 use crate::pool::Pool;
 use crate::random::random_id;
 use crate::stats::Counters;
+use crate::throttling::Throttling;
 use crate::timers::Timers;
 use crate::topology::Topology;
 
@@ -67,6 +70,7 @@ pub(crate) struct Core {
     pub(crate) clock: Clock,
     pub(crate) events: EventBus,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) throttling: Arc<Throttling>,
     pub(crate) topology: Arc<Topology>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) tracker: TaskTracker,
@@ -83,6 +87,12 @@ pub(crate) struct Core {
 }
 
 impl Core {
+    /// Tells the program that a broker delays a stream.
+    pub(crate) fn report_quota(&self, limit: QuotaLimit, notice: &Throttled) {
+        let now = self.clock.monotonic();
+        self.throttling.report(&self.events, now, limit, notice);
+    }
+
     /// What becomes of the expired records of a topic.
     pub(crate) fn expiry(&self, topic: &str) -> Expiry {
         let known = self.topology.last_known(topic);
@@ -119,6 +129,7 @@ impl Core {
             clock,
             events,
             counters: Arc::default(),
+            throttling: Arc::default(),
             topology,
             pool,
             tracker,

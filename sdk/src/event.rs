@@ -72,6 +72,17 @@ pub enum Event {
         /// The error of the broker.
         error: Error,
     },
+    /// A broker delays this client because of a quota. Nothing fails: the time does not count against delivery timeouts.
+    /// Repeated every 10 seconds while it lasts.
+    #[non_exhaustive]
+    QuotaReached {
+        /// The name of the quota, such as `client/team-a/*`.
+        quota: Arc<str>,
+        /// Which of its rates is reached.
+        limit: QuotaLimit,
+        /// That rate. All principals of the quota share it on each broker.
+        bytes_per_second: u64,
+    },
     /// Accepted messages have failed.
     DeliveryFailed {
         /// The topic.
@@ -127,6 +138,27 @@ pub enum Event {
     },
     /// The client is closed. This is the last event.
     Closed,
+}
+
+/// One of the rates of a quota.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum QuotaLimit {
+    /// The bytes that clients publish.
+    Publish,
+    /// The bytes that subscriptions, reads and consumer groups get.
+    Deliver,
+}
+
+impl QuotaLimit {
+    /// `publish` or `deliver`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Publish => "publish",
+            Self::Deliver => "deliver",
+        }
+    }
 }
 
 /// How many events are kept for a slow reader. After that the oldest are dropped.

@@ -33,8 +33,8 @@ const TOPICS_MAX: usize = 3;
 
 /// Looks up the newest record of a key when awaited: `None` if the topic has none, or if the newest one deletes the key.
 ///
-/// The answer takes into account everything that was acknowledged before. Waits at most `client.request_timeout_ms`. Fails if
-/// the topic does not exist or is not compacted. The future may be dropped at any time.
+/// The answer takes into account everything that was acknowledged before. Waits at most `client.request_timeout_ms`, and as
+/// long as a quota delays it. Fails if the topic does not exist or is not compacted. The future may be dropped at any time.
 ///
 /// ```no_run
 /// # async fn name(client: quorate::Client) -> quorate::Result<()> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_protocol::Blob;
 use quorate_protocol::Body;
 use quorate_protocol::BrokerId;
@@ -39,13 +40,15 @@ use crate::consumer::RecordOrigin;
 use crate::error::Error;
 use crate::error::Result;
 use crate::error::in_topic;
+use crate::event::QuotaLimit;
 use crate::position::End;
 use crate::position::Start;
 use crate::record::Cursor;
 use crate::record::Page;
 use crate::record::Record;
 use crate::retry::Retry;
-use crate::timers::Timers;
+use crate::throttling::ThrottledTime;
+use crate::throttling::within_unthrottled;
 use crate::topology::PartitionRef;
 use crate::topology::TriedLeader;
 use crate::topology::partition;
@@ -56,7 +59,7 @@ const PAGE_BYTES_MAX_USIZE: usize = 16 << 20;
 
 /// Reads one page of a partition when awaited. The methods are named like the `read.*` options.
 ///
-/// Waits at most `client.request_timeout_ms`. Fails if an option is wrong, if the topic or partition does
+/// Waits at most `client.request_timeout_ms`, and as long as a quota delays it. Fails if an option is wrong, if the topic or partition does
 /// not exist, or if the start is not in the log. Reading changes nothing, so the future may be dropped at
 /// any time.
 ///
@@ -221,11 +224,9 @@ impl Read {
         let limit = core.options.client.request_timeout;
         let _pending = core.pool.begin_request();
         let mut refused = None;
-        if let Ok(page) = core
-            .executor
-            .timeout(limit, self.retrying(&mut refused))
-            .await
-        {
+        let (time, throttled) = ((core.clock.monotonic(), limit), Mutex::default());
+        let reading = self.retrying(&mut refused, &throttled);
+        if let Some(page) = within_unthrottled(&core.executor, time, &throttled, reading).await {
             return page;
         }
         Err(refused.unwrap_or_else(|| {
@@ -242,12 +243,16 @@ impl Read {
     }
 
     /// Retries while that may help. The caller limits the time; `refused` keeps the last refusal for it.
-    async fn retrying(&self, refused: &mut Option<Error>) -> Result<Page> {
+    async fn retrying(
+        &self,
+        refused: &mut Option<Error>,
+        throttled: &Mutex<ThrottledTime>,
+    ) -> Result<Page> {
         let core = &self.handle.core;
         let mut retry = Retry::new(core.options.client.reconnect_max);
         loop {
             let mut attempt = ReadAttempt::default();
-            let Rejected { error, leader } = match self.attempt(&mut attempt).await {
+            let Rejected { error, leader } = match self.attempt(&mut attempt, throttled).await {
                 Ok(page) => return Ok(page),
                 Err(rejected) => rejected,
             };
@@ -270,7 +275,11 @@ impl Read {
         }
     }
 
-    async fn attempt(&self, attempt: &mut ReadAttempt) -> Result<Page, Rejected> {
+    async fn attempt(
+        &self,
+        attempt: &mut ReadAttempt,
+        throttled: &Mutex<ThrottledTime>,
+    ) -> Result<Page, Rejected> {
         let core = &self.handle.core;
         let topic = match self.topic_id {
             Some(id) => core.topic_with_id(&self.topic, id, "the cursor").await?,
@@ -288,14 +297,19 @@ impl Read {
                 Error::new(ErrorCode::LEADER_UNKNOWN, "the partition has no leader now").into(),
             );
         };
-        let reading = self.read_from(topic.id, leader);
+        let reading = self.read_from(topic.id, leader, throttled);
         let read = core
             .while_leader_unchanged(self.partition_ref(topic.id), leader, reading)
             .await;
         read.map_err(Rejected::retry_if_topic_unknown)
     }
 
-    async fn read_from(&self, topic: TopicId, leader: BrokerId) -> Result<Page, Rejected> {
+    async fn read_from(
+        &self,
+        topic: TopicId,
+        leader: BrokerId,
+        throttled: &Mutex<ThrottledTime>,
+    ) -> Result<Page, Rejected> {
         let (stream, params) = self.stream_params()?;
         let id = PartitionId::new(self.options.partition);
         let (link, _slot) = self.handle.core.pool.stream_slot(Some(leader)).await?;
@@ -307,7 +321,11 @@ impl Read {
             let Some(frame) = receiver.next().await? else {
                 return Err(link.end_error().into());
             };
-            if let Some(page) = pages.take(frame, &link)? {
+            if frame.header.kind == Kind::THROTTLED {
+                let (core, notice) = (&self.handle.core, frame.decode()?);
+                throttled.lock().add(core.clock.monotonic(), &notice);
+                core.report_quota(QuotaLimit::Deliver, &notice);
+            } else if let Some(page) = pages.take(frame, &link)? {
                 return Ok(page);
             }
         }

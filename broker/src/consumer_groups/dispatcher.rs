@@ -47,6 +47,7 @@ use crate::consumer_groups::state::GroupState;
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
+use crate::quotas::Throttle;
 use crate::transport::Sampler;
 
 /// How long a request for counts waits until the delivery times of records are read.
@@ -67,6 +68,7 @@ pub(super) enum Input {
         answer: oneshot::Sender<Result<StreamNumber, JoinRefusal>>,
     },
     Heard(StreamNumber),
+    Limit(StreamNumber, Throttle),
     /// `aborted`: the member's program has crashed.
     WillNotReturn {
         stream: StreamNumber,
@@ -111,6 +113,8 @@ pub(super) struct Dispatcher {
     inputs: mpsc::Receiver<Input>,
     state: Box<dyn Sharing>,
     frames: BTreeMap<StreamNumber, mpsc::Sender<Bytes>>,
+    /// The quotas of the streams in `frames`.
+    throttles: BTreeMap<StreamNumber, Throttle>,
     moves: BTreeMap<u64, oneshot::Sender<ErrorCode>>,
     last_move: u64,
     /// Partitions whose position was to be moved, which the group may not consume at the moment.
@@ -143,6 +147,7 @@ impl Dispatcher {
             inputs,
             state,
             frames: BTreeMap::new(),
+            throttles: BTreeMap::new(),
             moves: BTreeMap::new(),
             last_move: 0,
             moved: BTreeSet::new(),
@@ -341,6 +346,7 @@ impl Dispatcher {
                 }
             }
             Input::Heard(stream) => self.state.heard(now, stream),
+            Input::Limit(stream, throttle) => self.limit(stream, throttle),
             Input::WillNotReturn { stream, aborted } => {
                 self.state.members_mut().will_not_return(stream, aborted)
             }
@@ -362,7 +368,7 @@ impl Dispatcher {
             }
             Input::Queue(event) => self.state.take_event(now, event),
             Input::Closed { stream, finished } => {
-                self.frames.remove(&stream);
+                self.forget_stream(stream);
                 self.state.closed(now, stream, finished);
             }
             Input::Members(answer) => {
@@ -469,7 +475,7 @@ impl Dispatcher {
             } => {
                 let detail = Text::clipped(detail);
                 self.send(stream, &End { code, detail });
-                self.frames.remove(&stream);
+                self.forget_stream(stream);
             }
         }
     }
@@ -482,7 +488,7 @@ impl Dispatcher {
     fn send_frame(&mut self, stream: StreamNumber, frame: Bytes) {
         let frames = self.frames.get(&stream);
         if frames.is_some_and(|frames| frames.try_send(frame).is_err()) {
-            self.frames.remove(&stream);
+            self.forget_stream(stream);
         }
     }
 }

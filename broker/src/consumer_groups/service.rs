@@ -45,6 +45,7 @@ use crate::partition::Partition;
 use crate::partition::Registry;
 use crate::partition::cursors::CURSORS_MAX;
 use crate::partition::cursors::CursorChange;
+use crate::quotas::Throttle;
 
 /// Inputs that may wait for a dispatcher.
 const INPUTS_MAX: usize = 1_024;
@@ -458,6 +459,13 @@ fn refused(refusal: JoinRefusal, group: &ConsumerGroup) -> GroupError {
 }
 
 impl Membership {
+    /// Applies a quota to the records that a work queue lends to the member.
+    pub(crate) async fn limit(&self, throttle: Throttle) {
+        let input = Input::Limit(self.stream, throttle);
+        // A dispatcher that has ended lends nothing.
+        let _ended = self.inputs.send(input).await.is_err();
+    }
+
     /// The member has given a sign of life. Returns false if the group has ended here.
     pub(crate) async fn heard(&self) -> bool {
         self.inputs.send(Input::Heard(self.stream)).await.is_ok()

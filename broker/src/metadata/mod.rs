@@ -19,6 +19,7 @@ mod history;
 mod issuing;
 mod join_tokens;
 mod quorum;
+mod quotas;
 mod reconciler;
 mod reload;
 mod reload_slot;

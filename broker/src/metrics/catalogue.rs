@@ -125,6 +125,10 @@ catalogue! {
     frame_errors: Labelled<Counter> = Labelled::default(),
     /// Requests and streams that a role or the access rules refuse, over QUIC or HTTP, by `op`.
     authz_denied: Labelled<Counter> = Labelled::default(),
+    /// Bytes that counted against a quota, by `quota` and `limit`: publish, deliver.
+    quota_bytes: Labelled<Counter> = Labelled::default(),
+    /// Batches and pages that waited for a quota, and HTTP requests and connections that it refused, by `quota` and `limit`: publish, deliver, connections.
+    quota_throttled: Labelled<Counter> = Labelled::default(),
     /// Memory in use or reserved, by `pool`: producers, memory_topics.
     memory_bytes: Labelled<Gauge> = Labelled::default(),
 

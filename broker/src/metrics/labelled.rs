@@ -38,6 +38,13 @@ impl<M: Clone + Default> Labelled<M> {
         self.with(&[(label, value)])
     }
 
+    /// Removes the numbers that have this value of a label.
+    pub fn remove(&self, label: &'static str, value: &str) {
+        let has_value = |(name, own): &(&str, String)| *name == label && own == value;
+        let mut numbers = self.numbers.write();
+        numbers.retain(|labels, _| !labels.iter().any(has_value));
+    }
+
     /// Removes all numbers.
     pub fn clear(&self) {
         self.numbers.write().clear();

@@ -9,6 +9,7 @@ use quorate_protocol::FEATURE_CALLERS;
 use quorate_protocol::FEATURE_CERTIFICATES;
 use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
+use quorate_protocol::FEATURE_QUOTAS;
 use quorate_protocol::Hello;
 use quorate_protocol::HelloAck;
 use quorate_protocol::HelloReject;
@@ -19,6 +20,7 @@ use quorate_protocol::Text;
 
 use crate::auth::Role;
 use crate::metadata;
+use crate::quotas::CountedConnection;
 use crate::session::connection::Session;
 use crate::session::connection::SessionParams;
 use crate::session::connection::printable;
@@ -45,7 +47,7 @@ impl Service {
     /// Serves one connection until it ends. The caller gives it a task of its own.
     pub async fn serve(self: Arc<Self>, connection: Connection) {
         // The box frees the memory of the greeting, which an idle client would keep.
-        let Some((session, control)) = Box::pin(self.greet(connection)).await else {
+        let Some((session, control, _counted)) = Box::pin(self.greet(connection)).await else {
             return;
         };
         session.run(control).await;
@@ -55,7 +57,7 @@ impl Service {
     async fn greet(
         self: Arc<Self>,
         connection: Connection,
-    ) -> Option<(Arc<Session>, Box<Control>)> {
+    ) -> Option<(Arc<Session>, Box<Control>, CountedConnection)> {
         let received = tokio::time::timeout(HELLO_TIMEOUT, receive_hello(&connection)).await;
         let late = |_| {
             Err(StreamError::fault(
@@ -72,11 +74,12 @@ impl Service {
             Err(_) => return None,
         };
         match hello.and_then(|hello| Ok((negotiate(&self, &connection, &hello)?, hello))) {
-            Ok((agreement, hello)) => {
+            Ok(((agreement, counted), hello)) => {
                 let session = accept(self, connection, &mut stream, &hello, agreement).await?;
                 Some((
                     Arc::clone(&session),
                     Box::new(Control::new(session, stream)),
+                    counted,
                 ))
             }
             Err(reject) => {
@@ -113,7 +116,7 @@ fn negotiate(
     service: &Service,
     connection: &Connection,
     hello: &Hello,
-) -> Result<Agreement, HelloReject> {
+) -> Result<(Agreement, CountedConnection), HelloReject> {
     if service.is_draining() {
         return Err(hello::reject(
             ErrorCode::DRAINING,
@@ -131,17 +134,24 @@ fn negotiate(
     // Brokers renew their own certificates, also those of the gateway in their process.
     let role = connection.principal().role();
     let renews = service.authority().is_some() && !matches!(role, Role::Broker | Role::Join);
-    hello::negotiate(
+    let agreement = hello::negotiate(
         hello,
         BrokerOffer {
             cluster: service.cluster(),
             features: FEATURE_PATTERNS
                 | FEATURE_FAILING_JOBS
                 | FEATURE_CALLERS
+                | FEATURE_QUOTAS
                 | if renews { FEATURE_CERTIFICATES } else { 0 },
             batch_bytes_max,
         },
-    )
+    )?;
+    let counted = service.newest_quotas().connect(connection.principal());
+    let counted = counted.map_err(|refusal| HelloReject {
+        retry_after_ms: u32::try_from(refusal.retry_after.as_millis()).unwrap_or(u32::MAX),
+        ..hello::reject(refusal.code, &refusal.detail)
+    })?;
+    Ok((agreement, counted))
 }
 
 /// Closes the connection of a refused client, and logs the refusal.

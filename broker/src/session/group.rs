@@ -36,6 +36,7 @@ use tokio::sync::mpsc;
 
 use crate::consumer_groups::GroupError;
 use crate::consumer_groups::Membership;
+use crate::quotas::Direction;
 use crate::session::connection::Session;
 use crate::session::open;
 use crate::session::stream::Refusal;
@@ -183,6 +184,7 @@ async fn run(
     (group, membership): (&str, Membership),
     mut frames: mpsc::Receiver<Bytes>,
 ) -> Result<(), StreamError> {
+    membership.limit(session.throttle(Direction::Deliver)).await;
     let mut waiting = Vec::new();
     loop {
         tokio::select! {

@@ -31,6 +31,7 @@ mod requests;
 mod service;
 mod stream;
 mod subscribe;
+mod throttling;
 mod time_marks;
 mod topology_updates;
 mod trace;

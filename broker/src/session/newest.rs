@@ -19,6 +19,7 @@ use quorate_protocol::StreamType;
 use crate::auth::Permission;
 use crate::partition::Partition;
 use crate::partition::PartitionStatus;
+use crate::quotas::Direction;
 use crate::session::connection::Session;
 use crate::session::open;
 use crate::session::page;
@@ -44,10 +45,13 @@ pub(super) async fn find(
         params: Blob::empty(),
     };
     let (_, found) = search(session, &opened, wanted.key.clone().into_bytes()).await?;
-    let batch = found.map(|batch| Blob::new(batch.into_bytes()));
+    let (exists, bytes) = (found.is_some(), page::bytes_of(found.as_slice()));
+    let batch = found.and_then(|batch| Blob::new(batch.into_bytes()).ok());
+    // A reply does not wait for a quota: the client then asks on a stream, as for a long record.
+    let batch = batch.filter(|_| session.throttle(Direction::Deliver).poll(bytes).is_none());
     Ok(NewestFound {
-        is_long: matches!(batch, Some(Err(_))),
-        batch: batch.and_then(Result::ok),
+        is_long: exists && batch.is_none(),
+        batch,
     })
 }
 
@@ -95,6 +99,13 @@ pub(super) async fn serve(
     let mut chunks = Vec::new();
     if let Some(batch) = found {
         let page = page::append(&mut chunks, vec![batch]);
+        let mut throttle = session.throttle(Direction::Deliver);
+        if !session
+            .await_turn(&mut throttle, stream, page.bytes)
+            .await?
+        {
+            return Err(session.expiry_reason().into());
+        }
         partition.meter().delivered.add(page.records, page.bytes);
     }
     let end = ReadEnd {

@@ -29,6 +29,12 @@ impl PageSize {
     }
 }
 
+/// The bytes of these batches.
+pub(super) fn bytes_of(batches: &[RecordBatch]) -> u64 {
+    let bytes: usize = batches.iter().map(RecordBatch::len).sum();
+    u64::try_from(bytes).unwrap_or(u64::MAX)
+}
+
 /// Appends one Records frame with these batches to `chunks`, in pieces.
 pub(super) fn append(chunks: &mut Vec<Bytes>, batches: Vec<RecordBatch>) -> PageSize {
     let page = batches

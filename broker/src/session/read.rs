@@ -19,6 +19,7 @@ use crate::partition;
 use crate::partition::Partition;
 use crate::partition::PartitionReadError;
 use crate::partition::PartitionStatus;
+use crate::quotas::Direction;
 use crate::session::connection::Session;
 use crate::session::open;
 use crate::session::page;
@@ -91,8 +92,9 @@ pub(super) async fn serve(
     };
     stream.send(&accept).await?;
     let mut chunks = Vec::new();
+    let mut throttle = session.throttle(Direction::Deliver);
     while !range.is_done() {
-        let bytes_max = session.page_bytes(range.bytes_left);
+        let bytes_max = session.page_bytes(range.bytes_left.min(throttle.page_bytes_max()));
         let mut batches = match partition.read(range.next, bytes_max).await {
             Ok(batches) => batches,
             // Retention has removed the records. The ReadEnd frame has the new start of the log.
@@ -109,6 +111,12 @@ pub(super) async fn serve(
             break;
         }
         let page = page::append(&mut chunks, batches);
+        if !session
+            .await_turn(&mut throttle, stream, page.bytes)
+            .await?
+        {
+            return Err(session.expiry_reason().into());
+        }
         partition.meter().delivered.add(page.records, page.bytes);
         stream.sender.send_all(&mut chunks).await?;
         tokio::task::yield_now().await;

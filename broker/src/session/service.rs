@@ -31,6 +31,7 @@ use crate::metrics::Metrics;
 use crate::metrics::Tracer;
 use crate::partition::Partition;
 use crate::partition::Registry;
+use crate::quotas::Quotas;
 use crate::session::credit::CreditBudget;
 use crate::session::leader_changes::LeaderChanges;
 use crate::session::leader_changes::PartitionLeader;
@@ -74,6 +75,7 @@ pub struct Service {
     parts: ServiceParts,
     limits: RwLock<Arc<LimitsConfig>>,
     memory: Arc<CreditBudget>,
+    quotas: Arc<Quotas>,
     /// How many sessions there have been since the start.
     sessions: AtomicU64,
     drain: watch::Sender<Option<Duration>>,
@@ -106,6 +108,7 @@ impl Service {
         );
         Arc::new(Self {
             memory: CreditBudget::new(parts.memory.get()),
+            quotas: Quotas::new(Arc::clone(&parts.clock), Arc::clone(&parts.metrics)),
             metrics: SessionMetrics::new(Arc::clone(&parts.metrics)),
             log_limits: LogLimits::default(),
             limits: RwLock::new(Arc::new(parts.limits.clone())),
@@ -134,6 +137,18 @@ impl Service {
     #[must_use]
     pub fn promised_bytes(&self) -> u64 {
         self.memory.promised()
+    }
+
+    /// The quotas, with their use of this broker.
+    #[must_use]
+    pub fn quotas(&self) -> &Arc<Quotas> {
+        &self.quotas
+    }
+
+    /// The same, with every change that this broker's metadata has applied.
+    pub(super) fn newest_quotas(&self) -> &Arc<Quotas> {
+        self.quotas.update(self.topology().quotas());
+        &self.quotas
     }
 
     /// Decides what clients may do.

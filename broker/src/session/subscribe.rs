@@ -36,6 +36,8 @@ use crate::partition::Partition;
 use crate::partition::PartitionReadError;
 use crate::partition::PartitionStatus;
 use crate::partition::SubscriberGuard;
+use crate::quotas::Direction;
+use crate::quotas::Throttle;
 use crate::session::connection::Session;
 use crate::session::credit::SubscriberCredit;
 use crate::session::cursor::NextStep;
@@ -94,6 +96,7 @@ pub(super) async fn serve(
         cursor: SubscriptionCursor::new(next, slow, SubscriberCredit::new(params.credit)),
         filter: None,
         marks: None,
+        throttle: session.throttle(Direction::Deliver),
         guard,
         chunks: Vec::new(),
     };
@@ -124,6 +127,7 @@ struct SubscribeStream<'a> {
     filter: Option<SubscriptionFilter>,
     /// The times that the subscriber wants to know.
     marks: Option<TimeMarks>,
+    throttle: Throttle,
     /// Reports the position of the subscriber to the partition's metrics.
     guard: SubscriberGuard,
     /// Frames of the page being sent; empty between pages.
@@ -288,12 +292,13 @@ impl SubscribeStream<'_> {
         }
     }
 
-    /// Sends one page. Returns the reason if the subscription ends because the page cannot be read.
+    /// Sends one page. Returns the reason if the subscription ends before it is sent.
     async fn send_page(
         &mut self,
         from: Offset,
         bytes: u64,
     ) -> Result<Option<Refusal>, StreamError> {
+        let bytes = bytes.min(self.throttle.page_bytes_max());
         let bytes_max = match self.filter {
             None => self.session.page_bytes(bytes),
             Some(_) => self.session.page_bytes(bytes).min(filter::PAGE_BYTES_MAX),
@@ -319,8 +324,7 @@ impl SubscribeStream<'_> {
             return Ok(Some(Refusal::new(ErrorCode::DATA_UNAVAILABLE, detail)));
         };
         if self.filter.is_some() {
-            self.send_matching(&batches).await?;
-            return Ok(None);
+            return self.send_matching(&batches).await;
         }
         let sent = SentPage {
             next: last.next_offset(),
@@ -328,6 +332,9 @@ impl SubscribeStream<'_> {
             traces: self.traces_of(&batches),
         };
         let page = page::append_with_gaps(&mut self.chunks, from, batches);
+        if let Some(end) = self.await_turn(page.bytes).await? {
+            return Ok(Some(end));
+        }
         self.cursor.sent(sent.next, page.bytes, page.records);
         let progress = self.progress();
         self.chunks.push(progress.to_frame());
@@ -336,13 +343,28 @@ impl SubscribeStream<'_> {
         Ok(None)
     }
 
-    /// Sends the records of a page that match the filter, and notes how far the others go.
-    async fn send_matching(&mut self, batches: &[RecordBatch]) -> Result<(), StreamError> {
+    /// Waits until the quota allows a page. Returns the reason if the subscription ends first.
+    async fn await_turn(&mut self, bytes: u64) -> Result<Option<Refusal>, StreamError> {
+        let turn = self
+            .session
+            .await_turn(&mut self.throttle, self.stream, bytes);
+        Ok((!turn.await?).then(|| self.session.expiry_reason()))
+    }
+
+    /// Sends the records of a page that match the filter, and notes how far the others go. Returns the reason if the
+    /// subscription ends first.
+    async fn send_matching(
+        &mut self,
+        batches: &[RecordBatch],
+    ) -> Result<Option<Refusal>, StreamError> {
         let now = self.session.monotonic();
         let Some(filter) = &mut self.filter else {
-            return Ok(());
+            return Ok(None);
         };
         let page = filter.append(&mut self.chunks, batches, now);
+        if let Some(end) = self.await_turn(page.size.bytes).await? {
+            return Ok(Some(end));
+        }
         self.cursor
             .sent(page.next, page.size.bytes, page.size.records);
         if !self.chunks.is_empty() {
@@ -352,7 +374,7 @@ impl SubscribeStream<'_> {
         }
         if page.matching.is_empty() {
             self.guard.handle_sent(page.next, page.appended_micros);
-            return Ok(());
+            return Ok(None);
         }
         let sent = SentPage {
             next: page.next,
@@ -360,7 +382,7 @@ impl SubscribeStream<'_> {
             traces: self.traces_of(&page.matching),
         };
         self.handle_sent(page.size, sent);
-        Ok(())
+        Ok(None)
     }
 
     /// Tells the subscriber how far the broker has read, if that is due. Returns when it will be. `at_end`: all

@@ -3,7 +3,7 @@
 use crate::source;
 
 /// Modules by layer; the files beside them are the top layer.
-const LAYERS: [(&str, u8); 12] = [
+const LAYERS: [(&str, u8); 13] = [
     ("session", 8),
     ("consumer_groups", 7),
     ("metadata", 6),
@@ -11,6 +11,7 @@ const LAYERS: [(&str, u8); 12] = [
     ("replication", 4),
     ("peers", 3),
     ("transport", 2),
+    ("quotas", 2),
     ("audit", 0),
     ("auth", 1),
     ("config", 0),

@@ -37,6 +37,7 @@ mod lifecycle;
 mod monitor;
 mod notices;
 mod produce;
+mod quotas;
 mod read;
 mod release;
 mod renewal;

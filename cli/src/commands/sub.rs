@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
+use crate::quota_notes::noting_quotas;
 use crate::record_line;
 use crate::record_line::Details;
 use crate::runtime;
@@ -153,14 +154,18 @@ async fn subscribe(
                     let mut group = client.group(name).topics(&arguments.topics).await?;
                     output.note_inherited(&group);
                     let result = tokio::select! {
-                        result = printer.print_group(&mut group) => result.map(|()| false),
+                        result = noting_quotas(&client, output, printer.print_group(&mut group)) => {
+                            result.map(|()| false)
+                        }
                         timed_out = &mut ending => Ok(timed_out),
                     };
                     group.close().await;
                     result
                 }
                 None => tokio::select! {
-                    result = printer.print_all(&client, arguments) => result.map(|()| false),
+                    result = noting_quotas(&client, output, printer.print_all(&client, arguments)) => {
+                        result.map(|()| false)
+                    }
                     timed_out = &mut ending => Ok(timed_out),
                 },
             };

@@ -29,6 +29,7 @@ mod messages;
 mod patterns;
 mod ports;
 mod process;
+mod quotas;
 mod readme;
 mod secrets;
 mod service;

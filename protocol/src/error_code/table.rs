@@ -73,11 +73,11 @@ const TABLE: &[ErrorInfo] = table! {
         cause "Topics or replicas changed after the client had fetched its metadata.",
         fix "Fetch the metadata again and retry. Clients do this automatically.";
     QUOTA_EXCEEDED: "a limit is reached",
-        cause "There are as many topics, partitions, consumer groups or other objects as allowed, or a caller of the gateway exceeds its rate.",
+        cause "There are as many topics, partitions, consumer groups or other objects as allowed, or a caller of the gateway exceeds its rate or its quota.",
         fix "The message names the limit: delete what is not needed, or raise the limit. Waiting helps only if the answer names a time.";
     TOO_MANY_CONNECTIONS: "the maximum number of connections is reached",
-        cause "The broker or this principal has as many connections as `limits.connections_max` or `limits.connections_per_principal_max` allows.",
-        fix "Use one client per process, close unused clients, or raise the limit on the broker.";
+        cause "The broker or this principal has as many connections as `limits.connections_max`, `limits.connections_per_principal_max` or its quota allows.",
+        fix "Use one client per process, close unused clients, or raise the limit that the message names.";
     DISK_FULL: "the disk of the broker is nearly full",
         cause "Free space fell below `storage.disk_stop_percent`, so the broker accepts no more records. Reading still works.",
         fix "Free space on the volume, lower the retention of large topics, or add disk space. The broker then accepts records again automatically.";

@@ -13,6 +13,7 @@ use crate::join;
 use crate::loan_answers;
 use crate::operation::declare::operations;
 use crate::permission::Resource;
+use crate::quota;
 use crate::revocation;
 use crate::stream;
 
@@ -141,6 +142,12 @@ operations! {
         /// As `CHANGE_REVOCATION`, and the reply names the join tokens that it concerns.
         REVOKE = 54: Revoke(revocation::ChangeRevocation) -> revocation::RevocationChanged,
             Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
+        /// Create, change or remove a quota.
+        CHANGE_QUOTA = 56: ChangeQuota(quota::ChangeQuota) -> quota::QuotaText,
+            Change, ManageCluster, "quota.set", |_r| Resource::NONE;
+        /// The quotas, with their use on the broker.
+        LIST_QUOTAS = 57: ListQuotas(quota::ListQuotas) -> quota::QuotaList,
+            Read, DescribeCluster, "list_quotas", |_r| Resource::NONE;
     }
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its callers.

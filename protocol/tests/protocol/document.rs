@@ -16,7 +16,7 @@ use quorate_protocol::Outcome;
 use quorate_protocol::rpc;
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 20] = [
+const MESSAGES: [&str; 21] = [
     "hello",
     "control",
     "certificate",
@@ -32,6 +32,7 @@ const MESSAGES: [&str; 20] = [
     "cluster",
     "access",
     "revocation",
+    "quota",
     "history",
     "join",
     "peer/hello",

@@ -255,6 +255,12 @@ structs! {
     RevocationChanged { revocation withdrawn left_open }
     ListRevocations { principal }
     RevocationList { revocations }
+    QuotaText { principals publish deliver connections }
+    ChangeQuota { principals publish deliver connections remove }
+    ListQuotas { principals }
+    QuotaInfo { quota publish deliver connections waiting }
+    QuotaList { quotas }
+    Throttled { quota rate wait_ms }
     ListHistory { about }
     HistoryEntryText { time_us principal action on detail }
     HistoryList { entries }
@@ -429,6 +435,7 @@ wire_types! {
         Audience: "audience",
         MarkTimes: "mark_times",
         TimeMark: "time_mark",
+        Throttled: "throttled",
         RecordFilter: "filter",
         End: "end",
         ReadEnd: "read_end",
@@ -505,6 +512,10 @@ wire_types! {
         RevocationChanged: "revocation_changed",
         ListRevocations: "list_revocations",
         RevocationList: "revocation_list",
+        QuotaText: "quota",
+        ChangeQuota: "change_quota",
+        ListQuotas: "list_quotas",
+        QuotaList: "quota_list",
         ListHistory: "list_history",
         HistoryList: "history_list",
         CreateJoinToken: "create_join_token",

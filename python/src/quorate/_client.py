@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import math
 import warnings
 import weakref
 from collections import deque
@@ -260,7 +261,8 @@ class Client(Opened):
             child._blame(error)
 
     async def _leave(self, *, interrupted: bool) -> None:
-        await self.close(INTERRUPTED_SECONDS if interrupted else CLOSE_SECONDS)
+        # Each message has its delivery timeout, which a quota extends.
+        await self.close(INTERRUPTED_SECONDS if interrupted else math.inf)
 
     async def close(self, timeout: float = CLOSE_SECONDS) -> None:
         """Closes the groups, producers and subscriptions that are open, then the connections.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import math
 import struct
 import threading
 from array import array
@@ -395,7 +396,8 @@ class Producer(Opened):
     # Closing
 
     async def _leave(self, *, interrupted: bool) -> None:
-        await self.close(INTERRUPTED_SECONDS if interrupted else CLOSE_SECONDS)
+        # Each message has its delivery timeout, which a quota extends.
+        await self.close(INTERRUPTED_SECONDS if interrupted else math.inf)
 
     async def close(self, timeout: float = CLOSE_SECONDS) -> CloseReport:
         """Waits at most `timeout` seconds for the results of all messages, then frees the producer.

@@ -17,6 +17,7 @@ use quorate_protocol::FEATURE_CALLERS;
 use quorate_protocol::FEATURE_CERTIFICATES;
 use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
+use quorate_protocol::FEATURE_QUOTAS;
 use quorate_protocol::Hello;
 use quorate_protocol::HelloAck;
 use quorate_protocol::HelloReject;
@@ -332,7 +333,8 @@ impl Dialer {
             features: FEATURE_CERTIFICATES
                 | FEATURE_PATTERNS
                 | FEATURE_FAILING_JOBS
-                | FEATURE_CALLERS,
+                | FEATURE_CALLERS
+                | FEATURE_QUOTAS,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),
             instance_id: self.instance,

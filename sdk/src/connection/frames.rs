@@ -256,6 +256,7 @@ const KNOWN: &[Kind] = &[
     Kind::STREAM_REJECT,
     Kind::ACKS,
     Kind::NACK,
+    Kind::THROTTLED,
     Kind::RECORDS,
     Kind::PROGRESS,
     Kind::GAP,

@@ -54,6 +54,7 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::error::Result;
 use crate::event::Event;
+use crate::event::QuotaLimit;
 use crate::record::Gap;
 use crate::record::GapReason;
 use crate::retry::Retry;
@@ -451,6 +452,11 @@ impl Feed {
             Kind::PROGRESS => {
                 let progress: Progress = frame.decode()?;
                 self.queue.committed(progress.high_watermark);
+                Ok(())
+            }
+            Kind::THROTTLED => {
+                self.core
+                    .report_quota(QuotaLimit::Deliver, &frame.decode()?);
                 Ok(())
             }
             Kind::TIME_MARK => {

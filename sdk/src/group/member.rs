@@ -47,6 +47,7 @@ use crate::connection::Stream;
 use crate::connection::milliseconds;
 use crate::error::Error;
 use crate::error::Result;
+use crate::event::QuotaLimit;
 use crate::group::assigned::Assigned;
 use crate::retry::Retry;
 
@@ -381,6 +382,10 @@ impl MemberStream {
                 self.assigned.take_loan_answers(self.broker, &answered);
             }
             Kind::MISSED => self.assigned.missed(self.broker, &frame.decode()?),
+            Kind::THROTTLED => self
+                .assigned
+                .core
+                .report_quota(QuotaLimit::Deliver, &frame.decode()?),
             Kind::LEND => schedule.lend = Some(frame.decode()?),
             Kind::RECORDS => {
                 if let Some(lend) = schedule.lend.take() {

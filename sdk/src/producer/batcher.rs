@@ -363,6 +363,13 @@ impl BatchQueue {
         all.map(|pending| pending.deadline).min()
     }
 
+    /// Lets all batches expire later.
+    pub(super) fn postpone(&mut self, by: Duration) {
+        for pending in self.full.iter_mut().chain(&mut self.open) {
+            pending.deadline = pending.deadline.saturating_add(by);
+        }
+    }
+
     /// Removes expired batches.
     pub(super) fn expire(&mut self, now: Duration) -> Vec<PendingBatch> {
         let mut expired = Vec::new();

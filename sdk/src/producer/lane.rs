@@ -12,6 +12,7 @@ use quorate_protocol::Outcome;
 use quorate_protocol::ProducerGranted;
 use quorate_protocol::Rewind;
 use quorate_protocol::Text;
+use quorate_protocol::Throttled;
 use quorate_protocol::TopicId;
 use tokio::sync::Notify;
 use tokio::sync::watch;
@@ -22,6 +23,7 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::error::Result;
 use crate::event::Event;
+use crate::event::QuotaLimit;
 use crate::level::AckLevel;
 use crate::message::Condition;
 use crate::message::MessageRef;
@@ -41,6 +43,7 @@ use crate::producer::rebuild::finish;
 use crate::producer::window::SentBatch;
 use crate::producer::window::Window;
 use crate::stats::CloseReport;
+use crate::throttling::ThrottledTime;
 use crate::topology::PartitionRef;
 
 /// What all lanes of a producer share.
@@ -80,6 +83,7 @@ pub(super) struct Lane {
     /// The first failure since the last `flush`.
     failed: Mutex<Option<Error>>,
     counts: Mutex<AnswerCounts>,
+    throttled: Mutex<ThrottledTime>,
 }
 
 /// How many messages have a result, by kind.
@@ -137,6 +141,7 @@ impl Lane {
             answered_below: watch::Sender::new(0),
             failed: Mutex::default(),
             counts: Mutex::default(),
+            throttled: Mutex::default(),
         }
     }
 
@@ -301,8 +306,27 @@ impl Lane {
         self.note_answered();
     }
 
+    /// The leader delays this partition's batches. That time is added to the deadlines of all of them.
+    pub(super) fn take_throttled(&self, now: Duration, notice: &Throttled) {
+        let added = self.throttled.lock().add(now, notice);
+        self.window.lock().postpone(added);
+        self.queue.lock().postpone(added);
+        let core = &self.context.core;
+        core.throttling.publishing.lock().add(now, notice);
+        core.report_quota(QuotaLimit::Publish, notice);
+    }
+
+    /// Until when the leader has said that it delays this partition's batches.
+    pub(super) fn throttled_until(&self) -> Duration {
+        self.throttled.lock().until
+    }
+
     /// Fails the messages whose delivery timeout has passed.
     pub(super) fn expire(&self, now: Duration) {
+        // A message that was accepted after the newest notice has not got that time.
+        if now < self.throttled_until() {
+            return;
+        }
         let late = |sent: &str| {
             let message = format!("{}: {sent} in time", self.destination);
             let last_failure = self.last_failure.lock().clone();
@@ -336,7 +360,8 @@ impl Lane {
     pub(super) fn next_deadline(&self) -> Option<Duration> {
         let in_flight = self.window.lock().next_deadline();
         let unsent = self.queue.lock().next_deadline();
-        in_flight.into_iter().chain(unsent).min()
+        let first = in_flight.into_iter().chain(unsent).min()?;
+        Some(first.max(self.throttled_until()))
     }
 
     /// Settles a batch that left the window without an ack.
@@ -523,6 +548,30 @@ mod tests {
         let pushed = Message::new("v").lend(|message| lane.push(message, options));
         let pushed = pushed.unwrap();
         Delivery::new(pushed.state, pushed.index)
+    }
+
+    #[tokio::test]
+    async fn throttled_time_does_not_count_against_deadlines() {
+        let lane = lane(AckLevel::Quorum);
+        let sent = push(&lane);
+        lane.next_step(Duration::ZERO);
+        let unsent = push(&lane);
+        let notice = Throttled {
+            quota: Text::clipped("*"),
+            rate: 1_024,
+            wait_ms: 2_000,
+        };
+        let deadline = lane.next_deadline().unwrap();
+        for second in 0..100 {
+            lane.take_throttled(Duration::from_secs(second), &notice);
+            lane.expire(Duration::from_secs(second + 1));
+        }
+        lane.expire(deadline + Duration::from_secs(100));
+        assert!(sent.try_receipt().is_none() && unsent.try_receipt().is_none());
+        let postponed = deadline + Duration::from_secs(101);
+        assert_eq!(lane.next_deadline(), Some(postponed));
+        lane.expire(postponed);
+        assert_eq!(sent.await.unwrap_err().code(), ErrorCode::TIMEOUT);
     }
 
     #[tokio::test]

@@ -20,7 +20,7 @@ use crate::producer::Producer;
 use crate::producer::ProducerBuilder;
 use crate::producer::lane::maybe_stored;
 use crate::record::Receipt;
-use crate::timers::Timers;
+use crate::throttling::within_unthrottled;
 
 /// A message is sent to at most this many topics of the same name, each created after the previous one was
 /// deleted.
@@ -57,7 +57,8 @@ impl Publish {
         self
     }
 
-    /// How long to wait for the receipt. Without it, `producer.delivery_timeout_ms` is used.
+    /// How long to wait for the receipt. Without it, `producer.delivery_timeout_ms` is used. Time in which a
+    /// broker delays the message because of a quota does not count.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -106,7 +107,10 @@ impl Publish {
         let publishing = self.send(timeout, &mut accepted);
         // The delivery has the same timeout. A little later its error is known, which says more than ours.
         let limit = timeout.saturating_add(Duration::from_millis(100));
-        let Ok(published) = self.handle.core.executor.timeout(limit, publishing).await else {
+        let core = &self.handle.core;
+        let (time, throttled) = ((core.clock.monotonic(), limit), &core.throttling.publishing);
+        let Some(published) = within_unthrottled(&core.executor, time, throttled, publishing).await
+        else {
             let message = format!("{}: no receipt within {timeout:?}", self.topic);
             let error = Error::new(ErrorCode::TIMEOUT, message);
             return Err(match accepted {

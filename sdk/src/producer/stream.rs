@@ -156,6 +156,10 @@ impl AnswerReader<'_> {
         };
         let taken = match frame.header.kind {
             Kind::ACKS => frame.decode().and_then(|acks| self.take_acks(&acks)),
+            Kind::THROTTLED => frame.decode().map(|notice| {
+                let now = self.lane.context.core.clock.monotonic();
+                self.lane.take_throttled(now, &notice);
+            }),
             Kind::NACK => match frame.decode() {
                 Ok(nack) => match take_nack(self.lane, &nack) {
                     Some(rejected) => return Err(rejected),
@@ -238,7 +242,9 @@ impl StallDetector {
             (self.answers, self.since) = (answers, now);
         }
         if now.saturating_sub(self.since) >= ANSWER_WAIT {
-            lane.context.core.probe(&lane.destination.topic, leader);
+            if now >= lane.throttled_until() {
+                lane.context.core.probe(&lane.destination.topic, leader);
+            }
             self.since = now;
         }
         self.since.saturating_add(ANSWER_WAIT)

@@ -419,6 +419,13 @@ impl Window {
         open.map(|batch| batch.deadline).min()
     }
 
+    /// Lets all batches expire later.
+    pub(super) fn postpone(&mut self, by: Duration) {
+        for batch in &mut self.batches {
+            batch.deadline = batch.deadline.saturating_add(by);
+        }
+    }
+
     /// Marks expired batches as settled and returns them. They stay in the window, because without them a
     /// sequence would be missing.
     pub(super) fn expire(&mut self, now: Duration) -> Vec<(Arc<BatchState>, u32)> {

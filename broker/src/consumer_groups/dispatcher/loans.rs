@@ -1,15 +1,19 @@
 //! What a work queue asks of the log: records to lend, their keys, and news of more records.
 
 use bytes::Bytes;
+use quorate_protocol::Message;
 use quorate_protocol::Offset;
+use tokio::sync::mpsc;
 
 use crate::consumer_groups::balance::PartitionKey;
 use crate::consumer_groups::dispatcher::Dispatcher;
 use crate::consumer_groups::events::Loan;
 use crate::consumer_groups::events::LoanResult;
 use crate::consumer_groups::events::QueueEvent;
+use crate::consumer_groups::events::StreamNumber;
 use crate::consumer_groups::lending;
 use crate::consumer_groups::scanning;
+use crate::quotas::Throttle;
 
 /// What a work queue has asked for.
 pub(super) enum Lent {
@@ -63,8 +67,22 @@ impl Dispatcher {
         }
     }
 
-    /// Reads the records of a loan in a task of its own, so that a slow disk delays no other member.
-    pub(super) fn lend(&mut self, loan: Loan) {
+    /// Applies a quota to the loans of a stream.
+    pub(super) fn limit(&mut self, stream: StreamNumber, throttle: Throttle) {
+        if self.frames.contains_key(&stream) {
+            self.throttles.insert(stream, throttle);
+        }
+    }
+
+    /// Sends no more frames on a stream.
+    pub(super) fn forget_stream(&mut self, stream: StreamNumber) {
+        self.frames.remove(&stream);
+        self.throttles.remove(&stream);
+    }
+
+    /// Reads the records of a loan in a task of its own, so that a slow disk or a quota delays no other member, and no other
+    /// frame of this one.
+    pub(super) fn lend(&mut self, mut loan: Loan) {
         let key = loan.partition;
         let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
             // The partition has left this broker, and the member may get records of others.
@@ -73,8 +91,21 @@ impl Dispatcher {
             let event = QueueEvent::Lent { loan, term, result };
             return self.state.take_event(self.now(), event);
         };
+        let mut throttle = self
+            .throttles
+            .get_mut(&loan.stream)
+            .and_then(Throttle::fork);
+        if let Some(throttle) = &mut throttle {
+            loan.bytes_max = loan.bytes_max.min(throttle.page_bytes_max());
+        }
+        let stream = self.frames.get(&loan.stream).map(mpsc::Sender::downgrade);
         self.loans.spawn(async move {
             let (result, frames) = lending::read(&partition, &loan).await;
+            if let (LoanResult::Sent { bytes, .. }, Some(throttle), Some(stream)) =
+                (&result, throttle, stream)
+            {
+                await_turn(throttle, &stream, *bytes).await;
+            }
             Lent::Read {
                 loan,
                 term,
@@ -125,5 +156,20 @@ impl Dispatcher {
                 term,
             }
         });
+    }
+}
+
+/// Waits until the quota allows a loan, or the member's stream has ended.
+async fn await_turn(mut throttle: Throttle, stream: &mpsc::WeakSender<Bytes>, bytes: u64) {
+    while let Some(delay) = throttle.poll(bytes) {
+        let Some(frames) = stream.upgrade() else {
+            return;
+        };
+        // A stream has one loan at a time, so the notice cannot come between the pieces of a frame. It is only for information.
+        if let Some(notice) = delay.notice {
+            let _full = frames.try_send(notice.to_frame()).is_err();
+        }
+        drop(frames);
+        tokio::time::sleep(delay.time).await;
     }
 }

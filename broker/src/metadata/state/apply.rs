@@ -189,6 +189,7 @@ impl State {
             Command::AccessTrial(change) => self.change_trial(change),
             Command::Revocation(change) => self.change_revocation(change),
             Command::Credential(change) => self.change_credentials(change),
+            Command::Quota(change) => self.change_quota(&change),
             Command::Noted { entry, command } => {
                 let effect = self.apply(*command)?;
                 self.history.add(entry);

@@ -1,4 +1,4 @@
-//! Applies changes of access rules, revocations and join tokens.
+//! Applies changes of access rules, revocations, quotas and join tokens.
 
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ use crate::metadata::state::credentials::CredentialCommand;
 use crate::metadata::state::credentials::covering;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
+use crate::metadata::state::quotas::QuotaCommand;
 use crate::metadata::state::revocations::REVOCATIONS_MAX;
 use crate::metadata::state::revocations::RevocationCommand;
 use crate::metadata::state::revocations::key;
@@ -164,6 +165,12 @@ impl State {
             revocation.issued_until_us = known.issued_until_us.max(revocation.issued_until_us);
         }
         revocation
+    }
+
+    pub(crate) fn change_quota(&mut self, change: &QuotaCommand) -> Result<Effect, MetadataError> {
+        let quotas = change.applied_to(self.topology.quotas())?;
+        let epoch = self.update_topology(|topology| topology.quotas = Arc::new(quotas));
+        Ok(Effect::Applied { epoch })
     }
 
     pub(crate) fn change_join_tokens(

@@ -47,6 +47,8 @@ use crate::metadata::state::limits::REPLICAS_MAX;
 use crate::metadata::state::limits::TOPICS_MAX;
 use crate::metadata::state::limits::to_usize;
 use crate::metadata::state::producers::ProducerIds;
+use crate::metadata::state::quotas::decode_quotas;
+use crate::metadata::state::quotas::encode_quotas;
 use crate::metadata::state::revocations::decode_revocations;
 use crate::metadata::state::revocations::encode_revocations;
 use crate::metadata::state::topology::Assignment;
@@ -72,6 +74,7 @@ const REVOCATIONS: u8 = 5;
 const HISTORY: u8 = 6;
 /// The newest time of issue, and the authors of join tokens. Feature level 3.
 const CREDENTIALS: u8 = 7;
+const QUOTAS: u8 = 8;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -144,6 +147,10 @@ fn encode_parts(writer: &mut Writer, state: &State) {
         writer.u8(CREDENTIALS);
         writer.u64(state.last_issued_us);
         state.join_tokens.encode_authors(writer);
+    }
+    if state.topology.quotas.version > 0 {
+        writer.u8(QUOTAS);
+        encode_quotas(writer, &state.topology.quotas);
     }
     writer.u8(END_OF_PARTS);
 }
@@ -226,6 +233,10 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     if part == CREDENTIALS {
         state.last_issued_us = reader.u64()?;
         state.join_tokens.decode_authors(reader)?;
+        part = reader.u8()?;
+    }
+    if part == QUOTAS {
+        Arc::make_mut(&mut state.topology).quotas = Arc::new(decode_quotas(reader)?);
         part = reader.u8()?;
     }
     match part {

@@ -36,6 +36,7 @@ use crate::metadata::state::join_tokens::JoinTokenCommand;
 use crate::metadata::state::limits::BROKERS_MAX;
 use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::producers::NAME_BYTES_MAX;
+use crate::metadata::state::quotas::QuotaCommand;
 use crate::metadata::state::revocations::RevocationCommand;
 use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::Registration;
@@ -62,6 +63,7 @@ const ACCESS_TRIAL: u8 = 16;
 const REVOCATION: u8 = 17;
 const NOTED: u8 = 18;
 const CREDENTIAL: u8 = 19;
+const QUOTA: u8 = 20;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -179,6 +181,8 @@ pub(crate) enum Command {
     Revocation(RevocationCommand),
     /// Issues or revokes credentials. Needs feature level 3.
     Credential(CredentialCommand),
+    /// Creates, changes or removes a quota. Needs feature level 3.
+    Quota(QuotaCommand),
     /// Carries out the command. If it succeeds, the history gets the entry. Needs feature level 2.
     Noted {
         entry: HistoryEntry,
@@ -218,6 +222,7 @@ impl Command {
             Self::AccessTrial(_) => ACCESS_TRIAL,
             Self::Revocation(_) => REVOCATION,
             Self::Credential(_) => CREDENTIAL,
+            Self::Quota(_) => QUOTA,
             Self::Noted { .. } => NOTED,
         }
     }
@@ -283,6 +288,7 @@ impl Command {
             Self::AccessTrial(change) => change.encode(writer),
             Self::Revocation(change) => change.encode(writer),
             Self::Credential(change) => change.encode(writer),
+            Self::Quota(change) => change.encode(writer),
             Self::Noted { entry, command } => {
                 entry.encode(writer);
                 command.encode_fields(writer);
@@ -360,6 +366,7 @@ impl Command {
             ACCESS_TRIAL => Self::AccessTrial(TrialCommand::decode(reader)?),
             REVOCATION => Self::Revocation(RevocationCommand::decode(reader)?),
             CREDENTIAL => Self::Credential(CredentialCommand::decode(reader)?),
+            QUOTA => Self::Quota(QuotaCommand::decode(reader)?),
             ALTER_TOPIC => Self::AlterTopic {
                 id: TopicId::new(reader.u128()?),
                 change: TopicChange::decode(reader)?,
@@ -513,6 +520,13 @@ mod tests {
             }),
             revocation(),
             Command::Credential(CredentialCommand::Issue { issued_us: 7 }),
+            Command::Quota(QuotaCommand {
+                principals: "client/team-a/*".into(),
+                publish: Some(20 << 20),
+                deliver: None,
+                connections: Some(0),
+                remove: false,
+            }),
             Command::Noted {
                 entry: HistoryEntry {
                     time_us: 1_700_000_000_000_000,

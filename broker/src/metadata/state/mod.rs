@@ -22,6 +22,7 @@ pub(super) mod origin;
 mod placement;
 pub(super) mod plan_command;
 pub(super) mod producers;
+pub(super) mod quotas;
 pub(super) mod revocations;
 pub(super) mod topic_change;
 pub(super) mod topology;

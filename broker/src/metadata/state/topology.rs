@@ -23,6 +23,7 @@ use crate::auth::Revocations;
 use crate::metadata::state::consumer_groups::ConsumerGroup;
 use crate::partition::Members;
 use crate::partition::PartitionSpec;
+use crate::quotas::QuotaTable;
 
 /// All brokers and topics at one epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,6 +35,7 @@ pub struct Topology {
     pub(in crate::metadata) consumer_groups: BTreeMap<String, Arc<ConsumerGroup>>,
     pub(in crate::metadata) access_rules: Arc<AccessRules>,
     pub(in crate::metadata) revocations: Arc<Revocations>,
+    pub(in crate::metadata) quotas: Arc<QuotaTable>,
 }
 
 /// A member of the cluster.
@@ -217,6 +219,12 @@ impl Topology {
     #[must_use]
     pub fn revocations(&self) -> &Arc<Revocations> {
         &self.revocations
+    }
+
+    /// The limits of principals on each broker.
+    #[must_use]
+    pub fn quotas(&self) -> &Arc<QuotaTable> {
+        &self.quotas
     }
 
     /// The consumer groups, in the order of their names.

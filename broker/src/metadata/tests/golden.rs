@@ -35,6 +35,7 @@ use crate::metadata::state::history::HistoryEntry;
 use crate::metadata::state::join_tokens::JoinToken;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
 use crate::metadata::state::plan_command::PlanCommand;
+use crate::metadata::state::quotas::QuotaCommand;
 use crate::metadata::state::revocations::RevocationCommand;
 use crate::metadata::state::topic_change::TopicChange;
 
@@ -329,6 +330,27 @@ fn changes_of_credentials_have_stable_bytes() {
     }
     let bytes = checkpoint::encode(&state);
     assert!(stored("checkpoint.v2.credentials", &bytes) == bytes);
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+}
+
+#[test]
+fn quotas_have_stable_bytes() {
+    let command = Command::Quota(QuotaCommand {
+        principals: "client/team-a/*".to_owned(),
+        publish: Some(20 << 20),
+        deliver: None,
+        connections: Some(200),
+        remove: false,
+    });
+    let logged = logged(60, command.clone());
+    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+    assert_eq!(stored("command.quota", &bytes), bytes);
+    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+    let mut state = state_of_level_1();
+    state.apply(Command::RaiseLevel { level: 3 }).unwrap();
+    state.apply(command).unwrap();
+    let bytes = checkpoint::encode(&state);
+    assert!(stored("checkpoint.v2.quotas", &bytes) == bytes);
     assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Frames are read while earlier batches are still being committed. Two limits bound the memory of
 //! one producer: [`IN_FLIGHT_MAX`] batches, and the credit of the stream.
+//!
+//! A batch that has to wait for a quota is held, and no further frame is read until its turn. Its deadline begins then.
 
 mod ack_queue;
 mod in_flight;
@@ -33,6 +35,8 @@ use crate::metrics::Trace;
 use crate::partition::AppendError;
 use crate::partition::Partition;
 use crate::partition::PartitionStatus;
+use crate::quotas::Direction;
+use crate::quotas::Throttle;
 use crate::replication::RaftRole;
 use crate::session::connection::Session;
 use crate::session::credit::CreditLease;
@@ -87,6 +91,9 @@ pub(super) async fn serve(
         params,
         producer_state,
         timer: DeadlineTimer::default(),
+        throttle: session.throttle(Direction::Publish),
+        held: None,
+        turn_timer: DeadlineTimer::default(),
         next: Sequence::ZERO,
         phase: Phase::Open,
     };
@@ -117,9 +124,21 @@ struct ProduceStream<'a> {
     params: ProduceParams,
     producer_state: ProducerState,
     timer: DeadlineTimer,
+    throttle: Throttle,
+    /// The batch that waits for its turn, until `turn_timer` expires.
+    held: Option<ReceivedBatch>,
+    turn_timer: DeadlineTimer,
     /// The sequence after the last batch. A batch that cannot be parsed is reported under it.
     next: Sequence,
     phase: Phase,
+}
+
+/// A batch that was not handed to the partition.
+struct ReceivedBatch {
+    header: PublishHeader,
+    batch: BytesMut,
+    /// The credit that it used.
+    bytes: u64,
 }
 
 /// What the stream does with received batches.
@@ -140,12 +159,16 @@ enum ProduceEvent {
     Batch(BatchEvent),
     Frame(Option<ReceivedFrame>),
     Overdue,
+    Turn,
     Ending,
 }
 
 impl ProduceStream<'_> {
     async fn run(mut self) -> Result<(), StreamError> {
         loop {
+            if self.held.is_some() && !self.can_append() {
+                self.discard_held();
+            }
             if self.producer_state.in_flight.is_empty() && self.conclude().await? {
                 return self.stream.finish().await;
             }
@@ -155,6 +178,11 @@ impl ProduceStream<'_> {
                 ProduceEvent::Frame(Some(frame)) => self.handle_frame(frame).await?,
                 ProduceEvent::Frame(None) => self.phase = Phase::Finishing,
                 ProduceEvent::Overdue => self.handle_overdue().await?,
+                ProduceEvent::Turn => {
+                    if let Some(held) = self.held.take() {
+                        self.append_in_turn(held).await?;
+                    }
+                }
                 ProduceEvent::Ending => self.phase = Phase::Ending,
             }
         }
@@ -169,6 +197,8 @@ impl ProduceStream<'_> {
             stream,
             producer_state,
             timer,
+            held,
+            turn_timer,
             ..
         } = self;
         let event = tokio::select! {
@@ -177,6 +207,7 @@ impl ProduceStream<'_> {
             () = session.ending(), if can_end => ProduceEvent::Ending,
             frame = stream.receiver.next(), if can_read => ProduceEvent::Frame(frame?),
             () = timer.expired() => ProduceEvent::Overdue,
+            () = turn_timer.expired(), if held.is_some() => ProduceEvent::Turn,
         };
         Ok(event)
     }
@@ -185,8 +216,21 @@ impl ProduceStream<'_> {
     fn can_read(&self) -> bool {
         matches!(self.phase, Phase::Open | Phase::Discarding)
             && !self.producer_state.ack_queue.has_failed()
+            && self.held.is_none()
             && self.producer_state.in_flight.can_enqueue()
             && self.producer_state.in_flight.len() < IN_FLIGHT_MAX
+    }
+
+    /// Whether a batch may follow the earlier ones. If not, the Nack tells the producer to send it again.
+    fn can_append(&self) -> bool {
+        self.phase == Phase::Open && !self.producer_state.ack_queue.has_failed()
+    }
+
+    fn discard_held(&mut self) {
+        if let Some(held) = self.held.take() {
+            self.throttle.cancel();
+            self.producer_state.discard(held.bytes);
+        }
     }
 
     /// Once no batch is in flight, sends a pending Nack. Returns whether the stream has ended.
@@ -280,8 +324,27 @@ impl ProduceStream<'_> {
         }
         let header = PublishHeader::parse(&body)?;
         let batch = body.split_off(PUBLISH_HEADER_LEN);
-        self.append(&header, batch, bytes);
-        Ok(())
+        self.append_in_turn(ReceivedBatch {
+            header,
+            batch,
+            bytes,
+        })
+        .await
+    }
+
+    /// Appends a batch if its turn has come, and holds it otherwise.
+    async fn append_in_turn(&mut self, received: ReceivedBatch) -> Result<(), StreamError> {
+        let Some(delay) = self.throttle.poll(received.bytes) else {
+            self.append(&received.header, received.batch, received.bytes);
+            return Ok(());
+        };
+        let now = self.session.monotonic();
+        self.turn_timer.arm(now, now + delay.time);
+        self.held = Some(received);
+        match delay.notice {
+            Some(notice) => self.stream.send(&notice).await,
+            None => Ok(()),
+        }
     }
 
     async fn discard(&mut self, bytes: u64) -> Result<(), StreamError> {

@@ -10,6 +10,7 @@ use quorate_protocol::quantity::counted;
 use quorate_protocol::rpc;
 
 use crate::audit::AuditedAction;
+use crate::session::requests::quotas;
 
 /// Whether the audit log names a request also if it is allowed.
 pub(super) fn is_change(request: &ClientRequest) -> bool {
@@ -89,6 +90,12 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
                 (false, false) => {}
             }
             (*on, *detail) = (wanted.principal.to_string(), wanted.serial.to_string());
+        }
+        ClientRequest::ChangeQuota(wanted, _) => {
+            if wanted.remove {
+                "quota.remove".clone_into(name);
+            }
+            (*on, *detail) = (wanted.principals.to_string(), quotas::limits(wanted));
         }
         _ => {}
     }

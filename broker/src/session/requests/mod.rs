@@ -5,6 +5,7 @@ mod audited;
 mod cluster;
 mod groups;
 mod join;
+mod quotas;
 mod running;
 mod topics;
 
@@ -180,6 +181,8 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::ChangeRevocation(r, rpc) => rpc.reply(&access::revoke(at, r).await?.revocation),
         R::Revoke(r, rpc) => rpc.reply(&access::revoke(at, r).await?),
         R::ListRevocations(r, rpc) => rpc.reply(&access::list_revocations(session, r)),
+        R::ChangeQuota(r, rpc) => rpc.reply(&quotas::change(at, r).await?),
+        R::ListQuotas(r, rpc) => rpc.reply(&quotas::list(session, r)),
         R::CreateJoinToken(r, rpc) => rpc.reply(&join::create(at, r).await?),
         R::ListJoinTokens(r, rpc) => rpc.reply(&join::list(session, *r)),
         R::WithdrawJoinToken(r, rpc) => rpc.reply(&join::withdraw(at, *r).await?),

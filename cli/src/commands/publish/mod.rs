@@ -21,6 +21,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
+use crate::quota_notes::noting_quotas;
 use crate::runtime;
 use crate::settings;
 use crate::settings::PrivateKey;
@@ -188,7 +189,8 @@ async fn publish(
         () = stop.requested() => return Ok(Exit::Interrupted),
     };
     note_created_topic(&mut events, &invocation.output).await;
-    let outcomes = pipeline.run(&producer, &invocation.output, &mut stop).await;
+    let publishing = pipeline.run(&producer, &invocation.output, &mut stop);
+    let outcomes = noting_quotas(&client, &invocation.output, publishing).await;
     settings::disconnect(&client).await;
     let outcomes = outcomes?;
     Ok(report(&outcomes, invocation))

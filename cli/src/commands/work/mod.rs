@@ -27,6 +27,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
+use crate::quota_notes::noting_quotas;
 use crate::runtime;
 use crate::settings;
 use crate::settings::PrivateKey;
@@ -141,9 +142,8 @@ async fn work(
         unanswered: Vec::new(),
     };
     let parallel = usize::from(arguments.parallel);
-    let exit = progress
-        .follow(&mut group, parallel, &runner, &mut stop)
-        .await;
+    let working = progress.follow(&mut group, parallel, &runner, &mut stop);
+    let exit = noting_quotas(&client, output, working).await;
     group.close().await;
     settings::disconnect(&client).await;
     progress.failure.map_or(exit, Err)

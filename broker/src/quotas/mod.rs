@@ -1,0 +1,20 @@
+//! Quotas: how many bytes per second and how many connections the principals of a pattern get on this broker.
+//!
+//! `table` is what the metadata stores, `usage` what this broker counts against it. `pacer` decides when bytes may pass, and a
+//! `throttle` asks it for one stream. This module does not know what the bytes are.
+
+mod pacer;
+mod rate_meter;
+mod table;
+mod throttle;
+mod usage;
+
+pub use crate::quotas::table::Direction;
+pub use crate::quotas::table::Quota;
+pub use crate::quotas::table::QuotaTable;
+pub(crate) use crate::quotas::table::RATE_MIN;
+pub use crate::quotas::throttle::Delay;
+pub use crate::quotas::throttle::Throttle;
+pub use crate::quotas::usage::CountedConnection;
+pub use crate::quotas::usage::QuotaRefusal;
+pub use crate::quotas::usage::Quotas;

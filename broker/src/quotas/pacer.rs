@@ -1,0 +1,269 @@
+//! Lets bytes pass at a rate, in the order in which they asked. No clock: time is an argument.
+//!
+//! It is a token bucket with a queue. Bytes pass when they are paid for in full, so in any period no more pass than the rate and
+//! one burst allow, however large the batches are. Nothing is scheduled ahead: a new rate applies to the queue at once.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Amounts are in billionths of a byte, which is what a rate of 1 byte per second pays in a nanosecond.
+const UNITS_PER_BYTE: u128 = 1_000_000_000;
+
+/// A place in the queue of a pacer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QueueNumber(u64);
+
+#[derive(Debug)]
+struct QueuedBytes {
+    number: QueueNumber,
+    amount: u128,
+    /// They pass when so much is paid.
+    due: u128,
+}
+
+/// The rate of one quota in one direction.
+#[derive(Debug)]
+pub(super) struct Pacer {
+    /// Bytes per second; 0: no limit.
+    rate: u64,
+    /// For how long an unused rate is saved.
+    burst: Duration,
+    /// The total that has passed or waits.
+    asked: u128,
+    /// The total that the rate has allowed until `updated`.
+    paid: u128,
+    updated: Duration,
+    /// At most one entry per stream.
+    queue: VecDeque<QueuedBytes>,
+    last_number: u64,
+}
+
+impl Pacer {
+    /// A pacer without a limit.
+    pub(super) const fn new(burst: Duration) -> Self {
+        Self {
+            rate: 0,
+            burst,
+            asked: 0,
+            paid: 0,
+            updated: Duration::ZERO,
+            queue: VecDeque::new(),
+            last_number: 0,
+        }
+    }
+
+    /// Bytes per second; 0: no limit.
+    pub(super) const fn rate(&self) -> u64 {
+        self.rate
+    }
+
+    pub(super) fn set_rate(&mut self, now: Duration, rate: u64) {
+        self.advance(now);
+        let was_unlimited = self.rate == 0;
+        self.rate = rate;
+        let full = self.asked.saturating_add(self.paid_in(self.burst));
+        self.paid = match was_unlimited {
+            true => full,
+            false => self.paid.min(full),
+        };
+    }
+
+    /// Asks for bytes. `None`: they may pass now. Otherwise they wait in the queue.
+    pub(super) fn ask(&mut self, now: Duration, bytes: u64) -> Option<QueueNumber> {
+        let amount = self.charge(now, bytes);
+        if self.rate == 0 || self.asked <= self.paid {
+            return None;
+        }
+        self.last_number += 1;
+        let (number, due) = (QueueNumber(self.last_number), self.asked);
+        self.queue.push_back(QueuedBytes {
+            number,
+            amount,
+            due,
+        });
+        Some(number)
+    }
+
+    /// Counts bytes that have passed without waiting. Later ones wait for them. Returns their amount.
+    pub(super) fn charge(&mut self, now: Duration, bytes: u64) -> u128 {
+        self.advance(now);
+        let amount = u128::from(bytes) * UNITS_PER_BYTE;
+        self.asked = self.asked.saturating_add(amount);
+        amount
+    }
+
+    /// How long bytes in the queue still wait at the present rate; `None`: they may pass.
+    pub(super) fn wait(&mut self, now: Duration, number: QueueNumber) -> Option<Duration> {
+        self.advance(now);
+        let queued = self.queue.get(self.index(number)?)?;
+        Some(self.time_to_pay(queued.due))
+    }
+
+    /// Removes bytes from the queue. What was paid for them goes to the next ones.
+    pub(super) fn cancel(&mut self, number: QueueNumber) {
+        let Some(index) = self.index(number) else {
+            return;
+        };
+        let amount = self.queue.remove(index).map_or(0, |queued| queued.amount);
+        self.asked = self.asked.saturating_sub(amount);
+        for later in self.queue.range_mut(index..) {
+            later.due = later.due.saturating_sub(amount);
+        }
+    }
+
+    /// How long it takes until everything that was asked for is paid.
+    pub(super) fn backlog(&mut self, now: Duration) -> Duration {
+        self.advance(now);
+        self.time_to_pay(self.asked)
+    }
+
+    /// How many streams wait.
+    pub(super) fn waiting(&mut self, now: Duration) -> usize {
+        self.advance(now);
+        self.queue.len()
+    }
+
+    fn advance(&mut self, now: Duration) {
+        let elapsed = now.saturating_sub(self.updated);
+        self.updated = self.updated.max(now);
+        let full = self.asked.saturating_add(self.paid_in(self.burst));
+        let paid = self.paid.saturating_add(self.paid_in(elapsed)).min(full);
+        self.paid = match self.rate {
+            0 => self.asked,
+            _ => self.paid.max(paid),
+        };
+        let passed = self.queue.partition_point(|queued| queued.due <= self.paid);
+        self.queue.drain(..passed);
+    }
+
+    fn index(&self, number: QueueNumber) -> Option<usize> {
+        let found = self.queue.binary_search_by_key(&number, |one| one.number);
+        found.ok()
+    }
+
+    fn paid_in(&self, time: Duration) -> u128 {
+        time.as_nanos().saturating_mul(u128::from(self.rate))
+    }
+
+    fn time_to_pay(&self, total: u128) -> Duration {
+        let missing = total.saturating_sub(self.paid);
+        let nanos = missing.div_ceil(u128::from(self.rate.max(1)));
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const fn ms(milliseconds: u64) -> Duration {
+        Duration::from_millis(milliseconds)
+    }
+
+    /// A pacer with 250 ms of its rate saved.
+    fn pacer(rate: u64) -> Pacer {
+        let mut pacer = Pacer::new(ms(250));
+        pacer.set_rate(ms(0), rate);
+        pacer
+    }
+
+    #[test]
+    fn idle_time_saves_no_more_than_one_burst() {
+        let mut pacer = pacer(1_000);
+        assert_eq!(pacer.ask(ms(60_000), 250), None);
+        let number = pacer.ask(ms(60_000), 1).unwrap();
+        assert_eq!(pacer.wait(ms(60_000), number), Some(ms(1)));
+        assert_eq!(pacer.wait(ms(60_001), number), None);
+    }
+
+    #[test]
+    fn large_batch_waits_until_it_is_paid_in_full() {
+        let mut pacer = pacer(1_000);
+        let large = pacer.ask(ms(0), 10_250).unwrap();
+        let small = pacer.ask(ms(0), 1).unwrap();
+        assert_eq!(pacer.wait(ms(9_999), large), Some(ms(1)));
+        assert_eq!(pacer.wait(ms(10_000), large), None);
+        assert_eq!(pacer.wait(ms(10_000), small), Some(ms(1)));
+    }
+
+    #[test]
+    fn new_rate_applies_to_bytes_that_wait() {
+        let mut pacer = pacer(1_000);
+        let number = pacer.ask(ms(0), 101_250).unwrap();
+        pacer.set_rate(ms(1_000), 100_000);
+        assert_eq!(pacer.wait(ms(1_000), number), Some(ms(1_000)));
+        pacer.set_rate(ms(1_000), 0);
+        assert_eq!(pacer.wait(ms(1_000), number), None);
+    }
+
+    #[test]
+    fn lower_rate_keeps_only_its_own_burst() {
+        let mut pacer = pacer(1 << 30);
+        pacer.set_rate(ms(1_000), 1_000);
+        assert!(pacer.ask(ms(1_000), 251).is_some());
+    }
+
+    #[test]
+    fn reconnected_stream_keeps_what_it_has_waited_for() {
+        let mut pacer = pacer(1_000);
+        let first = pacer.ask(ms(0), 10_250).unwrap();
+        assert_eq!(pacer.wait(ms(6_000), first), Some(ms(4_000)));
+        pacer.cancel(first);
+        let again = pacer.ask(ms(6_000), 10_250).unwrap();
+        assert_eq!(pacer.wait(ms(6_000), again), Some(ms(4_000)));
+    }
+
+    #[test]
+    fn cancelled_bytes_advance_only_those_behind_them() {
+        let mut pacer = pacer(1_000);
+        let numbers = [1_250, 1_000, 1_000].map(|bytes| pacer.ask(ms(0), bytes).unwrap());
+        pacer.cancel(numbers[1]);
+        assert_eq!(pacer.wait(ms(0), numbers[0]), Some(ms(1_000)));
+        assert_eq!(pacer.wait(ms(0), numbers[2]), Some(ms(2_000)));
+        assert_eq!(pacer.waiting(ms(0)), 2);
+    }
+
+    #[test]
+    fn charged_bytes_delay_later_ones() {
+        let mut pacer = pacer(1_000);
+        pacer.charge(ms(0), 3_250);
+        assert_eq!(pacer.backlog(ms(1_000)), ms(2_000));
+        let number = pacer.ask(ms(1_000), 500).unwrap();
+        assert_eq!(pacer.wait(ms(1_000), number), Some(ms(2_500)));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        #[test]
+        fn busy_streams_get_the_rate_although_they_reconnect(
+            sizes in proptest::collection::vec(100_u64..200_000, 1..40),
+            reconnect_every in 2_u64..500,
+        ) {
+            let (rate, steps) = (100_000, 10_000);
+            let mut pacer = pacer(rate);
+            let mut streams: Vec<_> = sizes.iter().map(|size| (*size, None)).collect();
+            let mut passed = 0;
+            for step in 0..steps {
+                let now = ms(step * 10);
+                for (size, number) in &mut streams {
+                    if number.take_if(|number| pacer.wait(now, *number).is_none()).is_some() {
+                        passed += *size;
+                    }
+                    while number.is_none() {
+                        *number = pacer.ask(now, *size);
+                        passed += if number.is_none() { *size } else { 0 };
+                    }
+                }
+                let index = usize::try_from(step / reconnect_every).unwrap() % streams.len();
+                if let Some(number) = streams[index].1.take_if(|_| step % reconnect_every == 0) {
+                    pacer.cancel(number);
+                }
+                prop_assert!(passed <= rate * (step + 25) / 100);
+            }
+            prop_assert!(passed >= rate * steps / 100 * 9 / 10, "{passed}");
+        }
+    }
+}

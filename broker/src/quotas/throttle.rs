@@ -1,0 +1,161 @@
+//! The turns of one stream: when its next bytes may pass, and what its client is told meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_protocol::Text;
+use quorate_protocol::Throttled;
+
+use crate::auth::Principal;
+use crate::quotas::pacer::QueueNumber;
+use crate::quotas::table::Direction;
+use crate::quotas::usage::Quotas;
+use crate::quotas::usage::QuotaTraffic;
+use crate::quotas::usage::limited_name;
+
+/// A stream that waits asks again after this time at the latest, and so follows a change of the quotas.
+const DELAY_MAX: Duration = Duration::from_millis(250);
+/// A notice covers this much more than the delay, so that the next one arrives before it is over.
+const NOTICE_MARGIN: Duration = Duration::from_millis(250);
+/// A page has at most the bytes of this part of a second, so that the streams of a quota take short turns.
+const PAGES_PER_SECOND: u64 = 10;
+
+/// Bytes may not pass yet.
+#[derive(Debug)]
+pub struct Delay {
+    /// When to ask again.
+    pub time: Duration,
+    /// The frame to send to the client first, if one is due.
+    pub notice: Option<Throttled>,
+}
+
+/// Applies the quota of a principal to one stream. Dropping it gives up its place in the queue.
+#[derive(Debug)]
+pub struct Throttle {
+    quotas: Arc<Quotas>,
+    /// `None`: no quota applies, whatever the table says.
+    principal: Option<Arc<str>>,
+    direction: Direction,
+    /// Whether the client knows the frame `Throttled`.
+    notifies: bool,
+    /// The version of the table in which `traffic` was looked up.
+    version: u64,
+    traffic: Option<Arc<QuotaTraffic>>,
+    queued: Option<QueueNumber>,
+    /// The end of the delay that the client was told.
+    noticed_until: Duration,
+}
+
+impl Throttle {
+    /// The throttle of a stream. Without a principal it delays nothing. `notifies`: delays come with notices.
+    #[must_use]
+    pub fn new(
+        quotas: &Arc<Quotas>,
+        principal: Option<&Principal>,
+        direction: Direction,
+        notifies: bool,
+    ) -> Self {
+        Self {
+            quotas: Arc::clone(quotas),
+            principal: principal.and_then(limited_name).map(Arc::from),
+            direction,
+            notifies,
+            version: 0,
+            traffic: None,
+            queued: None,
+            noticed_until: Duration::ZERO,
+        }
+    }
+
+    /// Another throttle of the same stream, for a task of its own; `None` if no quota applies now.
+    pub(crate) fn fork(&mut self) -> Option<Self> {
+        self.follow_table();
+        Some(Self {
+            traffic: Some(self.traffic.clone()?),
+            quotas: Arc::clone(&self.quotas),
+            principal: self.principal.clone(),
+            queued: None,
+            ..*self
+        })
+    }
+
+    /// Asks for the turn of `bytes`. `None`: they are counted and may pass. After a delay the caller asks again for the same
+    /// bytes, which keep their place in the queue.
+    #[inline]
+    pub fn poll(&mut self, bytes: u64) -> Option<Delay> {
+        self.follow_table();
+        self.traffic.as_ref()?;
+        self.poll_pacer(bytes)
+    }
+
+    fn poll_pacer(&mut self, bytes: u64) -> Option<Delay> {
+        let traffic = self.traffic.as_ref().filter(|_| bytes > 0)?;
+        let now = self.quotas.clock.monotonic();
+        let mut pacer = traffic.pacer.lock();
+        if self.queued.is_none() {
+            self.queued = pacer.ask(now, bytes);
+            traffic.throttled.add(u64::from(self.queued.is_some()));
+        }
+        let wait = self.queued.and_then(|number| pacer.wait(now, number));
+        let rate = pacer.rate();
+        drop(pacer);
+        let Some(time) = wait.map(|wait| wait.min(DELAY_MAX)) else {
+            self.queued = None;
+            traffic.count(now, bytes);
+            return None;
+        };
+        let is_due = self.notifies && now + time + NOTICE_MARGIN / 2 > self.noticed_until;
+        let notice = is_due.then(|| {
+            self.noticed_until = now + time + NOTICE_MARGIN;
+            Throttled {
+                quota: Text::clipped(&traffic.quota),
+                rate,
+                wait_ms: u32::try_from((time + NOTICE_MARGIN).as_millis()).unwrap_or(u32::MAX),
+            }
+        });
+        Some(Delay { time, notice })
+    }
+
+    /// The most bytes to read for one turn.
+    #[inline]
+    pub(crate) fn page_bytes_max(&mut self) -> u64 {
+        self.follow_table();
+        let traffic = self.traffic.as_ref();
+        match traffic.map_or(0, |traffic| traffic.pacer.lock().rate()) {
+            0 => u64::MAX,
+            rate => rate.div_ceil(PAGES_PER_SECOND),
+        }
+    }
+
+    /// Gives up the place in the queue: the bytes will not be sent.
+    pub(crate) fn cancel(&mut self) {
+        if let Some((number, traffic)) = self.queued.take().zip(self.traffic.as_ref()) {
+            traffic.pacer.lock().cancel(number);
+        }
+    }
+
+    #[inline]
+    fn follow_table(&mut self) {
+        let version = self.quotas.version();
+        if version != self.version {
+            self.look_up(version);
+        }
+    }
+
+    #[cold]
+    fn look_up(&mut self, version: u64) {
+        self.version = version;
+        let principal = self.principal.as_ref();
+        let traffic = principal.and_then(|name| self.quotas.traffic(name, self.direction));
+        if traffic.as_ref().map(Arc::as_ptr) != self.traffic.as_ref().map(Arc::as_ptr) {
+            self.cancel();
+            self.traffic = traffic;
+        }
+    }
+}
+
+impl Drop for Throttle {
+    fn drop(&mut self) {
+        self.cancel();
+    }
+}

@@ -1,0 +1,67 @@
+//! Applies quotas to the streams of a session.
+
+use std::sync::Arc;
+
+use quorate_protocol::FEATURE_QUOTAS;
+
+use crate::auth::Role;
+use crate::quotas::Delay;
+use crate::quotas::Direction;
+use crate::quotas::Throttle;
+use crate::session::connection::Session;
+use crate::session::service::Service;
+use crate::session::stream::Stream;
+use crate::session::stream::StreamError;
+
+impl Service {
+    /// Applies each change of the quotas, until the broker stops.
+    pub async fn follow_quotas(self: Arc<Self>) {
+        let mut topology = self.metadata().watch();
+        loop {
+            let table = Arc::clone(topology.borrow_and_update().quotas());
+            self.quotas().update(&table);
+            if topology.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+impl Session {
+    /// The throttle of a new stream. The gateway in the broker's process has counted the bytes of its callers already.
+    pub(super) fn throttle(&self, direction: Direction) -> Throttle {
+        let is_counted = self.connection().principal().role() == Role::Broker;
+        let principal = (!is_counted).then(|| self.identity());
+        let notifies = self.has_feature(FEATURE_QUOTAS);
+        Throttle::new(self.service().quotas(), principal, direction, notifies)
+    }
+
+    /// Waits until `bytes` may be sent, and meanwhile tells the client so. Returns false if the session ends first.
+    pub(super) async fn await_turn(
+        &self,
+        throttle: &mut Throttle,
+        stream: &mut Stream,
+        bytes: u64,
+    ) -> Result<bool, StreamError> {
+        while let Some(delay) = throttle.poll(bytes) {
+            // The box keeps the memory for waiting out of streams that never wait.
+            if !Box::pin(self.delay(stream, delay)).await? {
+                throttle.cancel();
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn delay(&self, stream: &mut Stream, delay: Delay) -> Result<bool, StreamError> {
+        if let Some(notice) = &delay.notice {
+            stream.send(notice).await?;
+        }
+        tokio::select! {
+            biased;
+            () = self.ending() => Ok(false),
+            _ = stream.sender.stopped() => Err(StreamError::Gone),
+            () = tokio::time::sleep(delay.time) => Ok(true),
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Tells the user that a command is slow because of a quota.
+
+use std::collections::BTreeSet;
+
+use quorate::Client;
+use quorate::Event;
+
+use crate::output::Output;
+
+/// Runs `work`, and meanwhile prints one note for each quota that delays the client.
+pub(crate) async fn noting_quotas<T>(
+    client: &Client,
+    output: &Output,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut events = client.events();
+    let noting = async {
+        let mut noted = BTreeSet::new();
+        while let Some(event) = events.next().await {
+            if let Event::QuotaReached {
+                quota,
+                limit,
+                bytes_per_second,
+                ..
+            } = event
+                && noted.insert((quota.clone(), limit))
+            {
+                let (limit, rate) = (limit.name(), rate_text(bytes_per_second));
+                output.note(format_args!(
+                    "waiting for quota `{quota}`: {limit} {rate} per broker; see `quorate quota list`"
+                ));
+            }
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        done = work => done,
+        never = noting => never,
+    }
+}
+
+/// Bytes per second with a binary unit, such as `20MiB/s` or `19.7MiB/s`.
+pub(crate) fn rate_text(bytes: u64) -> String {
+    let units = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    let fitting = units.into_iter().find(|(_, size)| bytes >= *size);
+    match fitting.unwrap_or(("B", 1)) {
+        (unit, size) if bytes.is_multiple_of(size) => format!("{}{unit}/s", bytes / size),
+        (unit, size) => format!("{:.1}{unit}/s", bytes as f64 / size as f64),
+    }
+}

@@ -1,0 +1,64 @@
+//! `quota set|list|remove`, and what clients notice.
+
+use serde_json::json;
+
+use crate::process::Home;
+use crate::process::JsonProcess;
+
+const DEV: [&str; 6] = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
+const TEAM: &str = "client/team-a/*";
+
+#[test]
+fn quotas_are_set_listed_and_removed() {
+    let home = Home::new();
+    let mut dev = JsonProcess::start(&mut home.command(&DEV));
+    dev.event("ready");
+    let set = |limits: &[&str]| home.run(&[&["quota", "set", TEAM], limits].concat());
+    assert_eq!(set(&[]).code, 2);
+    assert_eq!(
+        set(&["--publish", "20MiB/s", "--connections", "200"]).code,
+        0
+    );
+    assert_eq!(
+        set(&["--deliver", "100MiB/s", "--connections", "none"]).stdout,
+        "quota client/team-a/* has these limits on each broker: publish 20MiB/s, deliver 100MiB/s, connections none\n"
+    );
+    let used = json!({"broker": 1, "publish": 0, "deliver": 0, "connections": 0, "waiting": 0});
+    let quota = json!({"principals": TEAM, "publish": 20 << 20, "deliver": 100 << 20, "connections": null, "used": [used]});
+    assert_eq!(
+        home.json(&["quota", "list"]),
+        json!({"quotas": [quota], "unanswered": []})
+    );
+    assert!(home.run(&["quota", "list"]).stdout.contains("broker 1"));
+    assert_eq!(home.run(&["quota", "remove", TEAM]).code, 0);
+    let again = home.run(&["quota", "remove", TEAM]);
+    assert!(again.stderr.contains("there is no quota"), "{again:?}");
+}
+
+#[test]
+fn commands_name_the_quota_that_they_wait_for() {
+    let home = Home::new();
+    let mut dev = JsonProcess::start(&mut home.command(&DEV));
+    dev.event("ready");
+    home.json(&[
+        "quota",
+        "set",
+        "*",
+        "--publish",
+        "10KiB/s",
+        "--deliver",
+        "20KiB/s",
+    ]);
+    let published = home.run(&["pub", "orders", &"x".repeat(10 << 10)]);
+    let note = "waiting for quota `*`: publish 10KiB/s per broker";
+    assert!(
+        published.code == 0 && published.stderr.contains(note),
+        "{published:?}"
+    );
+    let read = home.run(&["sub", "orders", "--from", "earliest", "--count", "1"]);
+    assert!(
+        read.code == 0 && read.stderr.contains("deliver 20KiB/s"),
+        "{}",
+        read.stderr
+    );
+}

@@ -1,0 +1,91 @@
+//! Quotas: the bodies of requests about them, and the frame that says that a stream waits for one.
+
+use serde::Deserialize;
+use serde::Serialize;
+
+use crate::bounded::Bounded;
+use crate::bounded::Text;
+use crate::message::bodies;
+use crate::message::messages;
+
+/// The most quotas of a cluster.
+pub const QUOTAS_MAX: usize = 1_000;
+
+/// The limits that the principals of a pattern share on each broker. 0 = no limit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaText {
+    /// A principal, a beginning such as `client/team-a/*`, or `*`. It is the name of the quota.
+    pub principals: Text<160>,
+    /// Bytes per second that they may publish.
+    pub publish: u64,
+    /// Bytes per second that are delivered to them.
+    pub deliver: u64,
+    /// Connections that they may have.
+    pub connections: u32,
+}
+
+/// Asks to create, change or remove a quota. The reply is its [`QuotaText`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeQuota {
+    /// The name of the quota.
+    pub principals: Text<160>,
+    /// Bytes per second; 0 = no limit; `None`: as before.
+    pub publish: Option<u64>,
+    /// Bytes per second; 0 = no limit; `None`: as before.
+    pub deliver: Option<u64>,
+    /// 0 = no limit; `None`: as before.
+    pub connections: Option<u32>,
+    /// Remove the quota instead.
+    pub remove: bool,
+}
+
+/// Asks a broker for the quotas, with their use on that broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListQuotas {
+    /// Only the quota of this name; empty = all.
+    pub principals: Text<160>,
+}
+
+/// A quota with its use on one broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaInfo {
+    /// The limits.
+    pub quota: QuotaText,
+    /// Published bytes per second, over the last seconds.
+    pub publish: u64,
+    /// Delivered bytes per second, over the last seconds.
+    pub deliver: u64,
+    /// Open connections.
+    pub connections: u32,
+    /// Streams that wait for the quota.
+    pub waiting: u32,
+}
+
+/// The reply to [`ListQuotas`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaList {
+    /// In the order of their names.
+    pub quotas: Bounded<QuotaInfo, 1000>,
+}
+
+/// The broker delays this stream. If the delay lasts longer than `wait_ms`, another such frame comes before that time is over.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Throttled {
+    /// The name of the quota; empty: the stream waits so that other principals get their share of the broker.
+    pub quota: Text<160>,
+    /// The rate that the stream shares with others, in bytes per second.
+    pub rate: u64,
+    /// The time from now that does not count against the client's deadlines.
+    pub wait_ms: u32,
+}
+
+messages! {
+    Throttled: THROTTLED v 1,
+}
+
+bodies! {
+    QuotaText,
+    ChangeQuota,
+    ListQuotas,
+    QuotaList,
+}

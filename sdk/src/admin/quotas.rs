@@ -1,0 +1,233 @@
+//! Limits the rates and connections of principals.
+
+use std::future::IntoFuture;
+use std::pin::Pin;
+
+use quorate_protocol::BrokerId;
+use quorate_protocol::ChangeQuota;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::ListQuotas;
+use quorate_protocol::QuotaList;
+use quorate_protocol::QuotaText;
+use quorate_protocol::Text;
+use quorate_protocol::rpc;
+
+use crate::admin::Admin;
+use crate::admin::LostAnswer;
+use crate::admin::Repeat;
+use crate::error::Error;
+use crate::error::Result;
+
+/// The limits that the principals of a pattern share on each broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Quota {
+    /// A principal, a beginning such as `client/team-a/*`, or `*`. It is the name of the quota.
+    pub principals: String,
+    /// Bytes per second that they may publish; `None`: no limit.
+    pub publish: Option<u64>,
+    /// Bytes per second that are delivered to them; `None`: no limit.
+    pub deliver: Option<u64>,
+    /// Connections that they may have; `None`: no limit.
+    pub connections: Option<u32>,
+    /// The present use on each broker that has answered. Only [`Admin::quotas`] fills it.
+    pub used: Vec<QuotaUse>,
+}
+
+/// What the principals of a quota use of one broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuotaUse {
+    /// The broker.
+    pub broker: BrokerId,
+    /// Published bytes per second, over the last 3 seconds.
+    pub publish: u64,
+    /// Delivered bytes per second, over the last 3 seconds.
+    pub deliver: u64,
+    /// Open connections.
+    pub connections: u32,
+    /// Streams that wait for the quota.
+    pub waiting: u32,
+}
+
+/// The quotas of a cluster with their use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuotaReport {
+    /// Ordered by name.
+    pub quotas: Vec<Quota>,
+    /// The brokers whose use is missing.
+    pub unanswered: Vec<BrokerId>,
+}
+
+impl From<&QuotaText> for Quota {
+    fn from(quota: &QuotaText) -> Self {
+        Self {
+            principals: quota.principals.to_string(),
+            publish: Some(quota.publish).filter(|rate| *rate > 0),
+            deliver: Some(quota.deliver).filter(|rate| *rate > 0),
+            connections: Some(quota.connections).filter(|count| *count > 0),
+            used: Vec::new(),
+        }
+    }
+}
+
+impl Admin {
+    /// Creates or changes the quota of a principal, of a beginning such as `client/team-a/*`, or of `*`. Limits that the builder
+    /// does not name stay as they are; a new quota has none. Await the returned builder.
+    ///
+    /// ```no_run
+    /// # async fn limit(client: quorate::Client) -> quorate::Result<()> {
+    /// let admin = client.admin();
+    /// admin.set_quota("client/team-a/*").publish(20 << 20).connections(200).await?;
+    /// admin.set_quota("client/team-a/*").connections(None).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn set_quota(&self, principals: &str) -> SetQuota {
+        SetQuota {
+            admin: self.clone(),
+            principals: principals.to_owned(),
+            publish: None,
+            deliver: None,
+            connections: None,
+        }
+    }
+
+    /// Removes the quota of this name, and returns it.
+    ///
+    /// If this future is dropped, the quota may be removed or not.
+    ///
+    /// # Errors
+    /// There is no such quota, or this client is no administrator. If no answer comes within `client.request_timeout_ms`, the
+    /// outcome of the error is `Unknown`.
+    pub async fn remove_quota(&self, principals: &str) -> Result<Quota> {
+        self.set_quota(principals).change(true).await
+    }
+
+    /// Returns the quotas with their present use, from every broker that answers.
+    ///
+    /// If this future is dropped, the requests end.
+    ///
+    /// # Errors
+    /// No broker answers, or this client lacks the right `monitor`.
+    pub async fn quotas(&self) -> Result<QuotaReport> {
+        let question = ListQuotas {
+            principals: Text::clipped(""),
+        };
+        let list: QuotaList = self.ask(rpc::LIST_QUOTAS, &question).await?;
+        let quotas = list.quotas.iter().map(|one| Quota::from(&one.quota));
+        let mut report = QuotaReport {
+            quotas: quotas.collect(),
+            unanswered: Vec::new(),
+        };
+        if report.quotas.is_empty() {
+            return Ok(report);
+        }
+        for broker in self.cluster().await?.brokers {
+            match self
+                .ask_broker(broker.id, rpc::LIST_QUOTAS, &question)
+                .await
+            {
+                Ok(list) => report.add_use(broker.id, &list),
+                Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => return Err(error),
+                Err(_) => report.unanswered.push(broker.id),
+            }
+        }
+        Ok(report)
+    }
+}
+
+impl QuotaReport {
+    fn add_use(&mut self, broker: BrokerId, list: &QuotaList) {
+        for info in list.quotas.iter() {
+            let name = info.quota.principals.as_str();
+            if let Some(quota) = self.quotas.iter_mut().find(|one| one.principals == name) {
+                quota.used.push(QuotaUse {
+                    broker,
+                    publish: info.publish,
+                    deliver: info.deliver,
+                    connections: info.connections,
+                    waiting: info.waiting,
+                });
+            }
+        }
+    }
+}
+
+/// Creates or changes a quota when awaited, and returns all its limits.
+///
+/// The rates apply to open streams within a second. Open connections stay, also above a new limit. Fails if the pattern or a limit
+/// is not valid, if the cluster has 1,000 quotas, if this client is no administrator, or if the cluster still has the feature level
+/// of an earlier version. If no answer comes within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
+///
+/// If this future is dropped, the change may be made or not.
+#[derive(Debug, Clone)]
+#[must_use = "a builder does nothing until it is awaited"]
+pub struct SetQuota {
+    admin: Admin,
+    principals: String,
+    publish: Option<Option<u64>>,
+    deliver: Option<Option<u64>>,
+    connections: Option<Option<u32>>,
+}
+
+impl SetQuota {
+    /// Bytes per second that the principals may publish to each broker, at least 1,024; `None`: no limit.
+    pub fn publish(mut self, bytes_per_second: impl Into<Option<u64>>) -> Self {
+        self.publish = Some(bytes_per_second.into());
+        self
+    }
+
+    /// Bytes per second that each broker delivers to the principals, at least 1,024; `None`: no limit.
+    pub fn deliver(mut self, bytes_per_second: impl Into<Option<u64>>) -> Self {
+        self.deliver = Some(bytes_per_second.into());
+        self
+    }
+
+    /// Connections that the principals may have with each broker, at least 1; `None`: no limit.
+    pub fn connections(mut self, count: impl Into<Option<u32>>) -> Self {
+        self.connections = Some(count.into());
+        self
+    }
+
+    async fn change(self, remove: bool) -> Result<Quota> {
+        if [self.publish, self.deliver].contains(&Some(Some(0)))
+            || self.connections == Some(Some(0))
+        {
+            return Err(Error::invalid("a limit of a quota cannot be 0").with_help(
+                "set it to `none` for no limit; `quorate acl deny` refuses a principal",
+            ));
+        }
+        let too_long = |_| Error::invalid("the pattern of a quota has at most 160 bytes");
+        let question = ChangeQuota {
+            principals: Text::try_from(self.principals).map_err(too_long)?,
+            publish: self.publish.map(Option::unwrap_or_default),
+            deliver: self.deliver.map(Option::unwrap_or_default),
+            connections: self.connections.map(Option::unwrap_or_default),
+            remove,
+        };
+        let lost_answer = LostAnswer {
+            maybe_done: "the quota may have been changed".to_owned(),
+            check_with: "quorate quota list".to_owned(),
+        };
+        let changed: QuotaText = self
+            .admin
+            .change(
+                rpc::CHANGE_QUOTA,
+                &question,
+                Repeat::Forbidden,
+                &lost_answer,
+            )
+            .await?;
+        Ok(Quota::from(&changed))
+    }
+}
+
+impl IntoFuture for SetQuota {
+    type Output = Result<Quota>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.change(false))
+    }
+}
