@@ -40,6 +40,10 @@ pub enum Mode {
     Members,
     /// Steady publishing while a follower catches up.
     Recovery,
+    /// Latency of a modest publisher beside producers of another identity at full speed.
+    Fairness,
+    /// The rates that publishers and subscribers at full speed get under a quota.
+    Quota,
 }
 
 impl Mode {
@@ -52,7 +56,13 @@ impl Mode {
     }
 
     const fn needs_new_topic(self) -> bool {
-        matches!(self, Self::Keys | Self::Members | Self::Recovery)
+        matches!(self, Self::Keys | Self::Members | Self::Recovery) || self.needs_neighbor()
+    }
+
+    /// Whether the workload needs a second identity: see [`crate::run_with_neighbor`].
+    #[must_use]
+    pub const fn needs_neighbor(self) -> bool {
+        matches!(self, Self::Fairness | Self::Quota)
     }
 
     /// The name on the command line.
@@ -72,6 +82,8 @@ impl Mode {
             Self::Soak => "soak",
             Self::Members => "members",
             Self::Recovery => "recovery",
+            Self::Fairness => "fairness",
+            Self::Quota => "quota",
         }
     }
 }
@@ -95,7 +107,8 @@ pub struct Params {
     pub processes: u32,
     /// Payload bytes of one message, at least 24: the payload contains the message number and the intended send time.
     pub size_bytes: usize,
-    /// Messages per second of all producers together; 0 = closed loop. For `sub`: during reading.
+    /// Messages per second of all producers together; 0 = closed loop. For `sub`: during reading. For `fairness`: of the
+    /// modest publisher. For `quota`: the quota, in messages of `size_bytes`.
     pub rate: f64,
     /// Measured time.
     pub duration: Duration,
@@ -126,6 +139,8 @@ impl Params {
             Mode::Keys => (1, 0, 10_000.0),
             Mode::Members => (1, 1_000, 0.0),
             Mode::Recovery => (1, 0, 5_000.0),
+            Mode::Fairness => (4, 0, 100.0),
+            Mode::Quota => (4, 1, 20_480.0),
             Mode::Fanout => (1, 100, 0.0),
             Mode::Failover => (1, 1, 1_000.0),
             Mode::Connections => (0, 1_000, 0.0),
@@ -167,7 +182,10 @@ impl Params {
     pub fn validate(&self) -> Result<(), BenchError> {
         let refuse = |name, problem| Err(BenchError::Parameter { name, problem });
         let publishes = self.mode != Mode::Connections;
-        let consumes = !matches!(self.mode, Mode::Pub | Mode::Keys | Mode::Recovery);
+        let consumes = !matches!(
+            self.mode,
+            Mode::Pub | Mode::Keys | Mode::Recovery | Mode::Fairness
+        );
         match self {
             p if p.size_bytes < STAMP_BYTES || p.size_bytes > 8 << 20 => {
                 refuse("--size", "must be 24B to 8MiB")
@@ -203,10 +221,13 @@ impl Params {
             p if p.keys == 0 && p.mode == Mode::Keys => refuse("--keys", "must be above 0"),
             p if p.mode.needs_new_topic() && p.topic.is_some() => refuse(
                 "--topic",
-                "cannot be used with `keys`, `members` and `recovery`, which need a new topic",
+                "cannot be used with `keys`, `members`, `recovery`, `fairness` and `quota`, which need a new topic",
             ),
             p if matches!(p.mode, Mode::Soak | Mode::Recovery) && p.rate == 0.0 => {
                 refuse("--rate", "must be above 0 for `soak` and `recovery`")
+            }
+            p if p.mode.needs_neighbor() && p.rate == 0.0 => {
+                refuse("--rate", "must be above 0 for `fairness` and `quota`")
             }
             p if !(1..=10_000_000).contains(&p.in_flight) => {
                 refuse("--in-flight", "must be 1 to 10,000,000")
@@ -246,6 +267,8 @@ mod tests {
             Mode::Connections,
             Mode::Mixed,
             Mode::Soak,
+            Mode::Fairness,
+            Mode::Quota,
         ];
         for mode in modes {
             Params::new(mode).validate().unwrap();

@@ -209,6 +209,12 @@ pub struct Results {
     /// A follower that catches up, for `recovery`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<FollowerRecovery>,
+    /// A modest publisher beside a heavy one, for `fairness`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fairness: Option<Interference>,
+    /// The rates under a quota, for `quota`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<QuotaRates>,
     /// Change of memory, files, disk space and latency, for `soak`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub growth: Vec<Growth>,
@@ -297,6 +303,32 @@ pub struct FollowerRecovery {
     pub duration_s: f64,
     /// Publish to ack with all replicas in sync; `ack_latency_us` is that while the follower caught up.
     pub ack_latency_before_us: Option<Latency>,
+}
+
+/// What two identities cost each other. The other results are those of the modest publisher beside the heavy one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Interference {
+    /// The modest publisher's median beside the heavy identity, divided by that on the idle cluster.
+    pub p50_ratio: f64,
+    /// Publish to ack of the modest publisher on the idle cluster.
+    pub idle_ack_latency_us: Option<Latency>,
+    /// 10^6 payload bytes per second of the heavy identity alone.
+    pub heavy_alone_mb_per_s: f64,
+    /// The same beside the modest publisher.
+    pub heavy_beside_mb_per_s: f64,
+}
+
+/// Measured rates against a quota.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct QuotaRates {
+    /// The quota of each broker in both directions, in bytes per second.
+    pub bytes_per_s: u64,
+    /// The brokers that lead partitions of the topic.
+    pub leaders: u32,
+    /// Published payload bytes per second, divided by the quotas of these brokers.
+    pub publish_ratio: f64,
+    /// The same for delivered bytes.
+    pub deliver_ratio: f64,
 }
 
 /// Change of one value over a long run.

@@ -178,6 +178,8 @@ const fn not_comparable(params: &Params) -> Option<&'static str> {
         Mode::Keys => "cannot be combined with the workload `keys`",
         Mode::Members => "cannot be combined with the workload `members`",
         Mode::Recovery => "cannot be combined with the workload `recovery`",
+        Mode::Fairness => "cannot be combined with the workload `fairness`",
+        Mode::Quota => "cannot be combined with the workload `quota`",
         _ if params.partitions != 1 => "supports only --partitions 1",
         _ if params.ack.is_some() => "cannot be combined with --ack",
         _ if params.topic.is_some() => "cannot be combined with --topic",

@@ -4,12 +4,14 @@ mod catch_up;
 mod connections;
 pub(crate) mod context;
 mod failover;
+mod fairness;
 mod group;
 mod growth;
 mod keys;
 mod member_latency;
 mod members;
 mod phase;
+mod quota;
 mod recovery;
 mod results;
 mod topic;
@@ -67,7 +69,31 @@ impl Run {
 /// A parameter is out of range, a broker refused a request or was unreachable for longer than the delivery timeout,
 /// or a load generator process failed.
 pub async fn run(environment: &RunEnvironment<'_>, params: &Params) -> Result<Run, BenchError> {
+    run_with_neighbor(environment, params, None).await
+}
+
+/// Like [`run`]. `neighbor` has the client settings of a second identity, `client/bench-neighbor`, which makes the heavy load
+/// of `fairness` and `quota`.
+///
+/// # Errors
+///
+/// As for [`run`], or the workload needs a neighbor and has none.
+pub async fn run_with_neighbor(
+    environment: &RunEnvironment<'_>,
+    params: &Params,
+    neighbor: Option<&[(String, String)]>,
+) -> Result<Run, BenchError> {
     params.validate()?;
+    if params.mode.needs_neighbor() && neighbor.is_none() {
+        return Err(BenchError::Parameter {
+            name: "--nodes",
+            problem: "is needed for `fairness` and `quota`, which use a second identity",
+        });
+    }
+    let neighbor = RunEnvironment {
+        settings: neighbor.unwrap_or_default(),
+        ..*environment
+    };
     let topic = Topic::prepare(environment.client, params).await?;
     let context = topic.context(environment, params);
     let host = machine::describe(context.servers.first().map(|server| server.pid));
@@ -75,6 +101,10 @@ pub async fn run(environment: &RunEnvironment<'_>, params: &Params) -> Result<Ru
         Mode::Failover => failover::run(&context, &topic).await,
         Mode::Recovery => Box::pin(recovery::run(&context, &topic)).await,
         Mode::Queue | Mode::Group => group::run_and_delete(&context).await,
+        Mode::Fairness => {
+            Box::pin(fairness::run(&context, &topic.context(&neighbor, params))).await
+        }
+        Mode::Quota => Box::pin(quota::run(&topic.context(&neighbor, params))).await,
         _ => perform(&context).await,
     };
     let cluster = topic.describe().await;
@@ -111,7 +141,14 @@ pub(crate) async fn perform(context: &RunContext<'_>) -> Result<WorkloadResult, 
         Mode::Keys => keys::run(context).await,
         Mode::Members => members::run(context).await,
         Mode::Connections => connections::run(context).await,
-        Mode::Pub | Mode::E2e | Mode::Fanout | Mode::Mixed | Mode::Failover | Mode::Recovery => {
+        Mode::Pub
+        | Mode::E2e
+        | Mode::Fanout
+        | Mode::Mixed
+        | Mode::Failover
+        | Mode::Recovery
+        | Mode::Fairness
+        | Mode::Quota => {
             let measured = phase::run(context, &LoadPlan::for_workload(context)).await?;
             results::found(context.params, measured)
         }

@@ -64,6 +64,8 @@ pub(super) fn found(params: &Params, measured: Measurement) -> Result<WorkloadRe
         lookups: None,
         members: None,
         recovery: None,
+        fairness: None,
+        quota: None,
         growth: Vec::new(),
         series: measured.total.series,
     };
@@ -101,6 +103,8 @@ pub(super) const fn without_load() -> Results {
         lookups: None,
         members: None,
         recovery: None,
+        fairness: None,
+        quota: None,
         growth: Vec::new(),
         series: Vec::new(),
     }

@@ -72,6 +72,21 @@ impl BenchCluster {
         settings
     }
 
+    /// The same settings with a new certificate of another identity.
+    pub(super) fn neighbor(&self, settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
+        let folder = self.layout.issue_client("bench-neighbor")?;
+        let mut pairs = settings.pairs();
+        for (key, value) in &mut pairs {
+            let file = match key.as_str() {
+                "client.cert_file" => "cert.pem",
+                "client.key_file" => "key.pem",
+                _ => continue,
+            };
+            *value = folder.join(file).display().to_string();
+        }
+        Ok(pairs)
+    }
+
     /// The bare path for comparison: on the same disk, with a broker's certificate, and with the batch size of the
     /// cluster's clients.
     pub(super) fn skeleton(

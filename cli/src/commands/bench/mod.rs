@@ -65,7 +65,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     #[arg(value_parser = values::number::<u32>)]
     replicas: u32,
-    /// Number of producers, each with its own connection [default: 1 per process]
+    /// Number of producers, each with its own connection [default: 1 per process; fairness and quota 4]
     #[arg(long, value_name = "N", value_parser = values::number::<u32>)]
     producers: Option<u32>,
     /// Number of consumers, each with its own connection [default: 1; fanout 100, mixed 5]. For `connections`: the
@@ -76,7 +76,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "BYTES", default_value = "1KiB", value_parser = values::bytes::<usize>)]
     size: usize,
     /// Messages per second of all producers together, on a fixed schedule; 0 = as fast as `--in-flight` allows
-    /// [default: pub and fanout 0, failover 1000, recovery 5000, others 10000]
+    /// [default: pub and fanout 0, failover 1000, recovery 5000, fairness 100, quota 20480, others 10000]
     #[arg(long, value_name = "R", value_parser = values::decimal)]
     rate: Option<f64>,
     /// Measured time, such as 30s or 10m [default: 30s; soak 30m]
@@ -161,6 +161,10 @@ enum Workload {
     Members,
     /// Suspend a follower and fill the topic; measures latency while the follower catches up
     Recovery,
+    /// Latency of a publisher at `--rate` beside `--producers` of another identity at full speed; needs `--nodes`
+    Fairness,
+    /// Publish and read at full speed under a quota of `--rate` messages of `--size` per second; needs `--nodes`
+    Quota,
 }
 
 impl Workload {
@@ -179,6 +183,8 @@ impl Workload {
             Self::Soak => Mode::Soak,
             Self::Members => Mode::Members,
             Self::Recovery => Mode::Recovery,
+            Self::Fairness => Mode::Fairness,
+            Self::Quota => Mode::Quota,
         }
     }
 }
@@ -251,6 +257,10 @@ impl Arguments {
     ) -> Result<Vec<Run>, Failure> {
         let (worker_program, pairs) = (worker::program()?, settings.pairs());
         let mut runs = Vec::new();
+        let neighbor = cluster.as_ref().filter(|_| params.mode.needs_neighbor());
+        let neighbor = neighbor
+            .map(|cluster| cluster.neighbor(settings))
+            .transpose()?;
         for number in 1..=self.repeat {
             if self.repeat > 1 {
                 let text = format!("run {number} of {}", self.repeat);
@@ -266,7 +276,8 @@ impl Arguments {
                     may_kill: rival_setup.is_some(),
                     on_progress: &|progress| reporter.report(progress),
                 };
-                let mut run = quorate_bench::run(&site, params).await?;
+                let mut run =
+                    quorate_bench::run_with_neighbor(&site, params, neighbor.as_deref()).await?;
                 for (rival, rival_setup) in self.against.iter().zip(rival_setup.iter().cycle()) {
                     reporter.report(RunProgress::Started(&format!("measuring {rival}")));
                     let rivalry = rival.run(&site, params, &run.report, rival_setup).await?;

@@ -19,6 +19,7 @@ use quorate_bench::Usage;
 use crate::encoding;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::quota_notes::rate_text;
 
 const MIB: f64 = 1024.0 * 1024.0;
 
@@ -46,6 +47,7 @@ pub(super) fn print(report: &Report, output: &Output) -> Result<(), Failure> {
             "the follower caught up {missed:.0} MB in {seconds:.1} s: {speed:.0} MB/s"
         ))?;
     }
+    print_sharing(results, output)?;
     print_latencies(results, output)?;
     if let Some(lookups) = &results.lookups {
         output.line(format_args!(
@@ -167,6 +169,29 @@ fn print_failover(found: &Failover, output: &Output) -> Result<(), Failure> {
     ))
 }
 
+fn print_sharing(results: &Results, output: &Output) -> Result<(), Failure> {
+    if let Some(found) = &results.fairness {
+        output.line(format_args!(
+            "beside the heavy identity the median ack takes {:.2} times as long as on the idle cluster",
+            found.p50_ratio
+        ))?;
+        output.line(format_args!(
+            "the heavy identity publishes {:.1} MB/s alone, and {:.1} MB/s beside the modest one",
+            found.heavy_alone_mb_per_s, found.heavy_beside_mb_per_s
+        ))?;
+    }
+    if let Some(found) = &results.quota {
+        output.line(format_args!(
+            "quota of {} on {}: published {:.3} of it, delivered {:.3} of it",
+            rate_text(found.bytes_per_s),
+            encoding::counted(found.leaders, "leading broker"),
+            found.publish_ratio,
+            found.deliver_ratio
+        ))?;
+    }
+    Ok(())
+}
+
 fn print_latencies(results: &Results, output: &Output) -> Result<(), Failure> {
     let mut latencies = vec![
         ("publish to ack", &results.ack_latency_us),
@@ -179,6 +204,12 @@ fn print_latencies(results: &Results, output: &Output) -> Result<(), Failure> {
     }
     if let Some(recovery) = &results.recovery {
         latencies.push(("publish to ack, before", &recovery.ack_latency_before_us));
+    }
+    if let Some(fairness) = &results.fairness {
+        latencies.push((
+            "publish to ack, idle cluster",
+            &fairness.idle_ack_latency_us,
+        ));
     }
     if let Some(members) = &results.members {
         latencies.extend([

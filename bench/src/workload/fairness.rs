@@ -1,0 +1,94 @@
+//! `fairness`: the latency of a modest publisher on an idle cluster, and beside producers of another identity at full speed.
+
+use std::time::Duration;
+
+use crate::error::BenchError;
+use crate::params::Params;
+use crate::report::Interference;
+use crate::report::Results;
+use crate::workers::Consumers;
+use crate::workers::PaceConfig;
+use crate::workload::context::RunContext;
+use crate::workload::context::RunEnvironment;
+use crate::workload::context::RunProgress;
+use crate::workload::phase;
+use crate::workload::phase::LoadPlan;
+use crate::workload::results;
+use crate::workload::results::WorkloadResult;
+use crate::workload::topic::Topic;
+
+/// The heavy load begins so much earlier than the modest one, whose stream therefore never sees the idle cluster.
+const HEAD_START: Duration = Duration::from_secs(1);
+
+/// `heavy` has the topic of the run. The modest publisher gets another one.
+pub(super) async fn run(
+    context: &RunContext<'_>,
+    heavy: &RunContext<'_>,
+) -> Result<WorkloadResult, BenchError> {
+    let params = Params {
+        partitions: 1,
+        producers: 1,
+        processes: 1,
+        ..context.params.clone()
+    };
+    let environment = RunEnvironment {
+        on_progress: &|_| {},
+        ..*context.environment
+    };
+    let topic = Topic::prepare(environment.client, &params).await?;
+    let found = compare(&topic.context(&environment, &params), heavy).await;
+    let deleted = topic.delete_if_created().await;
+    found.and_then(|found| deleted.map(|()| found))
+}
+
+async fn compare(
+    modest: &RunContext<'_>,
+    heavy: &RunContext<'_>,
+) -> Result<WorkloadResult, BenchError> {
+    let (params, on_progress) = (heavy.params, heavy.environment.on_progress);
+    let steady = LoadPlan::new(
+        modest.params,
+        PaceConfig::Rate(params.rate),
+        Consumers::default(),
+    );
+    let full_speed = LoadPlan::new(
+        params,
+        PaceConfig::InFlight(params.in_flight),
+        Consumers::default(),
+    );
+    on_progress(RunProgress::Started("measuring the modest publisher alone"));
+    let idle = measure(modest, &steady).await?.results;
+    on_progress(RunProgress::Started("measuring the heavy identity alone"));
+    let alone = measure(heavy, &full_speed).await?.results;
+    on_progress(RunProgress::Started("measuring both"));
+    let earlier = LoadPlan {
+        warmup: params.warmup + HEAD_START,
+        ..full_speed
+    };
+    let later = async {
+        tokio::time::sleep(HEAD_START).await;
+        measure(modest, &steady).await
+    };
+    let (beside, mut found) = tokio::try_join!(measure(heavy, &earlier), later)?;
+    let (results, beside) = (&mut found.results, beside.results);
+    let median = |results: &Results| results.ack_latency_us.as_ref().map_or(0, |acks| acks.p50);
+    for other in [&idle, &alone, &beside] {
+        results.errors += other.errors;
+        results.first_error = results
+            .first_error
+            .take()
+            .or_else(|| other.first_error.clone());
+    }
+    results.broker_cpu_s_per_million = None;
+    results.fairness = Some(Interference {
+        p50_ratio: median(results) as f64 / median(&idle).max(1) as f64,
+        idle_ack_latency_us: idle.ack_latency_us,
+        heavy_alone_mb_per_s: alone.mb_per_s,
+        heavy_beside_mb_per_s: beside.mb_per_s,
+    });
+    Ok(found)
+}
+
+async fn measure(context: &RunContext<'_>, plan: &LoadPlan) -> Result<WorkloadResult, BenchError> {
+    results::found(context.params, phase::run(context, plan).await?)
+}
