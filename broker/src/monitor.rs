@@ -36,6 +36,7 @@ use crate::partition::Partition;
 use crate::peers::PeerState;
 use crate::peers::Peers;
 use crate::peers::Reach;
+use crate::quotas::Quotas;
 use crate::session::Service;
 use crate::transport::dropped_packets;
 
@@ -66,6 +67,7 @@ pub struct Monitor(Arc<MonitorState>);
 
 struct MonitorState {
     authorizer: Arc<Authorizer>,
+    quotas: Arc<Quotas>,
     metrics: Arc<Metrics>,
     /// `metrics.enabled`.
     enabled: bool,
@@ -106,6 +108,7 @@ impl Monitor {
     ) -> Self {
         Self(Arc::new(MonitorState {
             authorizer: Arc::clone(components.service.authorizer()),
+            quotas: Arc::clone(components.service.quotas()),
             last_heartbeat: AtomicU64::new(micros(clock.monotonic())),
             was_in_sync: AtomicBool::new(false),
             metrics,
@@ -119,6 +122,12 @@ impl Monitor {
     #[must_use]
     pub fn authorizer(&self) -> &Arc<Authorizer> {
         &self.0.authorizer
+    }
+
+    /// What the callers of the gateway count against.
+    #[must_use]
+    pub fn quotas(&self) -> &Arc<Quotas> {
+        &self.0.quotas
     }
 
     /// All metrics as OpenMetrics text. Empty if `metrics.enabled` is false.

@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate::BrokerId;
+use quorate::QuotaLimit;
 use quorate_protocol::Access;
 use quorate_protocol::Permission;
 use serde::Serialize;
@@ -142,6 +143,24 @@ impl Future for AccessChange {
     }
 }
 
+/// A caller's quota does not allow a request or a connection now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OverQuota {
+    /// A sentence that names the quota.
+    pub detail: String,
+    /// When to try again.
+    pub retry_after: Duration,
+}
+
+/// Counts against a quota of connections until it is dropped.
+pub type QuotaConnection = Box<dyn fmt::Debug + Send + Sync>;
+
+/// The turns of one stream at a rate of its caller's quota.
+pub trait QuotaTurns: fmt::Debug + Send + Sync {
+    /// Asks for the turn of `bytes`. `None`: they are counted. Otherwise the time after which to ask again for the same bytes.
+    fn delay(&mut self, bytes: u64) -> Option<Duration>;
+}
+
 /// The process that runs the gateway.
 pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// The caller that a client certificate (DER) names. The certificate's chain, validity and
@@ -215,6 +234,31 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Whether every broker authorizes what the gateway does for a caller. If not, the gateway looks up what it needs to decide alone.
     fn brokers_know_callers(&self) -> bool {
         false
+    }
+
+    /// Refuses a request while a rate of the caller's quota is used up. A host without quotas need not implement this, nor the next
+    /// three methods.
+    ///
+    /// # Errors
+    /// It is used up.
+    fn check_quota(&self, _caller: &Caller, _limit: QuotaLimit) -> Result<(), OverQuota> {
+        Ok(())
+    }
+
+    /// Counts bytes of a request or a response that [`check_quota`](Self::check_quota) has allowed.
+    fn charge_quota(&self, _caller: &Caller, _limit: QuotaLimit, _bytes: u64) {}
+
+    /// The turns of a new event stream or WebSocket; `None`: it never waits.
+    fn quota_turns(&self, _caller: &Caller, _limit: QuotaLimit) -> Option<Box<dyn QuotaTurns>> {
+        None
+    }
+
+    /// Counts a new event stream or WebSocket.
+    ///
+    /// # Errors
+    /// The caller's quota allows no more connections.
+    fn count_connection(&self, _caller: &Caller) -> Result<QuotaConnection, OverQuota> {
+        Ok(Box::new(()))
     }
 
     /// The next change of what [`check`](Self::check) answers, from now on.

@@ -169,6 +169,15 @@ impl Problem {
         Self::new(status, "THROTTLED", code, detail.into()).with_retry_after(wait)
     }
 
+    /// The caller has as many streams as its quota allows.
+    pub(crate) fn too_many_connections(detail: String, wait: Duration) -> Self {
+        let (status, code) = (
+            StatusCode::TOO_MANY_REQUESTS,
+            ErrorCode::TOO_MANY_CONNECTIONS,
+        );
+        Self::new(status, "THROTTLED", code, detail).with_retry_after(wait)
+    }
+
     /// Marks the outcome as unknown: the request may have taken effect.
     pub(crate) fn with_unknown_outcome(mut self) -> Self {
         self.outcome = Outcome::Unknown;

@@ -13,6 +13,7 @@ use axum::response::Response;
 use axum::routing::MethodFilter;
 use axum::routing::MethodRouter;
 use axum::routing::on;
+use quorate::QuotaLimit;
 use quorate_protocol::Access;
 use quorate_protocol::Permission;
 use quorate_protocol::Rpc;
@@ -22,6 +23,7 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::live;
 use crate::problem::Problem;
+use crate::quota;
 
 /// The callers that may use a route.
 #[derive(Clone, Copy, Debug)]
@@ -41,6 +43,8 @@ pub(crate) struct Need {
     action: &'static str,
     /// The handler authorizes the request again once it has read the body.
     has_topic_in_body: bool,
+    /// The rate of the caller's quota that the route counts against.
+    quota: Option<QuotaLimit>,
 }
 
 impl Guard {
@@ -59,6 +63,7 @@ impl Guard {
             permission,
             action,
             has_topic_in_body: false,
+            quota: None,
         })
     }
 
@@ -69,7 +74,19 @@ impl Guard {
             permission,
             action,
             has_topic_in_body: false,
+            quota: Some(match permission {
+                Permission::Publish => QuotaLimit::Publish,
+                _ => QuotaLimit::Deliver,
+            }),
         })
+    }
+
+    /// The same for a request whose response has records.
+    pub(crate) const fn delivering(mut self) -> Self {
+        if let Self::Needs(need) = &mut self {
+            need.quota = Some(QuotaLimit::Deliver);
+        }
+        self
     }
 
     /// The same for a change of a consumer group whose body may name one topic, which needs fewer rights than the whole group.
@@ -151,7 +168,12 @@ impl Routes {
 
     pub(crate) fn into_router(self, app: &App) -> Router<App> {
         self.0.into_iter().fold(Router::new(), |router, route| {
-            let guard = (app.clone(), route.guard, Named::in_path(route.path));
+            let guard = (
+                app.clone(),
+                route.guard,
+                Named::in_path(route.path),
+                route.sends_events,
+            );
             let mut handler = route
                 .handler
                 .route_layer(middleware::from_fn_with_state(guard, enforce));
@@ -164,7 +186,7 @@ impl Routes {
 }
 
 async fn enforce(
-    State((app, guard, named)): State<(App, Guard, Option<Named>)>,
+    State((app, guard, named, sends_events)): State<(App, Guard, Option<Named>, bool)>,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
@@ -176,8 +198,18 @@ async fn enforce(
     if let Guard::Needs(need) = guard {
         authorize(&app, &caller, (need, named), &mut parts).await?;
     }
-    parts.extensions.insert(caller);
-    Ok(next.run(Request::from_parts(parts, body)).await)
+    parts.extensions.insert(caller.clone());
+    let follows = sends_events && live::wants_events(&parts.headers);
+    let request = Request::from_parts(parts, body);
+    match guard {
+        Guard::Needs(Need {
+            quota: Some(limit), ..
+        }) => match follows {
+            true => quota::run_paced(app, caller, request, next).await,
+            false => quota::run_counted(app, caller, limit, request, next).await,
+        },
+        _ => Ok(next.run(request).await),
+    }
 }
 
 async fn authorize(

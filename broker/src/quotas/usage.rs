@@ -146,6 +146,12 @@ impl Quotas {
         self.version.store(table.version, Ordering::Release);
     }
 
+    /// Whether the cluster has ever had a quota.
+    #[must_use]
+    pub fn is_in_use(&self) -> bool {
+        self.version() > 0
+    }
+
     #[inline]
     pub(super) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 
+use quorate::QuotaLimit;
 use quorate_broker::Monitor;
 use quorate_broker::auth::AccessDenied;
 use quorate_broker::auth::Authorizer;
@@ -13,6 +14,9 @@ use quorate_broker::auth::Principal;
 use quorate_broker::auth::Requester;
 use quorate_broker::auth::Role;
 use quorate_broker::auth::TrustDomain;
+use quorate_broker::quotas::Direction;
+use quorate_broker::quotas::QuotaRefusal;
+use quorate_broker::quotas::Throttle;
 use quorate_gateway::Access;
 use quorate_gateway::AccessChange;
 use quorate_gateway::BrokerCounters;
@@ -20,7 +24,10 @@ use quorate_gateway::Caller;
 use quorate_gateway::CountersFuture;
 use quorate_gateway::Health;
 use quorate_gateway::Host;
+use quorate_gateway::OverQuota;
 use quorate_gateway::Permission;
+use quorate_gateway::QuotaConnection;
+use quorate_gateway::QuotaTurns;
 
 /// The broker in this process, as the gateway sees it.
 #[derive(Clone, Debug)]
@@ -44,6 +51,12 @@ impl BrokerHost {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
+    /// The principal of a caller, unless the cluster has never had a quota. The name of an authenticated caller is valid.
+    fn limited(&self, caller: &Caller) -> Option<Principal> {
+        let is_in_use = self.monitor.quotas().is_in_use();
+        is_in_use.then(|| principal(&self.cluster, caller.principal()).ok())?
+    }
+
     /// Asks the broker's authorizer about a caller whose credentials are not revoked.
     fn ask(
         &self,
@@ -63,6 +76,29 @@ impl BrokerHost {
             .check_revocation(credential)
             .map_err(|revoked| revoked.to_string())?;
         question(authorizer, Requester::over_http(principal)).map_err(|denied| denied.to_string())
+    }
+}
+
+#[derive(Debug)]
+struct CallerThrottle(Throttle);
+
+impl QuotaTurns for CallerThrottle {
+    fn delay(&mut self, bytes: u64) -> Option<std::time::Duration> {
+        self.0.poll(bytes).map(|delay| delay.time)
+    }
+}
+
+const fn direction(limit: QuotaLimit) -> Direction {
+    match limit {
+        QuotaLimit::Publish => Direction::Publish,
+        _ => Direction::Deliver,
+    }
+}
+
+fn over_quota(refusal: QuotaRefusal) -> OverQuota {
+    OverQuota {
+        detail: refusal.detail,
+        retry_after: refusal.retry_after,
     }
 }
 
@@ -131,6 +167,39 @@ impl Host for BrokerHost {
 
     fn check_revocation(&self, caller: &Caller) -> Result<(), String> {
         self.ask(caller, |_, _| Ok(()))
+    }
+
+    fn check_quota(&self, caller: &Caller, limit: QuotaLimit) -> Result<(), OverQuota> {
+        let Some(principal) = self.limited(caller) else {
+            return Ok(());
+        };
+        let checked = self.monitor.quotas().check(&principal, direction(limit));
+        checked.map_err(over_quota)
+    }
+
+    fn charge_quota(&self, caller: &Caller, limit: QuotaLimit, bytes: u64) {
+        if let Some(principal) = self.limited(caller) {
+            self.monitor
+                .quotas()
+                .charge(&principal, direction(limit), bytes);
+        }
+    }
+
+    fn quota_turns(&self, caller: &Caller, limit: QuotaLimit) -> Option<Box<dyn QuotaTurns>> {
+        let principal = principal(&self.cluster, caller.principal()).ok()?;
+        let throttle = Throttle::new(
+            self.monitor.quotas(),
+            Some(&principal),
+            direction(limit),
+            false,
+        );
+        Some(Box::new(CallerThrottle(throttle)))
+    }
+
+    fn count_connection(&self, caller: &Caller) -> Result<QuotaConnection, OverQuota> {
+        let principal = principal(&self.cluster, caller.principal()).ok();
+        let counted = principal.map(|principal| self.monitor.quotas().connect(&principal));
+        Ok(Box::new(counted.transpose().map_err(over_quota)?))
     }
 
     fn access_changed(&self) -> AccessChange {

@@ -144,6 +144,59 @@ fn http_response_equals_the_json_output_of_commands() {
 }
 
 #[test]
+fn caller_over_its_quota_gets_429_and_nothing_is_stored() {
+    if !has(&["curl"]) {
+        return;
+    }
+    let home = Home::new();
+    let dev = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
+    let mut dev = JsonProcess::start(&mut home.command(&dev));
+    let ready = dev.event("ready");
+    home.json(&["topic", "create", "orders"]);
+    home.json(&[
+        "quota",
+        "set",
+        "*",
+        "--publish",
+        "1KiB/s",
+        "--deliver",
+        "1KiB/s",
+    ]);
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let url = format!(
+        "https://{}/v1/topics/orders",
+        text(&ready["brokers"][0]["gateway"])
+    );
+    let token = format!("Authorization: Bearer {}", text(&ready["gateway_token"]));
+    let call = |path: &str, more: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["-sSi", "--cacert", &text(&ready["ca_file"]), "-H", &token]);
+        CommandOutput::of(curl.args(more).arg(format!("{url}{path}"))).stdout
+    };
+    // Uses up the quota for a minute and a half.
+    let body = format!(
+        "{{\"records\":[{{\"value\":\"{}\"}}]}}",
+        "x".repeat(100_000)
+    );
+    let publish = ["-H", "Content-Type: application/json", "-d", &body];
+    for (more, limit) in [(&publish[..], "publish"), (&[], "deliver")] {
+        let first = call("/records", more);
+        assert!(first.starts_with("HTTP/1.1 200"), "{first}");
+        let refused = call("/records", more);
+        assert!(refused.starts_with("HTTP/1.1 429"), "{refused}");
+        assert!(refused.contains("retry-after: "), "{refused}");
+        assert!(
+            refused.contains(&format!("quota `*` ({limit} 1024 B/s")),
+            "{refused}"
+        );
+    }
+    assert!(call("", &[]).starts_with("HTTP/1.1 200"));
+    home.json(&["quota", "remove", "*"]);
+    let stored = home.json(&["read", "orders"]);
+    assert_eq!(stored["records"].as_array().unwrap().len(), 1);
+}
+
+#[test]
 fn compatibility_variables_configure_the_gateway() {
     if !has(&["curl"]) {
         return;

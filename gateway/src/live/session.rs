@@ -8,7 +8,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Context;
 use std::task::Poll;
+use std::task::ready;
 
+use quorate::QuotaLimit;
 use tokio::io::AsyncRead;
 use tokio::io::AsyncWrite;
 use tokio::sync::OwnedSemaphorePermit;
@@ -26,12 +28,15 @@ use crate::live::notifier::Notifier;
 use crate::live::pending_requests::PendingRequests;
 use crate::live::reply_writer::ReplyWriter;
 use crate::live::request;
+use crate::live::request::Request;
+use crate::live::request::RequestId;
 use crate::live::socket_stream::SocketInput;
 use crate::live::socket_stream::SocketStream;
 use crate::live::socket_timer::SocketTimer;
 use crate::live::socket_timer::TimerEvent;
 use crate::live::subscribers::Subscribers;
 use crate::problem::Problem;
+use crate::quota::StreamPace;
 
 /// How many bytes may wait for the client, in addition to one event.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
@@ -49,6 +54,11 @@ pub(super) struct Session<S> {
     subscribers: Subscribers,
     requests: PendingRequests,
     timer: SocketTimer,
+    /// A request that was read and not started. One that publishes waits here for its turn.
+    held: Option<(RequestId, Result<Request, String>)>,
+    published: StreamPace,
+    /// No event is written until the earlier ones have had their turn.
+    delivered: StreamPace,
     access_changed: AccessChange,
     /// Cancelled when the gateway shuts down.
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -59,12 +69,18 @@ pub(super) struct Session<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     pub(super) fn new(app: App, caller: Caller, stream: S) -> Self {
         let replies = ReplyWriter(app.clock());
+        let mut delivered = StreamPace::new(&app, &caller, QuotaLimit::Deliver);
+        // The first events wait for those of the caller's earlier connections.
+        delivered.add(1);
         Self {
             socket: SocketStream::new(stream, app.limits().body_bytes_max),
             notifier: Arc::default(),
             subscribers: Subscribers::new(app.limits(), replies),
             requests: PendingRequests::default(),
             timer: SocketTimer::new(app.clock()),
+            published: StreamPace::new(&app, &caller, QuotaLimit::Publish),
+            delivered,
+            held: None,
             access_changed: app.access_changed(),
             stop: Box::pin(app.stop().clone().cancelled_owned()),
             message_budget: None,
@@ -81,6 +97,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             self.subscribers.groups.abort();
         }
         self.subscribers.clear();
+        let unpaid = self.delivered.give_up();
+        self.app
+            .host()
+            .charge_quota(&self.caller, QuotaLimit::Deliver, unpaid);
         let (CloseReason { code, text }, wait) = match ended {
             SessionEnd::Disconnected => return,
             SessionEnd::ByGateway(reason) => (reason, true),
@@ -99,7 +119,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             let out = &mut self.socket.out;
             self.requests
                 .poll(cx, &mut self.subscribers, self.replies, out);
-            self.subscribers.poll_write(cx, out, OUTPUT_BYTES_MAX);
+            if self.delivered.poll_turn(cx).is_ready() {
+                let before = out.len();
+                self.subscribers.poll_write(cx, out, OUTPUT_BYTES_MAX);
+                self.delivered.add(out.len() - before);
+                // Counts them, and sets the timer if they have used up the quota.
+                let _delayed = self.delivered.poll_turn(cx).is_pending();
+            }
             let full = out.len() >= OUTPUT_BYTES_MAX;
             let sent = match self.socket.poll_send(cx) {
                 Poll::Ready(Err(_)) => return Poll::Ready(SessionEnd::Disconnected),
@@ -145,10 +171,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     }
 
     fn is_open_for_requests(&self) -> bool {
-        self.requests.can_start() && self.socket.out.len() < OUTPUT_BYTES_MAX
+        self.requests.can_start() && self.held.is_none() && self.socket.out.len() < OUTPUT_BYTES_MAX
     }
 
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<SessionEnd>> {
+        if self.held.is_some() {
+            return self.poll_start(cx).map(ControlFlow::Continue);
+        }
         if !self.is_open_for_requests() {
             return Poll::Pending;
         }
@@ -165,8 +194,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         self.timer.received();
         Poll::Ready(match received {
             SocketInput::Message(ClientMessage::Text(text)) => {
-                self.handle_request(&text);
-                ControlFlow::Continue(())
+                let (id, request) = request::parse(&text);
+                if matches!(request, Ok(Request::Publish(_))) {
+                    self.published.add(text.len());
+                }
+                self.held = Some((id, request));
+                return self.poll_start(cx).map(ControlFlow::Continue);
             }
             SocketInput::Message(ClientMessage::Binary) => {
                 let problem = Problem::invalid("send JSON in text messages, not in binary ones");
@@ -207,9 +240,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         Ok(())
     }
 
-    fn handle_request(&mut self, text: &str) {
+    fn poll_start(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        ready!(self.published.poll_turn(cx));
+        if let Some((id, request)) = self.held.take() {
+            self.handle_request(id, request);
+        }
+        Poll::Ready(())
+    }
+
+    fn handle_request(&mut self, id: RequestId, request: Result<Request, String>) {
         let now = self.app.clock().monotonic();
-        let (id, request) = request::parse(text);
         let counted = self.app.rate_limiter().count(&self.caller, now);
         let started = counted.and_then(|()| {
             let request = request.map_err(Problem::invalid)?;
@@ -243,6 +283,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         }
         let out = &mut self.socket.out;
         match event {
+            // A subscriber that waits for its quota is not slow.
+            TimerEvent::CheckLag if sent && self.delivered.is_delayed() => self.subscribers.pause(),
             TimerEvent::CheckLag => {
                 if self.subscribers.check_lag(out, !sent).is_break() {
                     let end = SessionEnd::by_gateway(

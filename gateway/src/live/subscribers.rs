@@ -146,6 +146,13 @@ impl Subscribers {
         }
     }
 
+    /// Closes the history subscriptions, so that other clients can have some. They are opened again when they are needed.
+    pub(super) fn pause(&mut self) {
+        for subscriber in &mut self.all {
+            subscriber.follower.pause();
+        }
+    }
+
     /// Applies the policies of lagging subscribers. Breaks if the connection must be closed.
     /// `blocked`: the client has not accepted all data.
     pub(super) fn check_lag(&mut self, out: &mut Vec<u8>, blocked: bool) -> ControlFlow<()> {

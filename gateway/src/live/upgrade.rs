@@ -18,6 +18,7 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::live::session::Session;
 use crate::problem::Problem;
+use crate::quota;
 
 /// The constant that the RFC appends to the client's key.
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -35,6 +36,7 @@ pub(super) async fn socket(
     let offered = list_items(request.headers(), header::SEC_WEBSOCKET_PROTOCOL)
         .any(|word| word == SUBPROTOCOL);
     let socket_permit = app.feeds().reserve_socket()?;
+    let counted = quota::count_connection(&app, &caller)?;
     let upgrade = hyper::upgrade::on(&mut request);
     let session_app = app.clone();
     app.tracker().spawn(async move {
@@ -45,7 +47,7 @@ pub(super) async fn socket(
             }
             Err(error) => tracing::debug!(%error, "WebSocket upgrade failed"),
         }
-        drop(socket_permit);
+        drop((socket_permit, counted));
     });
     let headers = [
         (header::UPGRADE, HeaderValue::from_static("websocket")),

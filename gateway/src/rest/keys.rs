@@ -38,7 +38,7 @@ pub(super) fn routes() -> Routes {
     Routes::default()
         .get(
             "/v1/topics/{name}/keys/{key}",
-            Guard::request(rpc::FIND_NEWEST),
+            Guard::request(rpc::FIND_NEWEST).delivering(),
             newest,
         )
         .put(

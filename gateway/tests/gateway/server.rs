@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::time::SystemTime;
 
 use quorate::Client;
+use quorate::QuotaLimit;
 use quorate_broker::Broker;
 use quorate_broker::Environment;
 use quorate_broker::InitMode;
@@ -15,6 +16,9 @@ use quorate_broker::auth::Certificate;
 use quorate_broker::auth::Principal;
 use quorate_broker::auth::TrustDomain;
 use quorate_broker::config::Config;
+use quorate_broker::quotas::Direction;
+use quorate_broker::quotas::Quotas;
+use quorate_broker::quotas::Throttle;
 use quorate_certs::BrokerRequest;
 use quorate_certs::InitRequest;
 use quorate_certs::Initialised;
@@ -26,6 +30,9 @@ use quorate_gateway::Health;
 use quorate_gateway::Host;
 use quorate_gateway::Limits;
 use quorate_gateway::Operation;
+use quorate_gateway::OverQuota;
+use quorate_gateway::QuotaConnection;
+use quorate_gateway::QuotaTurns;
 use tempfile::TempDir;
 
 /// The longest time that a test waits for anything; passing tests never reach it.
@@ -85,7 +92,10 @@ impl TestServer {
             Some(client) => client,
             None => within(client.into_future()).await.unwrap(),
         };
-        let host = Arc::new(TestHost(TrustDomain::parse("test").unwrap()));
+        let host = Arc::new(TestHost(
+            TrustDomain::parse("test").unwrap(),
+            Arc::clone(broker.monitor().quotas()),
+        ));
         let material = config.tls.read().unwrap();
         let settings = quorate_gateway::Config {
             listen: ([127, 0, 0, 1], 0).into(),
@@ -157,7 +167,16 @@ pub(crate) fn now() -> SystemTime {
 /// Identifies callers and checks permissions with the broker's own rules, as the `quorate` program
 /// does.
 #[derive(Debug)]
-struct TestHost(TrustDomain);
+struct TestHost(TrustDomain, Arc<Quotas>);
+
+#[derive(Debug)]
+struct TestTurns(Throttle);
+
+impl QuotaTurns for TestTurns {
+    fn delay(&mut self, bytes: u64) -> Option<Duration> {
+        self.0.poll(bytes).map(|delay| delay.time)
+    }
+}
 
 impl TestHost {
     fn principal(&self, name: &str) -> Result<Principal, String> {
@@ -167,6 +186,30 @@ impl TestHost {
 }
 
 impl Host for TestHost {
+    fn quota_turns(&self, caller: &Caller, limit: QuotaLimit) -> Option<Box<dyn QuotaTurns>> {
+        let direction = match limit {
+            QuotaLimit::Publish => Direction::Publish,
+            _ => Direction::Deliver,
+        };
+        let principal = self.principal(caller.principal()).unwrap();
+        Some(Box::new(TestTurns(Throttle::new(
+            &self.1,
+            Some(&principal),
+            direction,
+            false,
+        ))))
+    }
+
+    fn count_connection(&self, caller: &Caller) -> Result<QuotaConnection, OverQuota> {
+        match self.1.connect(&self.principal(caller.principal()).unwrap()) {
+            Ok(counted) => Ok(Box::new(counted)),
+            Err(refusal) => Err(OverQuota {
+                detail: refusal.detail,
+                retry_after: refusal.retry_after,
+            }),
+        }
+    }
+
     fn identify(&self, certificate: &[u8]) -> Result<Caller, String> {
         let certificate = Certificate::parse(certificate).unwrap();
         let principal = Principal::from_certificate(&certificate, &self.0)

@@ -26,7 +26,7 @@ use crate::server::within;
 const RECORDS: &str = "/v1/topics/orders/records";
 
 /// A client of server-sent events, like a browser's `EventSource`.
-struct Reader {
+pub(super) struct Reader {
     body: Incoming,
     text: String,
     events: VecDeque<Event>,
@@ -38,14 +38,18 @@ struct Reader {
 }
 
 #[derive(Debug, Default, PartialEq)]
-struct Event {
+pub(super) struct Event {
     name: String,
     id: String,
     data: Value,
 }
 
 impl Reader {
-    async fn open(server: &TestServer, query: &str, last: Option<&str>) -> Result<Self, u16> {
+    pub(super) async fn open(
+        server: &TestServer,
+        query: &str,
+        last: Option<&str>,
+    ) -> Result<Self, u16> {
         Self::follow(server, &format!("{RECORDS}{query}"), last).await
     }
 
@@ -82,7 +86,7 @@ impl Reader {
     }
 
     /// The next event; `None` at the end of the stream.
-    async fn next(&mut self) -> Option<Event> {
+    pub(super) async fn next(&mut self) -> Option<Event> {
         while self.events.is_empty() {
             self.receive().await?;
         }

@@ -6,6 +6,7 @@ mod groups;
 mod invalid_input;
 mod leader;
 mod order;
+mod quota;
 mod slow_subscriber;
 pub(crate) mod socket;
 mod subscribe;

@@ -1,0 +1,200 @@
+//! Applies the quota of a caller to HTTP. What counts is the bytes of bodies and of WebSocket messages.
+//!
+//! A request with one answer is refused while the quota is used up, and counted when its size is known. A stream waits for its turns.
+
+use std::pin::Pin;
+use std::task::Context;
+use std::task::Poll;
+use std::task::ready;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::Response;
+use bytes::Bytes;
+use hyper::body::Body as HttpBody;
+use hyper::body::Frame;
+use hyper::body::SizeHint;
+use quorate::QuotaLimit;
+use tokio::time::Sleep;
+
+use crate::app::App;
+use crate::host::Caller;
+use crate::host::OverQuota;
+use crate::host::QuotaConnection;
+use crate::host::QuotaTurns;
+use crate::problem::Problem;
+
+/// Runs a request that publishes records, or gets some in one response.
+pub(crate) async fn run_counted(
+    app: App,
+    caller: Caller,
+    limit: QuotaLimit,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let checked = app.host().check_quota(&caller, limit);
+    checked.map_err(
+        |OverQuota {
+             detail,
+             retry_after,
+         }| Problem::throttled(detail, retry_after),
+    )?;
+    if limit == QuotaLimit::Publish {
+        // The path has the topic, and the key of a request that deletes one.
+        app.host()
+            .charge_quota(&caller, limit, to_u64(request.uri().path().len()));
+        let request = request.map(|body| Body::new(ChargedBody { body, app, caller }));
+        return Ok(next.run(request).await);
+    }
+    let response = next.run(request).await;
+    app.host()
+        .charge_quota(&caller, limit, response.body().size_hint().lower());
+    Ok(response)
+}
+
+/// Runs a request for server-sent events.
+pub(crate) async fn run_paced(
+    app: App,
+    caller: Caller,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let connection = count_connection(&app, &caller)?;
+    let response = next.run(request).await;
+    if !response.status().is_success() {
+        return Ok(response);
+    }
+    let pace = StreamPace::new(&app, &caller, QuotaLimit::Deliver);
+    Ok(response.map(|body| {
+        Body::new(PacedBody {
+            body,
+            app,
+            pace,
+            held: None,
+            _connection: connection,
+        })
+    }))
+}
+
+/// Counts an event stream or a WebSocket until the result is dropped.
+pub(crate) fn count_connection(app: &App, caller: &Caller) -> Result<QuotaConnection, Problem> {
+    let counted = app.host().count_connection(caller);
+    counted.map_err(|over| Problem::too_many_connections(over.detail, over.retry_after))
+}
+
+/// The bytes of a stream that wait for their turn, in one direction.
+#[derive(Debug)]
+pub(crate) struct StreamPace {
+    turns: Option<Box<dyn QuotaTurns>>,
+    owed: u64,
+    delay: Option<Pin<Box<Sleep>>>,
+}
+
+impl StreamPace {
+    pub(crate) fn new(app: &App, caller: &Caller, limit: QuotaLimit) -> Self {
+        Self {
+            turns: app.host().quota_turns(caller, limit),
+            owed: 0,
+            delay: None,
+        }
+    }
+
+    /// Adds bytes, while none wait.
+    pub(crate) fn add(&mut self, bytes: usize) {
+        self.owed = to_u64(bytes);
+    }
+
+    /// Leaves the queue for good. Returns the bytes that have not had their turn.
+    pub(crate) fn give_up(&mut self) -> u64 {
+        (self.turns, self.delay) = (None, None);
+        std::mem::take(&mut self.owed)
+    }
+
+    /// Whether the quota delays the stream now.
+    pub(crate) const fn is_delayed(&self) -> bool {
+        self.delay.is_some()
+    }
+
+    /// Ready when the bytes that were added have had their turn.
+    pub(crate) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while self.owed > 0 {
+            if let Some(delay) = &mut self.delay {
+                ready!(delay.as_mut().poll(cx));
+            }
+            let delay = self.turns.as_mut().and_then(|turns| turns.delay(self.owed));
+            self.delay = delay.map(|time| Box::pin(tokio::time::sleep(time)));
+            if self.delay.is_none() {
+                self.owed = 0;
+            }
+        }
+        Poll::Ready(())
+    }
+}
+
+type PolledFrame = Poll<Option<Result<Frame<Bytes>, axum::Error>>>;
+
+/// The body of a request, counted as it arrives.
+struct ChargedBody {
+    body: Body,
+    app: App,
+    caller: Caller,
+}
+
+impl HttpBody for ChargedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> PolledFrame {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if let Some(Ok(frame)) = &frame {
+            let bytes = to_u64(frame.data_ref().map_or(0, Bytes::len));
+            self.app
+                .host()
+                .charge_quota(&self.caller, QuotaLimit::Publish, bytes);
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// The body of an event stream, each chunk in its turn.
+struct PacedBody {
+    body: Body,
+    app: App,
+    pace: StreamPace,
+    held: Option<Frame<Bytes>>,
+    _connection: QuotaConnection,
+}
+
+impl HttpBody for PacedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> PolledFrame {
+        if self.held.is_none() {
+            let frame = match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+                Some(Ok(frame)) => frame,
+                end => return Poll::Ready(end),
+            };
+            self.pace.add(frame.data_ref().map_or(0, Bytes::len));
+            self.held = Some(frame);
+        }
+        // A quota does not delay the shutdown.
+        if !self.app.stop().is_cancelled() {
+            ready!(self.pace.poll_turn(cx));
+        }
+        Poll::Ready(self.held.take().map(Ok))
+    }
+}
+
+fn to_u64(bytes: usize) -> u64 {
+    u64::try_from(bytes).unwrap_or(u64::MAX)
+}
