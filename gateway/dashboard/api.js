@@ -23,7 +23,7 @@ export async function call(method, path, { body, signal } = {}) {
     signal,
     body: body === undefined ? undefined : JSON.stringify(body),
   });
-  return response.json();
+  return response.status === 204 ? null : response.json();
 }
 
 /** Like `fetch`, but throws every failure except an abort as a `Problem`. */

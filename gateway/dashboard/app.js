@@ -2,17 +2,20 @@
 import { Brokers } from "./brokers.js";
 import { Group } from "./group.js";
 import { Groups } from "./groups.js";
-import { Header } from "./header.js";
+import { Header, mayOpen } from "./header.js";
+import { History } from "./history.js";
 import { Component, html, render } from "./html.js";
 import { Login } from "./login.js";
 import { Overview } from "./overview.js";
 import { Pulse } from "./pulse.js";
+import { Quotas } from "./quotas.js";
 import { readRoute } from "./route.js";
+import { Rules } from "./rules.js";
 import { titleOf } from "./health.js";
 import { Topic } from "./topic.js";
 import { Topics } from "./topics.js";
 
-const VIEWS = { brokers: Brokers, groups: Groups, topics: Topics };
+const VIEWS = { brokers: Brokers, groups: Groups, history: History, quotas: Quotas, rules: Rules, topics: Topics };
 
 /** Views of one object, whose name follows in the path. */
 const DETAILS = { groups: Group, topics: Topic };
@@ -39,7 +42,7 @@ class App extends Component {
 
   render(_, { route }) {
     const { pulse } = this;
-    if (pulse.problem?.status === 401) return html`<${Login} problem=${pulse.problem} />`;
+    if (pulse.problem?.status === 401) return html`<${Login} loggedOut=${pulse.loggedOut} />`;
     return html`
       <${Header} pulse=${pulse} route=${route} redraw=${() => this.forceUpdate()} />
       <main class=${pulse.problem && "stale"}>${pulse.now && this.view(route)}</main>
@@ -48,10 +51,15 @@ class App extends Component {
 
   view(route) {
     const [place, name] = route.path;
+    if (!mayOpen(this.pulse.now.caller, place)) return html`<${NotAllowed} caller=${this.pulse.now.caller} />`;
     const View = (name && DETAILS[place]) ?? VIEWS[place] ?? Overview;
     return html`<${View} key=${name} name=${name} pulse=${this.pulse} route=${route} />`;
   }
 }
+
+const NotAllowed = ({ caller }) => html`
+  <h1 tabindex="-1">No permission</h1>
+  <p class="empty">${caller.name} may not see this page. An administrator can change that with <code>quorate acl allow</code>.</p>`;
 
 /** The key `/` moves the focus to the view's search field. */
 function focusSearch(event) {

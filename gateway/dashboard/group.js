@@ -20,7 +20,7 @@ export class Group extends PolledView {
     return html`
       <div class="trail"><a href=${link(["groups"])}>Consumer groups</a> <h1 tabindex="-1">${name}</h1></div>
       <p class="facts">${group && html`<${Facts} group=${group} />`}</p>
-      ${group && pulse.now.caller.may_delete && html`
+      ${group && pulse.now.caller.may_change_groups && html`
         <p class="tools">
           ${group.partitions.length > 0 && html`<button onClick=${open(ResetGroup)}>Move positions …</button>`}
           ${group.partitions.some((at) => at.aside > 0) &&

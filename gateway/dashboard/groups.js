@@ -36,11 +36,11 @@ export const Incomplete = ({ found }) =>
 
 const NoGroups = () => html`
   <div class="empty">
-    <p>There are no consumer groups yet. The first member creates one:</p>
+    <p>There are no consumer groups of your topics yet. The first member creates one:</p>
     <pre>quorate sub orders --group billing</pre>
   </div>`;
 
-const GroupTable = ({ groups }) => html`
+export const GroupTable = ({ groups }) => html`
   <div class="scroll"><table class="cards groups">
     <thead><tr>
       <th>Group</th><th>Members</th>

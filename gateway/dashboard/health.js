@@ -10,22 +10,24 @@ const STATES = {
 };
 const LIST = new Intl.ListFormat("en");
 const WORDS = { ok: "OK", degraded: "Degraded", down: "Down", lost: "No response" };
+const OWN_ONLY = "You see the topics and groups that your access rules allow. The health of the cluster needs the permission “monitor”.";
 
 export const nameOf = (cluster, id) =>
-  cluster.brokers.find((broker) => broker.id === id)?.name ?? `broker ${id}`;
+  cluster?.brokers.find((broker) => broker.id === id)?.name ?? `broker ${id}`;
 
 /** `{state, word, reasons}`: the health that the header shows. */
 export function healthOf({ now, problem, updatedAt }) {
   if (problem) return { state: "lost", word: WORDS.lost, reasons: [lost(problem, updatedAt)] };
   if (!now) return { state: "waiting", word: "", reasons: ["Loading …"] };
   const { cluster } = now;
+  if (!cluster) return { state: "hidden", word: "", reasons: [OWN_ONLY] };
   const reasons = cluster.health === "ok" ? [fine(cluster)] : whatIsWrong(cluster);
   return { state: cluster.health, word: WORDS[cluster.health], reasons };
 }
 
 export function titleOf(pulse) {
   const { state, word } = healthOf(pulse);
-  const name = pulse.now?.cluster.cluster;
+  const name = pulse.now?.cluster?.cluster;
   return [state !== "ok" && word, name, "Quorate"].filter(Boolean).join(" · ");
 }
 

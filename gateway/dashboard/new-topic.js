@@ -14,12 +14,12 @@ const NAME = "[A-Za-z0-9._\\-]{1,128}";
 
 export class NewTopic extends Component {
   state = {
-    name: "", partitions: 1, replicas: Math.min(3, this.props.brokers), kept: 0, storage: "file",
+    name: "", partitions: 1, replicas: this.props.brokers ? Math.min(3, this.props.brokers) : "", kept: 0, storage: "file",
   };
 
   async create() {
     const { name, partitions, replicas, kept, storage } = this.state;
-    const body = { partitions, replicas, retention_time_ms: kept, storage };
+    const body = { partitions, replicas: replicas || undefined, retention_time_ms: kept, storage };
     if (storage === "memory") body.retention_bytes = MEMORY_BYTES;
     await call("PUT", topicPath(name), { body });
     location.hash = link(["topics", name, "live"]);
@@ -40,7 +40,8 @@ export class NewTopic extends Component {
             <input type="number" min="1" max="1024" value=${partitions} onInput=${this.set("partitions", Number)} />
             <small>Messages are ordered within a partition.</small></label>
           <label>Replicas
-            <input type="number" min="1" max=${brokers} value=${replicas} onInput=${this.set("replicas", Number)} />
+            <input type="number" min="1" max=${brokers} value=${replicas} placeholder="up to 3"
+                   onInput=${this.set("replicas", (text) => Number(text) || "")} />
             <small>With 3 replicas, one broker may fail.</small></label>
         </div>
         <div class="pair">

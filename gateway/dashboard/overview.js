@@ -1,4 +1,5 @@
-// The cluster at a glance: throughput, publish latency, busiest topics and brokers.
+// The cluster at a glance: what needs attention, throughput, publish latency, busiest topics and brokers.
+import { Attention, LaggingGroups } from "./attention.js";
 import { BrokerTable } from "./brokers.js";
 import { Chart } from "./chart.js";
 import { count, millis, rate } from "./format.js";
@@ -13,30 +14,34 @@ const LATENCIES = [
 ];
 
 export function Overview({ pulse }) {
-  const { cluster, topics } = pulse.now;
+  const { caller, cluster, topics } = pulse.now;
   const rates = [
     { name: "published", field: "published", tone: "main" },
-    { name: "delivered", field: "delivered", tone: "second" },
+    ...(cluster ? [{ name: "delivered", field: "delivered", tone: "second" }] : []),
   ];
   const busy = [...topics].sort((a, b) => last(pulse, b) - last(pulse, a) || b.records - a.records);
   return html`
     <h1 class="unseen" tabindex="-1">Overview</h1>
+    <${Attention} cluster=${cluster} topics=${topics} />
     <div class="charts">
-      <${Chart} title="Messages per second" samples=${pulse.samples} lines=${rates}
+      <${Chart} key=${rates.length} title="Messages per second" samples=${pulse.samples} lines=${rates}
                 format=${rate} axis=${count} least=${10} />
-      <${Chart} title="Publish latency" samples=${pulse.samples} lines=${LATENCIES}
-                format=${millis} axis=${axisOf} least=${1} />
+      ${cluster && html`
+        <${Chart} title="Publish latency" samples=${pulse.samples} lines=${LATENCIES}
+                  format=${millis} axis=${axisOf} least=${1} />`}
     </div>
+    ${caller.may_see_groups && html`<${LaggingGroups} pulse=${pulse} />`}
     <section>
       <h2>Topics</h2>
       <${TopicTable} topics=${busy.slice(0, BUSIEST)} pulse=${pulse} />
       ${topics.length > BUSIEST && html`
         <p><a href=${link(["topics"])}>All ${topics.length} topics</a></p>`}
     </section>
-    <section>
-      <h2>Brokers</h2>
-      <${BrokerTable} cluster=${cluster} />
-    </section>`;
+    ${cluster && html`
+      <section>
+        <h2>Brokers</h2>
+        <${BrokerTable} cluster=${cluster} />
+      </section>`}`;
 }
 
 /** Axis labels must fit beside the chart. */

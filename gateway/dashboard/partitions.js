@@ -33,17 +33,18 @@ export class Partitions extends Component {
 }
 
 function Row({ topic, partition, cluster }) {
-  const known = cluster.partition_list.find((one) =>
+  const known = cluster?.partition_list.find((one) =>
     one.topic === topic.name && one.partition === partition.partition);
   const lagging = { ...partition, lags: known?.lags ?? [] };
   const lag = Math.max(0, ...partition.replicas.map((broker) => lagOf(lagging, broker)));
   // Only a replica that is not in sync is marked: under load, the last entries are always in transit.
   const behind = partition.replicas.some((broker) => roleOf(partition, broker) === "behind");
+  const brokers = cluster?.brokers.map(({ id }) => id) ?? partition.replicas;
   const at = (from) => link(["topics", topic.name, "messages"], { partition: partition.partition, from });
   return html`<tr>
     <th scope="row" data-name="Partition">${partition.partition}</th>
     <td data-name="Leader">${partition.leader === null ? html`<span class="state down">none</span>` : nameOf(cluster, partition.leader)}</td>
-    <td data-name="Replicas"><span>${cluster.brokers.map(({ id }) => partition.replicas.includes(id)
+    <td data-name="Replicas"><span>${brokers.map((id) => partition.replicas.includes(id)
       ? html`<${Replica} cluster=${cluster} partition=${lagging} broker=${id} />`
       : html`<i class="replica" />`)}</span></td>
     <td class="number ${behind ? "warn" : ""}" data-name="Lag">${known ? count(lag) : "–"}</td>

@@ -3,7 +3,7 @@ import { html } from "./html.js";
 
 const HELP = {
   401: "Your login has expired. Open a new login link.",
-  403: "Your certificate or token has no permission for this. It needs the role admin.",
+  403: "An administrator can allow it with quorate acl allow.",
   404: "It may have been deleted.",
   413: "Make the message smaller, or raise the topic's record_bytes_max.",
   416: "These messages are no longer stored. Go to the oldest one.",

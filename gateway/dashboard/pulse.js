@@ -1,5 +1,5 @@
 // Polls the cluster's state from `/dashboard/pulse`. Pauses while the page is hidden.
-import { call } from "./api.js";
+import { Problem, call } from "./api.js";
 import { percentile } from "./latency.js";
 
 const INTERVAL_MS = 2_000;
@@ -15,6 +15,8 @@ export class Pulse {
   problem = null;
   /** When the last successful response arrived. */
   updatedAt = null;
+  /** The user has ended the login on this page. */
+  loggedOut = false;
   samples = [];
   #changed;
   #timer;
@@ -34,15 +36,32 @@ export class Pulse {
       this.now = await call("GET", "/dashboard/pulse");
       this.updatedAt = Date.now();
       this.problem = null;
+      this.loggedOut = false;
       this.#addSample();
     } catch (problem) {
       this.problem = problem;
+      if (problem.status === 401) this.#forget();
     }
     this.#requesting = false;
     this.#changed();
     // Without a login, retry less often.
     const wait = this.problem?.status === 401 ? 10 * INTERVAL_MS : INTERVAL_MS;
     if (!document.hidden) this.#timer = setTimeout(() => this.poll(), wait);
+  }
+
+  /** Ends the login at the gateway. Throws a `Problem`. */
+  async logOut() {
+    await call("POST", "/logout");
+    this.loggedOut = true;
+    this.problem = new Problem(401);
+    this.#forget();
+    this.#changed();
+  }
+
+  /** The next login may be that of another user. */
+  #forget() {
+    this.now = null;
+    this.samples = [];
   }
 
   #addSample() {

@@ -21,23 +21,24 @@ export class Topics extends Component {
         ${caller.may_create && html`
           <button class="main" onClick=${() => this.setState({ creating: true })}>New topic</button>`}
       </div>
-      ${topics.length === 0 ? html`<${NoTopics} />` : html`<${TopicTable} topics=${found.slice(0, SHOWN)} pulse=${pulse} />`}
+      ${topics.length === 0 ? html`<${NoTopics} caller=${caller} />` : html`<${TopicTable} topics=${found.slice(0, SHOWN)} pulse=${pulse} />`}
       ${topics.length > 0 && found.length === 0 && html`<p class="empty">No topic name contains “${wanted}”.</p>`}
       ${found.length > SHOWN && html`
         <p class="quiet">${plural(found.length - SHOWN, "more topic")}: enter a part of the name above.</p>`}
       ${creating && html`
-        <${NewTopic} brokers=${cluster.brokers.length} close=${() => this.setState({ creating: false })} />`}`;
+        <${NewTopic} brokers=${cluster?.brokers.length} close=${() => this.setState({ creating: false })} />`}`;
   }
 }
 
-const NoTopics = () => html`
+const NoTopics = ({ caller }) => !caller.may_create ? html`
+  <p class="empty">There is no topic that ${caller.name} may see.</p>` : html`
   <div class="empty">
     <p>There are no topics yet. Create one here, or in a terminal:</p>
     <pre>quorate topic create orders${"\n"}quorate pub orders hello</pre>
   </div>`;
 
 export function TopicTable({ topics, pulse }) {
-  if (topics.length === 0 && pulse.now.topics.length === 0) return html`<${NoTopics} />`;
+  if (topics.length === 0 && pulse.now.topics.length === 0) return html`<${NoTopics} caller=${pulse.now.caller} />`;
   return html`
     <div class="scroll"><table class="topics">
       <thead><tr>
@@ -69,6 +70,7 @@ function Row({ topic, pulse }) {
 
 /** The number of replicas, and whether all of them are in sync. */
 function Replicas({ topic, cluster }) {
+  if (!cluster) return topic.replicas;
   const own = cluster.partition_list.filter((partition) => partition.topic === topic.name);
   const short = own.filter((partition) => partition.in_sync.length < partition.replicas.length);
   const dead = own.filter((partition) => partition.leader === null);

@@ -102,6 +102,16 @@ impl Browser {
         self.post(&path, &json!({ "text": text }));
     }
 
+    /// The status and the body that the page gets for a path, with a space between them.
+    pub(crate) fn fetch(&self, path: &str) -> String {
+        let script =
+            "return fetch(arguments[0]).then(async (got) => `${got.status} ${await got.text()}`);";
+        self.run(script, &json!([path]))
+            .as_str()
+            .unwrap()
+            .to_owned()
+    }
+
     /// Errors and warnings in the browser's console since the last call. Violations of the content security policy are
     /// included.
     pub(crate) fn console_errors(&self) -> Vec<String> {

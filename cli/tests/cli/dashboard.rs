@@ -154,3 +154,120 @@ fn dashboard_without_login_explains_the_login_link() {
     browser.open(&format!("https://{address}/"));
     browser.see("h1", "This page needs a login link");
 }
+
+/// A closed cluster of three brokers. Each of the teams `a` and `b` has a topic with one replica, and a group that lags.
+fn two_teams(home: &Home) -> JsonProcess {
+    let mut dev = cluster(home, "3");
+    dev.event("ready");
+    for team in ["a", "b"] {
+        let (topic, group) = (format!("{team}.orders"), format!("{team}.billing"));
+        home.json(&["topic", "create", &topic, "--replicas", "1"]);
+        assert_eq!(home.run(&["pub", &topic, "order", "--count", "5"]).code, 0);
+        assert_eq!(
+            home.run(&["sub", &topic, "--group", &group, "--count", "3"])
+                .code,
+            0
+        );
+    }
+    home.json(&[
+        "acl",
+        "allow",
+        "client/a",
+        "publish,consume,create",
+        "a.*",
+        "--group",
+        "a.*",
+    ]);
+    home.json(&["acl", "remove", "1"]);
+    dev
+}
+
+fn log_in(browser: &Browser, home: &Home, principal: &str) {
+    browser.open(
+        home.json(&["gateway", "login", principal])["url"]
+            .as_str()
+            .unwrap(),
+    );
+    browser.see(".user", principal);
+}
+
+#[test]
+fn dashboard_shows_a_team_only_its_own() {
+    let home = Home::new();
+    let Some(browser) = window("dashboard_shows_a_team_only_its_own", &home) else {
+        return;
+    };
+    let _dev = two_teams(&home);
+    log_in(&browser, &home, "client/a");
+    browser.see(".attention", "1 topic has one replica: a.orders");
+    browser.see(".lagging", "a.billing");
+    let page = browser.see("body", "a.orders");
+    for hidden in ["b.orders", "b.billing", "broker-1", "Brokers", "Rules"] {
+        assert!(!page.contains(hidden), "{page}");
+    }
+    let pulse = browser.fetch("/dashboard/pulse");
+    assert!(
+        pulse.contains(r#""cluster":null"#) && pulse.contains(r#""figures":[]"#),
+        "{pulse}"
+    );
+    browser.click(".lagging a", "a.billing");
+    browser.see(".facts", "2 messages behind");
+    browser.click("main button", "Move positions");
+    browser.see(".plan", "Up to 3 messages will be delivered again");
+    browser.click("dialog button", "Move positions");
+    browser.see(".facts", "5 messages behind");
+    browser.click("nav a", "Topics");
+    browser.click(".topics a", "a.orders");
+    browser.see(".records .line", "order");
+    browser.click(".tabs a", "Partitions");
+    browser.see("td", "broker ");
+    browser.click("nav a", "Topics");
+    browser.click("button", "New topic");
+    browser.write("dialog input", "a.returns");
+    browser.click("dialog button", "Create topic");
+    browser.see(".facts", "3 replicas each");
+    assert_eq!(browser.console_errors(), Vec::<String>::new());
+    for path in [
+        "/dashboard/rules",
+        "/dashboard/quotas",
+        "/dashboard/history",
+    ] {
+        assert!(browser.fetch(path).starts_with("403"), "{path}");
+    }
+    browser.click(".user button", "Log out");
+    browser.see("h1", "You are logged out");
+    assert!(browser.fetch("/dashboard/pulse").starts_with("401"));
+    log_in(&browser, &home, "client/new");
+    browser.see(".empty", "There is no topic that client/new may see");
+}
+
+#[test]
+fn dashboard_shows_an_administrator_everything() {
+    let home = Home::new();
+    let Some(browser) = window("dashboard_shows_an_administrator_everything", &home) else {
+        return;
+    };
+    let _dev = two_teams(&home);
+    home.json(&["topic", "create", "wide", "--partitions", "6"]);
+    for partition in 0..6 {
+        let partition = partition.to_string();
+        home.json(&["cluster", "move", "wide", &partition, "1,2,3"]);
+    }
+    log_in(&browser, &home, "admin/alice");
+    browser.see(".attention", "2 topics have one replica");
+    browser.see(".attention", "Leaders are uneven: broker-1 leads");
+    browser.see(".lagging", "b.billing");
+    browser.click("nav a", "Rules");
+    browser.see(".listing", "groups a.*");
+    home.json(&["acl", "allow", "*", "all", "--trial", "1h"]);
+    browser.see(".notes", "The cluster is open: rule 4");
+    browser.see(".notes", "on trial until");
+    browser.click("nav a", "Quotas");
+    browser.see(".empty", "There are no quotas");
+    home.json(&["quota", "set", "client/a", "--publish", "20MiB/s"]);
+    browser.see(".listing", "0 B/s of 20.0 MiB/s");
+    browser.click("nav a", "History");
+    browser.write(".find", "topic.create");
+    browser.see(".listing tbody tr:first-child", "wide");
+    assert_eq!(browser.console_errors(), Vec::<String>::new());
+}

@@ -36,15 +36,16 @@ macro_rules! files {
 }
 
 /// Name and content of each file, sorted by name.
-const FILES: [(&str, &[u8]); 49] = files! {
-    "api.js" "app.js" "brokers.js" "bytes.js" "chart.js" "delete-group.js" "delete-topic.js"
-    "dialog.js" "events.js" "format.js" "group.js" "groups.js" "header.js" "health.js" "html.js"
-    "icon.svg" "json.js" "latency.js" "live.js" "login.js" "messages.js" "new-topic.js"
-    "overview.js" "pages.js" "partitions.js" "polled.js" "problem.js" "publish.js" "pulse.js"
-    "record.js" "redrive-group.js" "replicas.js" "reset-group.js" "route.js" "spark.js" "style.css" "tail.js"
-    "theme-switch.js" "theme.js" "topic.js" "topics.js" "vendor/README.md" "vendor/htm.LICENSE"
-    "vendor/htm.mjs" "vendor/preact.LICENSE" "vendor/preact.mjs" "vendor/uPlot.LICENSE"
-    "vendor/uPlot.iife.min.js" "vendor/uPlot.min.css"
+const FILES: [(&str, &[u8]); 54] = files! {
+    "api.js" "app.js" "attention.js" "brokers.js" "bytes.js" "chart.js" "delete-group.js"
+    "delete-topic.js" "dialog.js" "events.js" "format.js" "group.js" "groups.js" "header.js"
+    "health.js" "history.js" "html.js" "icon.svg" "json.js" "latency.js" "listing.js" "live.js"
+    "login.js" "messages.js" "new-topic.js" "overview.js" "pages.js" "partitions.js" "polled.js"
+    "problem.js" "publish.js" "pulse.js" "quotas.js" "record.js" "redrive-group.js" "replicas.js"
+    "reset-group.js" "route.js" "rules.js" "spark.js" "style.css" "tail.js" "theme-switch.js"
+    "theme.js" "topic.js" "topics.js" "vendor/README.md" "vendor/htm.LICENSE" "vendor/htm.mjs"
+    "vendor/preact.LICENSE" "vendor/preact.mjs" "vendor/uPlot.LICENSE" "vendor/uPlot.iife.min.js"
+    "vendor/uPlot.min.css"
 };
 
 /// The HTML page, with the version filled in.

@@ -1,5 +1,5 @@
-//! `GET /dashboard/groups`: all consumer groups, with more about those that are furthest behind. An open list of
-//! groups requests it every two seconds.
+//! `GET /dashboard/groups`: the consumer groups that the caller may see, with more about those that are furthest behind.
+//! An open overview or list of groups requests it every two seconds.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -8,16 +8,19 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::response::Response;
+use quorate::Admin;
 use quorate::Error;
 use quorate::ErrorCode;
 use quorate::GroupDescription;
 use quorate_json::GroupView;
 use quorate_json::GroupsView;
+use quorate_protocol::Permission;
 use quorate_protocol::rpc;
 use serde::Serialize;
 
 use crate::app::App;
-use crate::dashboard::snapshot::Snapshot;
+use crate::dashboard::snapshot::Snapshots;
+use crate::host::Caller;
 use crate::problem::Problem;
 use crate::routes::Guard;
 use crate::routes::Routes;
@@ -66,22 +69,31 @@ impl GroupLine {
 }
 
 pub(super) fn routes() -> Routes {
-    let last = Arc::<Snapshot<GroupLines>>::default();
-    let groups = async move |State(app): State<App>| groups(&app, &last).await;
+    let last = Arc::<Snapshots<GroupLines>>::default();
+    let groups =
+        async move |State(app): State<App>, caller: Caller| groups(&app, &caller, &last).await;
     Routes::default().get(
         "/dashboard/groups",
-        Guard::request(rpc::CLUSTER_STATUS),
+        Guard::request(rpc::LIST_GROUP_PAGE),
         groups,
     )
 }
 
-async fn groups(app: &App, last: &Snapshot<GroupLines>) -> Result<Response, Problem> {
-    let groups = last.get(app.clock(), query(app)).await?;
+async fn groups(
+    app: &App,
+    caller: &Caller,
+    last: &Snapshots<GroupLines>,
+) -> Result<Response, Problem> {
+    // All callers with `monitor` see the same. For the others, the brokers leave out what they may not see.
+    let (viewer, admin) = match app.host().check(caller, Permission::DescribeCluster, None) {
+        Ok(()) => ("", app.unrestricted_client().admin()),
+        Err(_) => (caller.principal(), app.admin_for(caller)),
+    };
+    let groups = last.of(viewer).get(app.clock(), query(admin)).await?;
     Ok(Json(&*groups).into_response())
 }
 
-async fn query(app: &App) -> Result<GroupLines, Error> {
-    let admin = app.unrestricted_client().admin();
+async fn query(admin: Admin) -> Result<GroupLines, Error> {
     let GroupsView {
         groups,
         mut incomplete,

@@ -1,8 +1,9 @@
-//! The web dashboard for operators, compiled into the program.
+//! The web dashboard for operators and teams, compiled into the program.
 //!
-//! Its files contain nothing about the cluster and need no login; the data from `/dashboard/pulse`
-//! and `/dashboard/groups` does. Data is queried only while a page is open.
+//! Its files contain nothing about the cluster and need no login; its data does, and is limited to
+//! what the caller may see. Data is queried only while a page is open.
 
+mod administration;
 mod files;
 mod groups;
 mod pulse;
@@ -14,5 +15,6 @@ use crate::routes::Routes;
 pub(crate) fn routes() -> Routes {
     files::routes()
         .merge(groups::routes())
+        .merge(administration::routes())
         .merge(pulse::routes())
 }

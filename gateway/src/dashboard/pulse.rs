@@ -1,6 +1,7 @@
-//! `GET /dashboard/pulse`: the cluster's current state in one response. An open page requests it
-//! every two seconds.
+//! `GET /dashboard/pulse`: the cluster's current state in one response, as far as the caller may see it. An open page
+//! requests it every two seconds.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
@@ -11,7 +12,6 @@ use quorate::Error;
 use quorate_json::ClusterView;
 use quorate_json::TopicView;
 use quorate_protocol::Permission;
-use quorate_protocol::rpc;
 use serde::Serialize;
 
 use crate::app::App;
@@ -26,76 +26,95 @@ use crate::routes::Routes;
 /// 64 partitions.
 const LISTED_MAX: u32 = 512;
 
-/// The response: what this caller may see of a snapshot that all callers share, and its permissions.
+/// The response: what this caller may see of snapshots that all callers share, and its permissions.
 #[derive(Serialize)]
 struct PulseResponse<'a> {
     caller: CallerPermissions<'a>,
-    cluster: &'a ClusterView,
+    /// `None` without the right `monitor`.
+    cluster: Option<&'a ClusterView>,
     topics: Vec<&'a TopicView>,
+    /// Empty without the right `monitor`.
     figures: &'a [BrokerCounters],
 }
 
+/// What the page offers. A permission on topics is one on at least one of them.
 #[derive(Serialize)]
 struct CallerPermissions<'a> {
     name: &'a str,
-    may_create: bool,
-    may_delete: bool,
-    may_publish: bool,
+    /// It has a login that it can end, and not a token or certificate.
+    has_login: bool,
+    #[serde(flatten)]
+    may: BTreeMap<&'static str, bool>,
 }
+
+const OFFERED: [(&str, Permission); 7] = [
+    ("may_administer", Permission::ManageCluster),
+    ("may_change_groups", Permission::ManageGroup),
+    ("may_create", Permission::Create),
+    ("may_delete", Permission::Delete),
+    ("may_monitor", Permission::DescribeCluster),
+    ("may_publish", Permission::Publish),
+    ("may_see_groups", Permission::DescribeGroup),
+];
 
 #[derive(Debug)]
 struct ClusterSnapshot {
     cluster: ClusterView,
-    topics: Vec<TopicView>,
     figures: Vec<BrokerCounters>,
 }
 
-pub(super) fn routes() -> Routes {
-    let last = Arc::<Snapshot<ClusterSnapshot>>::default();
-    let pulse =
-        async move |State(app): State<App>, caller: Caller| pulse(&app, &caller, &last).await;
-    Routes::default().get(
-        "/dashboard/pulse",
-        Guard::request(rpc::CLUSTER_STATUS),
-        pulse,
-    )
+#[derive(Debug, Default)]
+struct PulseSnapshots {
+    cluster: Snapshot<ClusterSnapshot>,
+    topics: Snapshot<Vec<TopicView>>,
 }
 
-async fn pulse(
-    app: &App,
-    caller: &Caller,
-    last: &Snapshot<ClusterSnapshot>,
-) -> Result<Response, Problem> {
-    let may = |operation| app.host().check(caller, operation, None).is_ok();
-    let snapshot = last.get(app.clock(), query(app)).await?;
-    let topics = snapshot.topics.iter();
+pub(super) fn routes() -> Routes {
+    let last = Arc::<PulseSnapshots>::default();
+    let pulse =
+        async move |State(app): State<App>, caller: Caller| pulse(&app, &caller, &last).await;
+    Routes::default().get("/dashboard/pulse", Guard::Authenticated, pulse)
+}
+
+async fn pulse(app: &App, caller: &Caller, last: &PulseSnapshots) -> Result<Response, Problem> {
+    let may = |permission| app.host().check(caller, permission, None).is_ok();
+    let cluster = match may(Permission::DescribeCluster) {
+        true => Some(last.cluster.get(app.clock(), query_cluster(app)).await?),
+        false => None,
+    };
+    let topics = last.topics.get(app.clock(), query_topics(app)).await?;
     let pulse = PulseResponse {
         caller: CallerPermissions {
             name: caller.principal(),
-            may_create: may(Permission::Create),
-            may_delete: may(Permission::Delete),
-            may_publish: may(Permission::Publish),
+            has_login: caller.login().is_some(),
+            may: OFFERED
+                .map(|(name, permission)| (name, may(permission)))
+                .into(),
         },
-        cluster: &snapshot.cluster,
+        cluster: cluster.as_ref().map(|snapshot| &snapshot.cluster),
         topics: topics
+            .iter()
             .filter(|topic| app.may_see(caller, &topic.name))
             .collect(),
-        figures: &snapshot.figures,
+        figures: cluster.as_ref().map_or(&[], |snapshot| &snapshot.figures),
     };
     Ok(Json(pulse).into_response())
 }
 
-async fn query(app: &App) -> Result<ClusterSnapshot, Error> {
+async fn query_cluster(app: &App) -> Result<ClusterSnapshot, Error> {
     let admin = app.unrestricted_client().admin();
     let status = admin.cluster_status().await?;
     let partitions = match status.partitions.total {
         0..=LISTED_MAX => admin.cluster_partitions().await?,
         _ => Vec::new(),
     };
-    let topics = admin.topics().await?;
     Ok(ClusterSnapshot {
         cluster: ClusterView::new(&status, &partitions),
-        topics: topics.iter().map(TopicView::from).collect(),
         figures: app.host().counters().await,
     })
+}
+
+async fn query_topics(app: &App) -> Result<Vec<TopicView>, Error> {
+    let topics = app.unrestricted_client().admin().topics().await?;
+    Ok(topics.iter().map(TopicView::from).collect())
 }

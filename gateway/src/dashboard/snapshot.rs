@@ -1,5 +1,6 @@
 //! Keeps the last answer of the cluster, so that many open pages load it no more than one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,9 @@ use crate::clock::GatewayClock;
 
 /// How old a cached answer may be.
 const AGE_MAX: Duration = Duration::from_secs(1);
+
+/// Viewers whose snapshots are kept. Beyond that, all are queried anew.
+const VIEWERS_MAX: usize = 64;
 
 /// The answer to a query, which all callers share.
 type SharedResult<T> = Result<Arc<T>, Error>;
@@ -40,5 +44,42 @@ impl<T> Snapshot<T> {
         let result = query.await.map(Arc::new);
         *last = Some((clock.monotonic(), result.clone()));
         result
+    }
+}
+
+/// One snapshot for each viewer, of a query whose answer depends on the viewer's rights.
+#[derive(Debug)]
+pub(super) struct Snapshots<T>(parking_lot::Mutex<BTreeMap<String, Arc<Snapshot<T>>>>);
+
+impl<T> Default for Snapshots<T> {
+    fn default() -> Self {
+        Self(parking_lot::Mutex::default())
+    }
+}
+
+impl<T> Snapshots<T> {
+    pub(super) fn of(&self, viewer: &str) -> Arc<Snapshot<T>> {
+        let mut kept = self.0.lock();
+        if kept.len() >= VIEWERS_MAX && !kept.contains_key(viewer) {
+            kept.clear();
+        }
+        Arc::clone(kept.entry(viewer.to_owned()).or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn viewers_have_their_own_snapshots_up_to_a_limit() {
+        let snapshots = Snapshots::<()>::default();
+        let first = snapshots.of("0");
+        for viewer in 1..VIEWERS_MAX {
+            assert!(!Arc::ptr_eq(&first, &snapshots.of(&viewer.to_string())));
+        }
+        assert!(Arc::ptr_eq(&first, &snapshots.of("0")));
+        snapshots.of("one more");
+        assert_eq!(snapshots.0.lock().len(), 1);
     }
 }

@@ -1,0 +1,39 @@
+// A page with one table that a search field filters.
+import { plural } from "./format.js";
+import { html } from "./html.js";
+import { PolledView } from "./polled.js";
+import { ProblemNote } from "./problem.js";
+
+const SHOWN = 200;
+
+/**
+ * Subclasses define `path`, `title`, `noun`, `head`, the text `empty`, and the methods `items(found)`, `words(item)` for the search,
+ * `row(item)` and `notes(found)`.
+ */
+export class Listing extends PolledView {
+  state = { found: null, problem: null, wanted: "" };
+
+  render(_, { found, problem, wanted }) {
+    const items = found ? this.items(found) : [];
+    const matching = items.filter((item) => this.words(item).join(" ").toLowerCase().includes(wanted.toLowerCase()));
+    const find = `Find a ${this.noun}`;
+    return html`
+      <div class="head">
+        <h1 tabindex="-1">${this.title}</h1>
+        <input type="search" class="find" placeholder=${find} aria-label=${find}
+               value=${wanted} onInput=${(event) => this.setState({ wanted: event.target.value })} />
+      </div>
+      ${problem && problem.status !== 0 && html`<${ProblemNote} problem=${problem} again=${() => this.load()} />`}
+      ${found && html`<div class="notes">${this.notes(found)}</div>`}
+      ${found && matching.length === 0 && html`
+        <p class="empty">${items.length === 0 ? this.empty : `No ${this.noun} contains “${wanted}”.`}</p>`}
+      ${matching.length > 0 && html`
+        <div class="scroll"><table class="cards listing">
+          <thead><tr>${this.head.map((name) => html`<th>${name}</th>`)}</tr></thead>
+          <tbody>${matching.slice(0, SHOWN).map((item) => html`<tr>${this.row(item).map((cell, at) => html`
+            <td class="names" data-name=${this.head[at]}><span>${cell}</span></td>`)}</tr>`)}</tbody>
+        </table></div>`}
+      ${matching.length > SHOWN && html`
+        <p class="quiet">${plural(matching.length - SHOWN, `more ${this.noun}`)}: search for them above.</p>`}`;
+  }
+}
