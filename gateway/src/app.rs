@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate::Admin;
 use quorate::Client;
+use quorate::ErrorCode;
 use quorate::TopicSummary;
 use quorate_protocol::Access;
 use quorate_protocol::Permission;
@@ -202,7 +203,7 @@ impl App {
     /// Refuses a caller whose credentials were revoked, or that has logged out.
     pub(crate) fn check_credentials(&self, caller: &Caller) -> Result<(), Problem> {
         let checked = self.host().check_revocation(caller);
-        checked.map_err(Problem::unauthorized)?;
+        checked.map_err(|revoked| Problem::of(ErrorCode::REVOKED, revoked))?;
         match caller.login().map(|login| self.logouts().contains(login)) {
             None | Some(Ok(false)) => Ok(()),
             Some(Ok(true)) => Err(Problem::unauthorized(
@@ -226,16 +227,17 @@ impl App {
     }
 
     /// Waits until this caller's credentials are refused, or it may not subscribe to one of these topics any more.
-    pub(crate) async fn access_withdrawn(&self, caller: &Caller, topics: &[String]) {
+    pub(crate) async fn access_withdrawn(&self, caller: &Caller, topics: &[String]) -> Problem {
         loop {
             // Created before the check, so that no change is missed.
             let changed = self.access_changed();
-            if self.check_credentials(caller).is_err()
-                || topics
+            let following = |()| {
+                topics
                     .iter()
-                    .any(|topic| self.check_following(caller, topic).is_err())
-            {
-                return;
+                    .try_for_each(|topic| self.check_following(caller, topic))
+            };
+            if let Err(problem) = self.check_credentials(caller).and_then(following) {
+                return problem;
             }
             changed.await;
         }

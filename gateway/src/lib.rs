@@ -28,6 +28,7 @@ mod router;
 mod routes;
 mod settlement;
 mod totals_cache;
+mod unread_body;
 
 use std::convert::Infallible;
 use std::io;

@@ -20,10 +20,10 @@ use tokio::time::Sleep;
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::host::OverQuota;
 use crate::host::QuotaConnection;
 use crate::host::QuotaTurns;
 use crate::problem::Problem;
+use crate::unread_body::discard_body;
 
 /// Runs a request that publishes records, or gets some in one response.
 pub(crate) async fn run_counted(
@@ -33,13 +33,10 @@ pub(crate) async fn run_counted(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let checked = app.host().check_quota(&caller, limit);
-    checked.map_err(
-        |OverQuota {
-             detail,
-             retry_after,
-         }| Problem::throttled(detail, retry_after),
-    )?;
+    if let Err(over) = app.host().check_quota(&caller, limit) {
+        discard_body(request.into_body()).await;
+        return Err(Problem::throttled(over.detail, over.retry_after));
+    }
     if limit == QuotaLimit::Publish {
         // The path has the topic, and the key of a request that deletes one.
         app.host()

@@ -24,6 +24,7 @@ use crate::host::Caller;
 use crate::live;
 use crate::problem::Problem;
 use crate::quota;
+use crate::unread_body::discard_body;
 
 /// The callers that may use a route.
 #[derive(Clone, Copy, Debug)]
@@ -195,8 +196,11 @@ async fn enforce(
     }
     let (mut parts, body) = request.into_parts();
     let caller = authenticate(&parts, &app)?;
-    if let Guard::Needs(need) = guard {
-        authorize(&app, &caller, (need, named), &mut parts).await?;
+    if let Guard::Needs(need) = guard
+        && let Err(refusal) = authorize(&app, &caller, (need, named), &mut parts).await
+    {
+        discard_body(body).await;
+        return Err(refusal);
     }
     parts.extensions.insert(caller.clone());
     let follows = sends_events && live::wants_events(&parts.headers);

@@ -197,12 +197,6 @@ impl GroupSettings {
         Ok(())
     }
 
-    /// Whether one of these is a setting with which a group deletes records or publishes them.
-    pub fn affect_topics(settings: &[GroupSetting]) -> bool {
-        let mut names = settings.iter().map(|setting| setting.name.as_str());
-        names.any(|name| matches!(name, "release" | "dead_letter"))
-    }
-
     /// Whether `quorate group set` can change the setting of this name.
     pub fn can_change(name: &str) -> bool {
         !FIXED.contains(&name)

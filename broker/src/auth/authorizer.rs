@@ -53,7 +53,7 @@ pub struct Requester<'a> {
     pub from: Option<SocketAddr>,
     /// The name of its program.
     pub via: &'a str,
-    /// The connection that the request came on; `None`: HTTP.
+    /// The session that the request came in, if there is one.
     pub session: Option<SessionId>,
 }
 
@@ -120,6 +120,23 @@ impl Authorizer {
     /// They were, with the reason.
     pub fn check_revocation(&self, credential: Credential<'_>) -> Result<(), Revoked> {
         self.policy.revocations().check(credential)
+    }
+
+    /// The same for a new connection or HTTP request, whose refusal is counted and audited.
+    ///
+    /// # Errors
+    /// The credentials were revoked, with the reason.
+    pub fn admit(&self, who: Requester<'_>, credential: Credential<'_>) -> Result<(), Revoked> {
+        self.check_revocation(credential).inspect_err(|revoked| {
+            let connect = Permission::Connect;
+            self.count_refusal(connect);
+            let action = AuditedAction::new(connect.name(), Access::to(connect));
+            self.record(
+                who,
+                action,
+                Some((ErrorCode::REVOKED, &revoked.to_string())),
+            );
+        })
     }
 
     /// Whether all brokers of the cluster authorize what a gateway does for a caller. Those of version 0.2 rely on the gateway.
@@ -192,16 +209,7 @@ impl Authorizer {
     ) -> Result<(), AccessDenied> {
         self.decide(principal, access)
             .inspect_err(|_| self.count_refusal(access.permission))?;
-        let permission = match access.permission {
-            Permission::DescribeGroup if self.rules().monitors(principal) => {
-                Permission::DescribeCluster
-            }
-            permission => permission,
-        };
-        let topic = access
-            .topic
-            .filter(|_| permission != Permission::DescribeCluster);
-        self.used.note(principal, permission, topic);
+        self.used.note(principal, access.permission, access.topic);
         Ok(())
     }
 
@@ -231,7 +239,7 @@ impl Authorizer {
         let principal = who.principal.short_name();
         let (code, reason) = failure.unwrap_or((ErrorCode::OK, ""));
         let suppressed = match code {
-            ErrorCode::AUTHORIZATION_FAILED => {
+            ErrorCode::AUTHORIZATION_FAILED | ErrorCode::REVOKED => {
                 self.refusals
                     .lock()
                     .sample(self.clock.monotonic(), &principal, &action)

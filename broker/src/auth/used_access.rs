@@ -1,6 +1,7 @@
 //! Remembers what clients have done with topics, so that an administrator can write rules that allow it.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
@@ -28,7 +29,15 @@ pub struct Use {
 
 /// What clients of this broker have done since its start.
 #[derive(Debug, Default)]
-pub struct AccessRecorder(Mutex<BTreeSet<Use>>);
+pub struct AccessRecorder(Mutex<RecordedUses>);
+
+#[derive(Debug, Default)]
+struct RecordedUses {
+    all: BTreeSet<Use>,
+    /// For principals that have consumed or have seen consumer groups: whether they have consumed. One that has sees its groups
+    /// without `monitor`.
+    consumes: BTreeMap<String, bool>,
+}
 
 impl AccessRecorder {
     /// Remembers the use of a permission. Administrators need no rules.
@@ -37,6 +46,13 @@ impl AccessRecorder {
         else {
             return;
         };
+        if permission == Permission::DescribeGroup {
+            let consumes = &mut self.0.lock().consumes;
+            if consumes.len() < ENTRIES_MAX {
+                consumes.entry(principal.short_name()).or_insert(false);
+            }
+            return;
+        }
         let on = match topic {
             // Rules have `*` at the end of a name only.
             Some(topic) => match topic.split_once(ANY) {
@@ -48,9 +64,12 @@ impl AccessRecorder {
         };
         let principal = principal.short_name();
         let mut used = self.0.lock();
-        if used.len() < ENTRIES_MAX {
+        if used.all.len() < ENTRIES_MAX {
+            if action_of(Permission::Subscribe) == Some(action) {
+                used.consumes.insert(principal.clone(), true);
+            }
             let action = Cow::Borrowed(action);
-            used.insert(Use {
+            used.all.insert(Use {
                 principal,
                 on,
                 action,
@@ -61,10 +80,21 @@ impl AccessRecorder {
     /// The uses behind `after`, at most `most` of them, in their order.
     pub fn behind(&self, after: Option<&Use>, most: usize) -> Vec<Use> {
         let used = self.0.lock();
-        let behind = used
+        let is_behind = |one: &Use| after.is_none_or(|after| one > after);
+        let observers = used.consumes.iter().filter(|(_, consumes)| !**consumes);
+        let monitoring = observers.map(|(principal, _)| Use {
+            principal: principal.clone(),
+            on: ANY.to_string(),
+            action: Cow::Borrowed("monitor"),
+        });
+        let recorded = used
+            .all
             .iter()
-            .filter(|one| after.is_none_or(|after| *one > after));
-        behind.take(most).cloned().collect()
+            .filter(|one| is_behind(one))
+            .take(most)
+            .cloned();
+        let behind: BTreeSet<_> = recorded.chain(monitoring.filter(is_behind)).collect();
+        behind.into_iter().take(most).collect()
     }
 }
 
@@ -100,5 +130,22 @@ mod tests {
         ];
         assert_eq!(seen, expected);
         assert_eq!(used.behind(all.get(1), 1), all[2..3]);
+    }
+
+    #[test]
+    fn seeing_groups_needs_monitor_only_without_consume() {
+        let domain = TrustDomain::parse("prod").unwrap();
+        let [member, observer] =
+            ["client/a", "client/b"].map(|name| Principal::named(name, &domain).unwrap());
+        let used = AccessRecorder::default();
+        used.note(&member, Permission::DescribeGroup, None);
+        used.note(&observer, Permission::DescribeGroup, None);
+        used.note(&member, Permission::Subscribe, Some("orders"));
+        let all = used.behind(None, 10);
+        let seen: Vec<_> = all
+            .iter()
+            .map(|one| (&*one.principal, &*one.action))
+            .collect();
+        assert_eq!(seen, [("client/a", "consume"), ("client/b", "monitor")]);
     }
 }

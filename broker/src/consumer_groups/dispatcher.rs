@@ -249,7 +249,7 @@ impl Dispatcher {
         let current = topology.consumer_group(&self.group.name);
         let is_changed = |group: &&Arc<ConsumerGroup>| {
             group.id == self.group.id
-                && (&group.settings, &group.author) != (&self.group.settings, &self.group.author)
+                && (&group.settings, &group.authors) != (&self.group.settings, &self.group.authors)
         };
         let Some(group) = current.filter(is_changed) else {
             return;

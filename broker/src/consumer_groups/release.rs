@@ -50,7 +50,7 @@ pub(super) async fn run(
         let topology = metadata.topology();
         participants
             .lock()
-            .prune(|group| topology.has_consumer_group(group));
+            .refresh(|group| topology.has_consumer_group(group));
         let groups = topology.consumer_groups();
         let mut round = ReleaseRound {
             metadata,
@@ -84,15 +84,13 @@ impl ReleaseRound<'_> {
     async fn release(&mut self, partition: &Partition) -> Option<Blockage> {
         let status = partition.describe();
         let (_, need) = self.first_need(partition, &status)?;
-        if let Err(forbidden) = self.check_rights(partition) {
+        if let Err((group, why_not)) = self.check_rights(partition) {
+            let (cause, reason) = match why_not {
+                NoRelease::NoMember => (BlockageCause::NoMember, String::new()),
+                NoRelease::Forbidden(reason) => (BlockageCause::Forbidden, reason),
+            };
             let finished = need.offset.distance_from(status.log_start);
-            let (group, reason) = forbidden?;
-            let blockage = Blockage::of(
-                partition,
-                group,
-                (status.log_start, BlockageCause::Forbidden),
-                finished,
-            );
+            let blockage = Blockage::of(partition, group, (status.log_start, cause), finished);
             return blockage.map(|blockage| blockage.because(reason));
         }
         if need.offset > status.log_start
@@ -125,21 +123,19 @@ impl ReleaseRound<'_> {
         Some(blockage)
     }
 
-    /// Checks that one of the groups with `release` may delete records of the partition. The error has a group that is forbidden to,
-    /// and the reason.
-    fn check_rights(&self, partition: &Partition) -> Result<(), Option<(String, String)>> {
+    /// Checks that one of the groups with `release` may delete records of the partition. The error names one that may not.
+    fn check_rights(&self, partition: &Partition) -> Result<(), (String, NoRelease)> {
         let (rules, topic) = (self.metadata.access_rules(), partition.spec().name.as_str());
         let ids: Vec<_> = partition.cursors().read().groups().collect();
         let groups = ids.iter().filter_map(|id| self.groups.get(id));
-        let mut forbidden = None;
+        let mut refusal = (String::new(), NoRelease::NoMember);
         for group in groups.filter(|group| group.settings.release) {
             match self.participants.lock().check_release(&rules, group, topic) {
                 Ok(()) => return Ok(()),
-                Err(NoRelease::NoMember) => {}
-                Err(NoRelease::Forbidden(reason)) => forbidden = Some((group.name.clone(), reason)),
+                Err(why_not) => refusal = (group.name.clone(), why_not),
             }
         }
-        Err(forbidden)
+        Err(refusal)
     }
 
     /// The group that needs the oldest record; `None` unless one of the partition's groups releases records.

@@ -17,6 +17,7 @@ use quorate_protocol::GroupId;
 use quorate_protocol::GroupJoin;
 use quorate_protocol::GroupOrder;
 use quorate_protocol::GroupParams;
+use quorate_protocol::Permission;
 use quorate_protocol::Settle;
 use quorate_protocol::TopicPatterns;
 use quorate_protocol::offset_ranges;
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::auth::Principal;
+use crate::auth::TrustDomain;
 use crate::clock::Clock;
 use crate::consumer_groups::dispatcher::Dispatcher;
 use crate::consumer_groups::dispatcher::Input;
@@ -255,16 +257,32 @@ impl ConsumerGroups {
         })
     }
 
-    /// Whether a group deletes the records of a topic that it is done with.
-    pub(crate) fn releases(&self, group: &ConsumerGroup, topic: &str) -> bool {
+    /// Whether a group deletes the records of a topic that it is done with, now or as soon as a member with the right joins.
+    pub(crate) fn releases(
+        &self,
+        group: &ConsumerGroup,
+        topic: &str,
+        domain: &TrustDomain,
+    ) -> bool {
         let rules = self.shared.parts.metadata.access_rules();
-        group.settings.release
-            && self
-                .shared
+        let author = group
+            .authors
+            .release
+            .as_deref()
+            .and_then(|name| Principal::named(name, domain).ok());
+        let may_delete = |author: Principal| {
+            rules
+                .check(&author, Permission::Delete, Some(topic))
+                .is_ok()
+        };
+        let does_now = || {
+            self.shared
                 .participants
                 .lock()
                 .check_release(&rules, group, topic)
                 .is_ok()
+        };
+        group.settings.release && (author.is_none_or(may_delete) || does_now())
     }
 
     /// A group would get no records of a partition that has the positions of too many others.

@@ -1,8 +1,9 @@
 //! Decides for which members a group deletes records (`release`) and copies them to another topic (`dead_letter`).
 //!
 //! Names of groups are shared, so a member may get settings that another principal chose. Such a setting takes effect only where both
-//! may cause it: the member, and the group's author. No I/O.
+//! may cause it: the member, and the author of the setting. No I/O.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -46,8 +47,11 @@ impl Participant {
         setting: &str,
         (permission, topic): (Permission, &str),
     ) -> Result<(), String> {
-        let Some(author) = group
-            .author
+        let author = match setting {
+            "release" => &group.authors.release,
+            _ => &group.authors.dead_letter,
+        };
+        let Some(author) = author
             .as_deref()
             .filter(|_| !self.has_named(group, setting))
         else {
@@ -114,32 +118,69 @@ pub(super) enum NoRelease {
     Forbidden(String),
 }
 
-/// For each group, those that are members now, or else those that were the last ones. A member holds a clone of its entry.
-#[derive(Debug, Default)]
-pub(super) struct Participants(BTreeMap<ConsumerGroupId, Vec<Arc<Participant>>>);
+/// Former members that are remembered for each group.
+const FORMER_MAX: usize = 64;
 
-fn is_present(participant: &Arc<Participant>) -> bool {
-    Arc::strong_count(participant) > 1
+/// The present and former members of each group. Of those that consume a topic, the ones that were seen last decide on its release.
+#[derive(Debug, Default)]
+pub(super) struct Participants {
+    groups: BTreeMap<ConsumerGroupId, Vec<SeenParticipant>>,
+    /// Counts the times that members were looked for.
+    looks: u64,
+}
+
+#[derive(Debug)]
+struct SeenParticipant {
+    /// A present member holds a clone.
+    participant: Arc<Participant>,
+    /// The last look that found it.
+    look: u64,
+}
+
+/// Notes which members are present, and forgets the oldest former ones.
+fn look_for_members(known: &mut Vec<SeenParticipant>, look: u64) {
+    for seen in known
+        .iter_mut()
+        .filter(|seen| Arc::strong_count(&seen.participant) > 1)
+    {
+        seen.look = look;
+    }
+    let mut former: Vec<_> = known
+        .iter()
+        .map(|seen| seen.look)
+        .filter(|seen| *seen < look)
+        .collect();
+    former.sort_unstable_by_key(|seen| Reverse(*seen));
+    // Those that were seen together go together, or the others would decide without them.
+    if let Some(too_old) = former.get(FORMER_MAX) {
+        known.retain(|seen| seen.look > *too_old);
+    }
 }
 
 impl Participants {
     pub(super) fn add(&mut self, group: ConsumerGroupId, new: Participant) -> Arc<Participant> {
-        let known = self.0.entry(group).or_default();
-        known.retain(is_present);
-        if let Some(equal) = known.iter().find(|known| ***known == new) {
-            return Arc::clone(equal);
-        }
-        let new = Arc::new(new);
-        known.push(Arc::clone(&new));
-        new
+        self.looks += 1;
+        let known = self.groups.entry(group).or_default();
+        let equal = known.iter().find(|seen| *seen.participant == new);
+        let participant = equal
+            .map(|seen| Arc::clone(&seen.participant))
+            .unwrap_or_else(|| {
+                let participant = Arc::new(new);
+                known.push(SeenParticipant {
+                    participant: Arc::clone(&participant),
+                    look: 0,
+                });
+                participant
+            });
+        look_for_members(known, self.looks);
+        participant
     }
 
-    /// Forgets deleted groups, and former members of groups that have others.
-    pub(super) fn prune(&mut self, exists: impl Fn(ConsumerGroupId) -> bool) {
-        self.0.retain(|group, known| {
-            if known.iter().any(is_present) {
-                known.retain(is_present);
-            }
+    /// Notes which members are present, and forgets deleted groups.
+    pub(super) fn refresh(&mut self, exists: impl Fn(ConsumerGroupId) -> bool) {
+        self.looks += 1;
+        self.groups.retain(|group, known| {
+            look_for_members(known, self.looks);
             exists(*group)
         });
     }
@@ -151,14 +192,15 @@ impl Participants {
         group: &ConsumerGroup,
         topic: &str,
     ) -> Result<(), NoRelease> {
-        let known = self.0.get(&group.id).into_iter().flatten();
-        let mut members = known
-            .filter(|member| member.topics.match_topic(topic))
-            .peekable();
-        if members.peek().is_none() && !rules.allow_everyone(Permission::Delete, topic) {
+        let known = self.groups.get(&group.id).into_iter().flatten();
+        let of_topic = known.filter(|seen| seen.participant.topics.match_topic(topic));
+        let last = of_topic.clone().map(|seen| seen.look).max();
+        if last.is_none() && !rules.allow_everyone(Permission::Delete, topic) {
             return Err(NoRelease::NoMember);
         }
-        let checked = members.try_for_each(|member| member.check_release(rules, group, topic));
+        let mut deciding = of_topic.filter(|seen| Some(seen.look) == last);
+        let checked =
+            deciding.try_for_each(|seen| seen.participant.check_release(rules, group, topic));
         checked.map_err(NoRelease::Forbidden)
     }
 }
@@ -169,6 +211,7 @@ mod tests {
     use crate::auth::AccessRule;
     use crate::auth::Actions;
     use crate::auth::TrustDomain;
+    use crate::metadata::GroupAuthors;
 
     fn rules() -> AccessRules {
         let rules = [
@@ -207,7 +250,7 @@ mod tests {
             created_us: 0,
             settings: GroupSettings::default(),
             later_partitions: None,
-            author: Some("client/a".to_owned()),
+            authors: GroupAuthors::of_new_group(Some("client/a".to_owned())),
         };
         group.settings.apply(&texts(settings)).unwrap();
         group
@@ -244,7 +287,7 @@ mod tests {
         let (rules, group) = (rules(), group_of_a(RELEASE));
         let mut known = Participants::default();
         let releases = |known: &mut Participants| {
-            known.prune(|_| true);
+            known.refresh(|_| true);
             known.check_release(&rules, &group, "a.jobs")
         };
         assert_eq!(releases(&mut known), Err(NoRelease::NoMember));
@@ -259,14 +302,33 @@ mod tests {
         assert!(matches!(releases(&mut known), Err(NoRelease::Forbidden(_))));
         drop(known.add(group.id, member("client/a", "a.jobs", &[])));
         assert_eq!(releases(&mut known), Ok(()));
-        known.prune(|_| false);
-        assert!(known.0.is_empty());
+        known.refresh(|_| false);
+        assert!(known.groups.is_empty());
+    }
+
+    #[test]
+    fn members_of_other_topics_change_nothing_up_to_a_limit() {
+        let (rules, group) = (rules(), group_of_a(RELEASE));
+        let mut known = Participants::default();
+        drop(known.add(group.id, member("client/a", "a.jobs", &[])));
+        for visit in 0..=FORMER_MAX {
+            assert_eq!(known.check_release(&rules, &group, "a.jobs"), Ok(()));
+            drop(known.add(group.id, member("client/b", &format!("b.{visit}"), &[])));
+        }
+        assert_eq!(
+            known.check_release(&rules, &group, "a.jobs"),
+            Err(NoRelease::NoMember)
+        );
     }
 
     #[test]
     fn dead_letters_do_not_reach_an_author_that_may_not_read() {
         let letters = &[("dead_letter", "a.inbox")];
-        let (rules, group) = (rules(), group_of_a(letters));
+        let (rules, mut group) = (rules(), group_of_a(letters));
+        // An administrator that changes the other setting does not answer for this one.
+        group.authors = group
+            .authors
+            .changed(&texts(RELEASE), Some(&"admin/root".to_owned()));
         let withholds = |name, topic, named| {
             member(name, topic, named)
                 .inherited(&rules, &group)

@@ -47,10 +47,11 @@ impl<'a> Viewer<'a> {
                 .is_ok()
     }
 
-    /// Whether the group is its own also without a position in its topics: it may consume whatever the group's author may.
+    /// Whether the group is its own also without a position in its topics: it may consume whatever the group's creator may.
     pub(crate) fn shares_author(&self, group: &ConsumerGroup) -> bool {
         let author = group
-            .author
+            .authors
+            .group
             .as_deref()
             .map(|name| Principal::named(name, self.principal.trust_domain()));
         match author {

@@ -100,9 +100,7 @@ impl Metadata {
         let command = Command::Group(GroupCommand::Alter {
             name: name.to_owned(),
             changes: changes.to_vec(),
-            author: self
-                .author(by)
-                .filter(|_| GroupSettings::affect_topics(changes)),
+            author: self.author(by),
         });
         if let Effect::Applied { epoch } = self.propose(command).await? {
             let mut topology = self.watch();

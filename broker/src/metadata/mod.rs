@@ -45,6 +45,7 @@ pub use settings::Environment;
 pub use settings::LocalStatus;
 pub use settings::MetadataStartError;
 pub use state::consumer_groups::ConsumerGroup;
+pub use state::consumer_groups::GroupAuthors;
 pub use state::history::HistoryEntry;
 pub(crate) use state::join_tokens::JoinToken;
 pub(crate) use state::join_tokens::USES_MAX as JOIN_TOKEN_USES_MAX;

@@ -9,8 +9,8 @@ use quorate_protocol::Throttled;
 use crate::auth::Principal;
 use crate::quotas::pacer::QueueNumber;
 use crate::quotas::table::Direction;
-use crate::quotas::usage::Quotas;
 use crate::quotas::usage::QuotaTraffic;
+use crate::quotas::usage::Quotas;
 use crate::quotas::usage::limited_name;
 
 /// A stream that waits asks again after this time at the latest, and so follows a change of the quotas.

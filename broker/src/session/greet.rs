@@ -18,6 +18,7 @@ use quorate_protocol::Limits;
 use quorate_protocol::Message;
 use quorate_protocol::Text;
 
+use crate::auth::Requester;
 use crate::auth::Role;
 use crate::metadata;
 use crate::quotas::CountedConnection;
@@ -127,7 +128,13 @@ fn negotiate(
         let refusal = Service::cut_off_refusal();
         return Err(hello::reject(refusal.code, &refusal.detail));
     }
-    if let Err(revoked) = service.check_revocation(connection) {
+    let who = Requester {
+        principal: connection.principal(),
+        from: Some(connection.remote()),
+        via: &printable(hello.client_name.as_str()),
+        session: None,
+    };
+    if let Err(revoked) = service.authorizer().admit(who, connection.credential()) {
         return Err(hello::reject(ErrorCode::REVOKED, &revoked.to_string()));
     }
     let batch_bytes_max = service.batch_bytes_max();

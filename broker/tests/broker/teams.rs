@@ -125,6 +125,11 @@ async fn release_deletes_only_for_identities_that_may_delete() {
     );
     let refused = within(report.admin().create_group("report").set("release", "true")).await;
     assert_denied(&refused.unwrap_err(), "group.release needs");
+    within(a.admin().create_group("workers").set("release", "true"))
+        .await
+        .unwrap();
+    let skip = report.admin().reset_group("workers", Start::Latest);
+    assert_denied(&within(skip.topic("a.jobs")).await.unwrap_err(), "may not");
     let own = teams.work(&a, ("workers", "a.jobs"), RELEASE).await;
     assert_eq!(told(&own), "");
     let mut events = b.events();
@@ -149,6 +154,14 @@ async fn release_deletes_only_for_identities_that_may_delete() {
         .reset_group("workers", Start::Latest)
         .topic("a.jobs");
     assert_denied(&within(skip).await.unwrap_err(), "may not delete a.jobs");
+    within(
+        report
+            .admin()
+            .reset_group("workers", Start::Earliest)
+            .topic("a.dlq"),
+    )
+    .await
+    .unwrap();
     teams.release_round().await;
     let mut stored = Vec::new();
     for topic in ["a.jobs", "b.orders", "a.ledger"] {
@@ -321,6 +334,12 @@ async fn team_sees_and_changes_only_its_own_groups() {
             &within(b.admin().delete_group(group)).await.unwrap_err(),
             "may not change the consumer group",
         );
+        let reset = b
+            .admin()
+            .reset_group(group, Start::Earliest)
+            .topic("b.orders");
+        // Any team may begin a group that an administrator has made.
+        assert_eq!(within(reset.dry_run()).await.is_ok(), group == "billing");
         let change =
             |admin: &quorate::Admin| admin.alter_group(group).set("retry_attempts_max", "3");
         assert_denied(

@@ -67,13 +67,8 @@ impl BrokerHost {
             self.monitor.authorizer(),
             &principal(&self.cluster, caller.principal())?,
         );
-        let credential = Credential {
-            principal,
-            issued: caller.issued(),
-            serial: caller.serial().unwrap_or_default(),
-        };
         authorizer
-            .check_revocation(credential)
+            .check_revocation(credential(caller, principal))
             .map_err(|revoked| revoked.to_string())?;
         question(authorizer, Requester::over_http(principal)).map_err(|denied| denied.to_string())
     }
@@ -99,6 +94,14 @@ fn over_quota(refusal: QuotaRefusal) -> OverQuota {
     OverQuota {
         detail: refusal.detail,
         retry_after: refusal.retry_after,
+    }
+}
+
+fn credential<'a>(caller: &'a Caller, principal: &'a Principal) -> Credential<'a> {
+    Credential {
+        principal,
+        issued: caller.issued(),
+        serial: caller.serial().unwrap_or_default(),
     }
 }
 
@@ -166,7 +169,13 @@ impl Host for BrokerHost {
     }
 
     fn check_revocation(&self, caller: &Caller) -> Result<(), String> {
-        self.ask(caller, |_, _| Ok(()))
+        let principal = principal(&self.cluster, caller.principal())?;
+        let who = Requester::over_http(&principal);
+        let admitted = self
+            .monitor
+            .authorizer()
+            .admit(who, credential(caller, &principal));
+        admitted.map_err(|revoked| revoked.to_string())
     }
 
     fn check_quota(&self, caller: &Caller, limit: QuotaLimit) -> Result<(), OverQuota> {

@@ -572,3 +572,51 @@ async fn callers_of_the_shared_producer_are_audited_too() {
         assert!(trace.audit.contains(&line), "{principal}");
     }
 }
+
+#[tokio::test]
+async fn revoked_caller_learns_why_and_is_audited() {
+    let (mut walk, mut broker) = start().await;
+    walk.prepare().await;
+    let (principal, admin) = ("client/all/stolen", walk.admin.admin());
+    let identity = walk.issue(principal);
+    let caller = HttpsCaller::new(walk.gateway, &identity);
+    let feed = caller.follow("GET /v1/topics/walk/records").await;
+    let jobs = caller.follow("GET /v1/groups/crew/take?topics=walk").await;
+    let taking = caller.request(
+        "POST /v1/groups/crew/take",
+        r#"{"topics":["walk"],"wait_ms":60000}"#,
+    );
+    let revoking = async {
+        while admin.group("crew").await.unwrap().members.len() < 2 {}
+        admin.revoke(principal).await.unwrap();
+    };
+    let ((status, problem), ()) = tokio::join!(taking, revoking);
+    assert!(status == 401 && problem.contains("QRT-0504"), "{problem}");
+    for events in [feed.await, jobs.await] {
+        assert!(
+            events.contains("event: failed") && events.contains("QRT-0504"),
+            "{events}"
+        );
+    }
+    let other = "client/all/native";
+    let identity = walk.issue(other);
+    admin.revoke(other).ban().await.unwrap();
+    let builder = Client::builder()
+        .servers(&walk.servers)
+        .ca_file(identity.join("ca.pem"));
+    let connecting = builder
+        .cert_file(identity.join("cert.pem"))
+        .key_file(identity.join("key.pem"));
+    assert_eq!(connecting.await.unwrap_err().code(), ErrorCode::REVOKED);
+    walk.traces = [principal, other]
+        .map(|name| (name.to_owned(), Trace::default()))
+        .into();
+    assert_eq!(broker.end(Signal::TERM), Some(0));
+    walk.read_audit_log();
+    for trace in walk.traces.values() {
+        assert!(
+            trace.audit.iter().any(|[action, ..]| action == "connect"),
+            "{trace:?}"
+        );
+    }
+}

@@ -96,6 +96,18 @@ impl HttpsCaller {
         (status, body)
     }
 
+    /// Opens a stream of server-sent events. The returned future has all of it, once it has ended.
+    pub(crate) async fn follow(&self, request: &str) -> impl Future<Output = String> + use<> {
+        let headers = "Accept: text/event-stream\r\nConnection: close\r\n";
+        let (status, mut stream) = self.send(request, headers, "").await;
+        assert_eq!(status, 200);
+        async move {
+            let mut events = String::new();
+            stream.read_to_string(&mut events).await.unwrap();
+            events
+        }
+    }
+
     /// Sends one request on a new WebSocket, and returns its reply.
     pub(crate) async fn socket(&self, request: &str) -> Value {
         let headers = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\

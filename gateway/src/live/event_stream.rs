@@ -133,6 +133,7 @@ pub(crate) async fn events(
         let first = format!("id: {}\n\n", writer.id(follower.next()));
         let _sent = sender.try_send(Bytes::from(first)).is_ok();
     }
+    let last = sender.clone();
     let task = EventStreamTask {
         writer,
         follower,
@@ -142,12 +143,12 @@ pub(crate) async fn events(
     let stop = app.stop().clone();
     let (watching, caller, topics) = (app.clone(), caller.clone(), [topic.to_owned()]);
     app.tracker().spawn(async move {
-        tokio::select! {
-            () = task.run() => {}
-            () = stop.cancelled() => {}
-            // The reader connects again and is refused.
-            () = watching.access_withdrawn(&caller, &topics) => {}
-        }
+        let withdrawn = tokio::select! {
+            () = task.run() => return,
+            () = stop.cancelled() => return,
+            withdrawn = watching.access_withdrawn(&caller, &topics) => withdrawn,
+        };
+        send_failure(&last, &withdrawn).await;
     });
     Ok(event_stream(SseChunks(receiver)))
 }
@@ -287,6 +288,17 @@ impl EventWriter for SseWriter {
             &CaughtUpEvent { topic: &self.topic },
         );
     }
+}
+
+/// Ends a stream with a problem, unless its reader takes nothing.
+pub(crate) async fn send_failure(sender: &mpsc::Sender<Bytes>, problem: &Problem) {
+    let mut out = Vec::new();
+    write_failure(&mut out, problem);
+    // A reader that misses it connects again, and is refused.
+    let _missed = sender
+        .send_timeout(Bytes::from(out), STALL_TIMEOUT)
+        .await
+        .is_err();
 }
 
 /// Writes the last events of a stream that failed: one in two names. Version 0.1.0 knew `error` only,

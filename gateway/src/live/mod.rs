@@ -35,6 +35,7 @@ pub(crate) use crate::live::event_stream::SseChunks;
 pub(crate) use crate::live::event_stream::event_stream;
 pub(crate) use crate::live::event_stream::events;
 pub(crate) use crate::live::event_stream::report_failure;
+pub(crate) use crate::live::event_stream::send_failure;
 pub(crate) use crate::live::event_stream::wants_events;
 pub(crate) use crate::live::event_stream::write_failure;
 pub(crate) use crate::live::event_stream::write_sse_event;

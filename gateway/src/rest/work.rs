@@ -174,7 +174,11 @@ async fn take(
     let wait = between("wait_ms", wanted.wait_ms, 10_000, (0, WAIT_MAX_MS))?;
     let (member, max) = wanted.check(&app, &caller, group)?;
     let wait = Duration::from_millis(wait);
-    let (taken, inherited) = app.queue_members().take(&member, max, wait).await?;
+    let (taken, inherited) = tokio::select! {
+        biased;
+        withdrawn = app.access_withdrawn(&caller, &member.topics) => return Err(withdrawn),
+        taken = app.queue_members().take(&member, max, wait) => taken?,
+    };
     let records = taken.iter().map(TakenView::from).collect();
     let warnings = match taken.is_empty() {
         true => app.queue_members().warnings(&member).await,

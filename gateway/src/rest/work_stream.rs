@@ -74,13 +74,13 @@ pub(super) async fn stream(
     let (watching, stop) = (app.clone(), app.stop().clone());
     app.tracker().spawn(async move {
         let _counted = counted;
-        tokio::select! {
+        let withdrawn = tokio::select! {
             // A caller that has crashed looks like one that has left.
-            () = send_all(&mut joined, max, sender) => joined.abort(),
-            () = stop.cancelled() => {}
-            // The caller connects again and is refused.
-            () = watching.access_withdrawn(&caller, &member.topics) => {}
-        }
+            () = send_all(&mut joined, max, sender.clone()) => return joined.abort(),
+            () = stop.cancelled() => return,
+            withdrawn = watching.access_withdrawn(&caller, &member.topics) => withdrawn,
+        };
+        live::send_failure(&sender, &withdrawn).await;
     });
     Ok(live::event_stream(SseChunks(receiver)))
 }

@@ -320,7 +320,11 @@ impl ChangeAccess {
     }
 
     async fn change(self) -> Result<Vec<AccessRule>> {
-        let too_many = |_| Error::invalid("a change has at most 1000 access rules");
+        let too_many = |_| {
+            Error::invalid(
+                "a change has at most 1000 access rules; each topic and each group in a file of rules counts as one",
+            )
+        };
         let added = self.add.iter().map(encode).collect::<Result<Vec<_>>>()?;
         let question = ChangeAccessRules {
             version: self.version,

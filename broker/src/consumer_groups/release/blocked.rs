@@ -30,8 +30,10 @@ pub(super) enum BlockageCause {
     NotBegun,
     /// The groups of an older partition are not known.
     UnknownGroups,
-    /// A member of the group, or its author, may not delete records of the topic.
+    /// A member of the group, or the author of `release`, may not delete records of the topic.
     Forbidden,
+    /// This broker has seen no member of the group whose rights it could check.
+    NoMember,
 }
 
 impl BlockageCause {
@@ -40,7 +42,9 @@ impl BlockageCause {
         match self {
             Self::Parked | Self::Delayed | Self::Forbidden => Duration::ZERO,
             Self::NotBegun => BEGIN_TIME_MAX,
-            Self::Unfinished | Self::UnknownGroups => Duration::from_micros(PROMISED_MICROS),
+            Self::Unfinished | Self::UnknownGroups | Self::NoMember => {
+                Duration::from_micros(PROMISED_MICROS)
+            }
         }
     }
 }
@@ -111,6 +115,9 @@ impl Blockage {
             BlockageCause::Forbidden => format!(
                 "group {group} has no right to in {partition}: {reason}; allow `delete` with `quorate acl allow`, or run \
                  `quorate group set {group} release=false`"
+            ),
+            BlockageCause::NoMember => format!(
+                "group {group} has had no member for {partition} since its leader started: start one that may `delete` the topic"
             ),
             BlockageCause::UnknownGroups => format!(
                 "the groups that consume the partitions before {partition} are not known: these partitions need a leader, and an \

@@ -10,6 +10,7 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::consumer_groups::CONSUMER_GROUPS_MAX;
 use crate::metadata::state::consumer_groups::ConsumerGroup;
+use crate::metadata::state::consumer_groups::GroupAuthors;
 use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::consumer_groups::unknown_group;
 use crate::metadata::state::effect::Effect;
@@ -60,7 +61,7 @@ impl State {
                     created_us,
                     settings,
                     later_partitions: self.later_partitions(),
-                    author,
+                    authors: GroupAuthors::of_new_group(author),
                 });
                 let epoch = self.update_topology(|topology| {
                     topology.consumer_groups.insert(name, group);
@@ -78,7 +79,7 @@ impl State {
                 let group = Arc::new(ConsumerGroup {
                     settings: settings
                         .map_err(|error| MetadataError::invalid(error.to_string()))?,
-                    author: author.or_else(|| known.author.clone()),
+                    authors: known.authors.changed(&changes, author.as_ref()),
                     ..ConsumerGroup::clone(known)
                 });
                 if group == *known {

@@ -44,8 +44,42 @@ pub struct ConsumerGroup {
     /// Partitions whose Raft group has this number or a higher one were created after the consumer group. None below feature
     /// level 3; a group from before that level counts as created when it was reached.
     pub later_partitions: Option<GroupId>,
-    /// The principal that created the group, or that last set `release` or `dead_letter`. None if that was below feature level 3.
-    pub author: Option<String>,
+    /// The principals that have chosen its settings.
+    pub authors: GroupAuthors,
+}
+
+/// The principals that have chosen the settings of a consumer group. None of them is known for what happened below feature level 3.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct GroupAuthors {
+    /// Has created the group.
+    pub group: Option<String>,
+    /// Has last set `release`.
+    pub release: Option<String>,
+    /// Has last set `dead_letter`.
+    pub dead_letter: Option<String>,
+}
+
+impl GroupAuthors {
+    pub(crate) fn of_new_group(author: Option<String>) -> Self {
+        Self {
+            release: author.clone(),
+            dead_letter: author.clone(),
+            group: author,
+        }
+    }
+
+    /// The authors after a principal has made these changes.
+    pub(crate) fn changed(&self, changes: &[GroupSetting], author: Option<&String>) -> Self {
+        let mut authors = self.clone();
+        for change in changes.iter().filter(|_| author.is_some()) {
+            match change.name.as_str() {
+                "release" => authors.release = author.cloned(),
+                "dead_letter" => authors.dead_letter = author.cloned(),
+                _ => {}
+            }
+        }
+        authors
+    }
 }
 
 /// A change of the consumer groups.
@@ -64,7 +98,6 @@ pub(crate) enum GroupCommand {
     Alter {
         name: String,
         changes: Vec<GroupSetting>,
-        /// None: the group keeps its author.
         author: Option<String>,
     },
 }
@@ -158,7 +191,7 @@ pub(crate) fn decode_groups(reader: &mut Reader<'_>) -> Result<(u32, ConsumerGro
             created_us: reader.u64()?,
             settings: decode_settings(reader)?,
             later_partitions: None,
-            author: None,
+            authors: GroupAuthors::default(),
         };
         let before = groups.last_key_value();
         if before.is_some_and(|(before, _)| *before >= group.name) {
@@ -173,7 +206,10 @@ pub(crate) fn decode_groups(reader: &mut Reader<'_>) -> Result<(u32, ConsumerGro
 pub(crate) fn encode_later_fields(writer: &mut Writer, groups: &ConsumerGroups) {
     for group in groups.values() {
         writer.u32(group.later_partitions.unwrap_or_default().get());
-        writer.text(group.author.as_deref().unwrap_or_default());
+        let authors = &group.authors;
+        for author in [&authors.group, &authors.release, &authors.dead_letter] {
+            writer.text(author.as_deref().unwrap_or_default());
+        }
     }
 }
 
@@ -184,7 +220,11 @@ pub(crate) fn decode_later_fields(
     for group in groups.values_mut() {
         let group = Arc::make_mut(group);
         group.later_partitions = Some(GroupId::new(reader.u32()?));
-        group.author = decode_author(reader)?;
+        group.authors = GroupAuthors {
+            group: decode_author(reader)?,
+            release: decode_author(reader)?,
+            dead_letter: decode_author(reader)?,
+        };
     }
     Ok(())
 }

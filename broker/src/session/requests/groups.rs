@@ -31,6 +31,7 @@ use quorate_protocol::ParkedList;
 use quorate_protocol::Permission;
 use quorate_protocol::SetGroup;
 use quorate_protocol::SettleLoans;
+use quorate_protocol::Start;
 use quorate_protocol::SurveyGroup;
 use quorate_protocol::Text;
 
@@ -83,7 +84,7 @@ async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Ref
         .consumes_any(group, |topic| !is_own(topic))
         .await?
     {
-        "it consumes a topic that this client may not consume"
+        "it consumes a topic that this client may not consume; name one topic to reset or redrive it, or use another group"
     } else if viewer(session).shares_author(group)
         || groups(session).consumes_any(group, is_own).await?
     {
@@ -95,12 +96,32 @@ async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Ref
     Err(refuse(session, manage, &what))
 }
 
-/// Moving a position of a group with `release` deletes records.
+/// A reset gives a group positions in a topic. In the group of another team, those would keep that team from changing it.
+async fn check_new_position(session: &Session, group: &ConsumerGroup) -> Result<(), Refusal> {
+    let (viewer, creator) = (viewer(session), group.authors.group.as_deref());
+    let is_of_a_team = creator.is_some_and(|name| name.starts_with("client/"));
+    if !is_of_a_team
+        || viewer.shares_author(group)
+        || groups(session)
+            .consumes_any(group, |topic| viewer.sees_topic(topic))
+            .await?
+    {
+        return Ok(());
+    }
+    let what = format!(
+        "change the consumer group {}: it was made for other topics",
+        group.name
+    );
+    Err(refuse(session, Permission::ManageGroup, &what))
+}
+
+/// Skipping records in a group with `release` deletes them.
 fn check_skipping(session: &Session, group: &ConsumerGroup, topic: &str) -> Result<(), Refusal> {
     let topology = session.service().topology();
     let names = topology.topics().map(|topic| topic.name.as_str());
     let mut concerned = names.filter(|name| {
-        (topic.is_empty() || *name == topic) && groups(session).releases(group, name)
+        (topic.is_empty() || *name == topic)
+            && groups(session).releases(group, name, session.identity().trust_domain())
     });
     let checked =
         concerned.try_for_each(|name| session.check(Access::to(Permission::Delete).on(name)));
@@ -113,12 +134,7 @@ async fn check_settings(
     group: Option<&Arc<ConsumerGroup>>,
     wanted: &SetGroup,
 ) -> Result<(), Refusal> {
-    if !GroupSettings::affect_topics(&wanted.settings) {
-        return Ok(());
-    }
-    let mut settings = group
-        .map(|group| group.settings.clone())
-        .unwrap_or_default();
+    let mut settings = GroupSettings::default();
     settings.apply(&wanted.settings).map_err(invalid)?;
     if !settings.dead_letter.is_empty() {
         let publish = Access::to(Permission::Publish).on(settings.dead_letter.as_str());
@@ -244,7 +260,10 @@ pub(super) async fn change(
         check_owner(session, &group).await?;
     }
     if wanted.kind == GroupChangeKind::RESET {
-        check_skipping(session, &group, wanted.topic.as_str())?;
+        check_new_position(session, &group).await?;
+        if !matches!(Start::try_from(wanted.start), Ok(Start::Earliest)) {
+            check_skipping(session, &group, wanted.topic.as_str())?;
+        }
     }
     let changed = groups(session).change(wanted, &running.metadata).await?;
     if !wanted.dry_run {

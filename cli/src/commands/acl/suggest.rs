@@ -8,6 +8,7 @@ use quorate::UsedAccess;
 use crate::commands::acl::rule::FileRule;
 use crate::commands::acl::rule::RulesFile;
 use crate::commands::acl::rule::topics_and_groups;
+use crate::commands::acl::scope::group_in;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -29,7 +30,13 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let report = client.admin().used_access().await?;
-        let rule = rules(&report.used);
+        let mut rule = rules(&report.used);
+        // Use says nothing about these, and `acl apply` would remove them.
+        let present = client.admin().access_rules().await?.rules;
+        let restrictions = present
+            .iter()
+            .filter(|rule| rule.denies || group_in(&rule.on).is_some());
+        rule.extend(restrictions.map(FileRule::from));
         let text = toml::to_string(&RulesFile { rule })
             .map_err(|error| Failure::local(error.to_string()))?;
         output.line(text.trim_end())?;
