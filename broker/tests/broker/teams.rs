@@ -276,6 +276,32 @@ async fn author_outlasts_a_restart_and_gets_no_foreign_letter() {
     assert_eq!(within(admin.read("a.dlq")).await.unwrap().records.len(), 0);
 }
 
+async fn assert_sees_team_a_only(ops: &quorate::Admin) {
+    let listed = within(ops.groups()).await.unwrap();
+    let listed: Vec<_> = listed
+        .iter()
+        .map(|group| {
+            (
+                &*group.name,
+                group.topics.join(","),
+                group.lag,
+                group.members,
+            )
+        })
+        .collect();
+    let expected = [
+        ("billing", "a.jobs", 1),
+        ("shared", "a.ledger", 0),
+        ("unused", "", 0),
+    ];
+    assert_eq!(
+        listed,
+        expected.map(|(name, topics, lag)| (name, topics.to_owned(), lag, 0))
+    );
+    let shared = within(ops.group("shared")).await.unwrap();
+    assert!(shared.members.is_empty() && shared.partitions.iter().all(|at| at.topic == "a.ledger"));
+}
+
 #[tokio::test]
 async fn team_sees_and_changes_only_its_own_groups() {
     let teams = Teams::start(Brokers::new(3), 3).await;
@@ -302,29 +328,7 @@ async fn team_sees_and_changes_only_its_own_groups() {
     within(teams.admin.publish("a.jobs", "waiting"))
         .await
         .unwrap();
-    let listed = within(ops.groups()).await.unwrap();
-    let listed: Vec<_> = listed
-        .iter()
-        .map(|group| {
-            (
-                &*group.name,
-                group.topics.join(","),
-                group.lag,
-                group.members,
-            )
-        })
-        .collect();
-    let expected = [
-        ("billing", "a.jobs", 1),
-        ("shared", "a.ledger", 0),
-        ("unused", "", 0),
-    ];
-    assert_eq!(
-        listed,
-        expected.map(|(name, topics, lag)| (name, topics.to_owned(), lag, 0))
-    );
-    let shared = within(ops.group("shared")).await.unwrap();
-    assert!(shared.members.is_empty() && shared.partitions.iter().all(|at| at.topic == "a.ledger"));
+    assert_sees_team_a_only(&ops).await;
     for group in ["billing", "unused"] {
         assert_denied(
             &within(b.admin().group(group)).await.unwrap_err(),

@@ -119,16 +119,7 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
     let mut decoded =
         zeros.filter_map(|zeros| Some((ClientRequest::decode(op, &zeros).ok()??, zeros)));
     let (request, zeros) = decoded.next().unwrap();
-    let (topic, name) = (Text::clipped("walk"), Text::clipped("crew"));
-    let answers = |empty| SettleLoans {
-        group: name.clone(),
-        topic: walk,
-        ..empty
-    };
-    let setting = |name, value| GroupSetting {
-        name: Text::clipped(name),
-        value: Text::clipped(value),
-    };
+    let topic = Text::clipped("walk");
     let body = match request {
         ClientRequest::Metadata(r, _) => MetadataRequest {
             topics: Bounded::clipped([topic]),
@@ -166,6 +157,23 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
         .to_bytes(),
         ClientRequest::DescribeTopic(..) => DescribeTopic { name: topic }.to_bytes(),
         ClientRequest::FindNewest(r, _) => FindNewest { topic: keys, ..r }.to_bytes(),
+        request => group_body(way, request, walk).unwrap_or(zeros),
+    };
+    (op, body)
+}
+
+fn group_body(way: Way, request: ClientRequest, walk: TopicId) -> Option<Bytes> {
+    let (topic, name) = (Text::clipped("walk"), Text::clipped("crew"));
+    let answers = |empty| SettleLoans {
+        group: name.clone(),
+        topic: walk,
+        ..empty
+    };
+    let setting = |name, value| GroupSetting {
+        name: Text::clipped(name),
+        value: Text::clipped(value),
+    };
+    Some(match request {
         ClientRequest::DescribeGroup(r, _) | ClientRequest::DescribeGroupWork(r, _) => {
             DescribeGroup { name, ..r }.to_bytes()
         }
@@ -211,9 +219,8 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
             ..r
         }
         .to_bytes(),
-        _ => zeros,
-    };
-    (op, body)
+        _ => return None,
+    })
 }
 
 fn spec(op: Op) -> OpSpec {
