@@ -244,6 +244,7 @@ impl Startup {
         let folder = data.root().to_owned();
         self.spawn_until_stopped(Arc::clone(&service).watch_contact());
         self.spawn_until_stopped(Arc::clone(&service).follow_quotas());
+        self.spawn_until_stopped(Arc::clone(&service).follow_delays());
         if let Some(log) = self.environment.audit.clone() {
             let (status, stop) = (Arc::clone(&self.local_status), stop.clone());
             self.tracker.spawn(watch_audit_log(log, status, stop));

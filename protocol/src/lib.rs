@@ -287,6 +287,7 @@ pub use peer::PeerClock;
 pub use peer::PeerClockReply;
 pub use peer::PeerConsumers;
 pub use peer::PeerConsumersReply;
+pub use peer::PeerDelayed;
 pub use peer::PeerEntry;
 pub use peer::PeerExpired;
 pub use peer::PeerExpiredReply;

@@ -103,6 +103,7 @@ impl Metadata {
             local_status: local_status.clone(),
             removed: Arc::default(),
             restart: Arc::clone(&handler.restart),
+            delayed: Arc::clone(&handler.delayed),
             reload: handler.reload.clone(),
             current,
             preferred_leader: config.preferred_leader,
@@ -250,6 +251,7 @@ fn handle_peer_requests(
         metrics: Arc::clone(&environment.metrics),
         clock: Arc::clone(&environment.clock),
         restart: Arc::default(),
+        delayed: Arc::default(),
         reload: ReloadSlot::default(),
     });
     if let Some(peers) = &proposer.directory().peers {

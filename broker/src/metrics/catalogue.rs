@@ -129,6 +129,8 @@ catalogue! {
     quota_bytes: Labelled<Counter> = Labelled::default(),
     /// Batches and pages that waited for a quota, and HTTP requests and connections that it refused, by `quota` and `limit`: publish, deliver, connections.
     quota_throttled: Labelled<Counter> = Labelled::default(),
+    /// Batches of heavy identities that waited, because the acks of an identity with little traffic were slow.
+    fairness_paced: Counter = Counter::default(),
     /// Memory in use or reserved, by `pool`: producers, memory_topics.
     memory_bytes: Labelled<Gauge> = Labelled::default(),
 

@@ -1,14 +1,19 @@
 //! Quotas: how many bytes per second and how many connections the principals of a pattern get on this broker.
 //!
 //! `table` is what the metadata stores, `usage` what this broker counts against it. `pacer` decides when bytes may pass, and a
-//! `throttle` asks it for one stream. This module does not know what the bytes are.
+//! `throttle` asks it for one stream. `fairness` paces heavy identities in the same way, at the rates that `contention`
+//! chooses. This module does not know what the bytes are.
 
+mod base_latency;
+mod contention;
+mod fairness;
 mod pacer;
 mod rate_meter;
 mod table;
 mod throttle;
 mod usage;
 
+pub(crate) use crate::quotas::fairness::Fairness;
 pub use crate::quotas::table::Direction;
 pub use crate::quotas::table::Quota;
 pub use crate::quotas::table::QuotaTable;

@@ -6,6 +6,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::metrics::Counter;
+
 /// Amounts are in billionths of a byte, which is what a rate of 1 byte per second pays in a nanosecond.
 const UNITS_PER_BYTE: u128 = 1_000_000_000;
 
@@ -68,8 +70,26 @@ impl Pacer {
         };
     }
 
+    /// How long the bytes of a stream still wait; `None`: they may pass. The first call puts them into the queue and counts
+    /// that, and `queued` keeps their place for the next one.
+    pub(super) fn take_turn(
+        &mut self,
+        now: Duration,
+        bytes: u64,
+        queued: &mut Option<QueueNumber>,
+        waits: &Counter,
+    ) -> Option<Duration> {
+        if queued.is_none() {
+            *queued = self.ask(now, bytes);
+            waits.add(u64::from(queued.is_some()));
+        }
+        let wait = self.wait(now, (*queued)?);
+        *queued = queued.filter(|_| wait.is_some());
+        wait
+    }
+
     /// Asks for bytes. `None`: they may pass now. Otherwise they wait in the queue.
-    pub(super) fn ask(&mut self, now: Duration, bytes: u64) -> Option<QueueNumber> {
+    fn ask(&mut self, now: Duration, bytes: u64) -> Option<QueueNumber> {
         let amount = self.charge(now, bytes);
         if self.rate == 0 || self.asked <= self.paid {
             return None;
@@ -93,7 +113,7 @@ impl Pacer {
     }
 
     /// How long bytes in the queue still wait at the present rate; `None`: they may pass.
-    pub(super) fn wait(&mut self, now: Duration, number: QueueNumber) -> Option<Duration> {
+    fn wait(&mut self, now: Duration, number: QueueNumber) -> Option<Duration> {
         self.advance(now);
         let queued = self.queue.get(self.index(number)?)?;
         Some(self.time_to_pay(queued.due))

@@ -7,6 +7,7 @@ use quorate_protocol::Text;
 use quorate_protocol::Throttled;
 
 use crate::auth::Principal;
+use crate::quotas::fairness::StreamShare;
 use crate::quotas::pacer::QueueNumber;
 use crate::quotas::table::Direction;
 use crate::quotas::usage::QuotaTraffic;
@@ -42,6 +43,7 @@ pub struct Throttle {
     version: u64,
     traffic: Option<Arc<QuotaTraffic>>,
     queued: Option<QueueNumber>,
+    share: Option<Box<StreamShare>>,
     /// The end of the delay that the client was told.
     noticed_until: Duration,
 }
@@ -63,6 +65,7 @@ impl Throttle {
             version: 0,
             traffic: None,
             queued: None,
+            share: None,
             noticed_until: Duration::ZERO,
         }
     }
@@ -75,6 +78,7 @@ impl Throttle {
             quotas: Arc::clone(&self.quotas),
             principal: self.principal.clone(),
             queued: None,
+            share: None,
             ..*self
         })
     }
@@ -84,36 +88,58 @@ impl Throttle {
     #[inline]
     pub fn poll(&mut self, bytes: u64) -> Option<Delay> {
         self.follow_table();
-        self.traffic.as_ref()?;
-        self.poll_pacer(bytes)
+        let is_paced = self.share.as_ref().is_some_and(|share| share.is_paced());
+        if bytes == 0 || (self.traffic.is_none() && !is_paced) {
+            return None;
+        }
+        self.poll_pacers(bytes)
     }
 
-    fn poll_pacer(&mut self, bytes: u64) -> Option<Delay> {
-        let traffic = self.traffic.as_ref().filter(|_| bytes > 0)?;
+    /// The bytes wait for the quota first, and then for the share of their identity.
+    fn poll_pacers(&mut self, bytes: u64) -> Option<Delay> {
         let now = self.quotas.clock.monotonic();
-        let mut pacer = traffic.pacer.lock();
-        if self.queued.is_none() {
-            self.queued = pacer.ask(now, bytes);
-            traffic.throttled.add(u64::from(self.queued.is_some()));
-        }
-        let wait = self.queued.and_then(|number| pacer.wait(now, number));
-        let rate = pacer.rate();
-        drop(pacer);
-        let Some(time) = wait.map(|wait| wait.min(DELAY_MAX)) else {
-            self.queued = None;
+        let is_past_quota = self.share.as_ref().is_some_and(|share| share.is_queued());
+        if let Some(traffic) = self.traffic.as_ref().filter(|_| !is_past_quota) {
+            let mut pacer = traffic.pacer.lock();
+            let wait = pacer.take_turn(now, bytes, &mut self.queued, &traffic.throttled);
+            let rate = pacer.rate();
+            drop(pacer);
+            if let Some(wait) = wait {
+                let quota = Arc::clone(&traffic.quota);
+                return Some(self.delay(now, wait, &quota, rate));
+            }
             traffic.count(now, bytes);
-            return None;
-        };
+        }
+        let share = self.share.as_mut().filter(|share| share.is_paced())?;
+        let (wait, rate) = share.wait(now, bytes)?;
+        Some(self.delay(now, wait, "", rate))
+    }
+
+    fn delay(&mut self, now: Duration, wait: Duration, quota: &str, rate: u64) -> Delay {
+        let time = wait.min(DELAY_MAX);
         let is_due = self.notifies && now + time + NOTICE_MARGIN / 2 > self.noticed_until;
         let notice = is_due.then(|| {
             self.noticed_until = now + time + NOTICE_MARGIN;
             Throttled {
-                quota: Text::clipped(&traffic.quota),
+                quota: Text::clipped(quota),
                 rate,
                 wait_ms: u32::try_from((time + NOTICE_MARGIN).as_millis()).unwrap_or(u32::MAX),
             }
         });
-        Some(Delay { time, notice })
+        Delay { time, notice }
+    }
+
+    /// Makes the batches of a producer stream also wait for the share of their identity.
+    pub(crate) fn with_share(mut self, share: StreamShare) -> Self {
+        self.share = Some(Box::new(share));
+        self
+    }
+
+    /// Notes a batch that was acknowledged `took` after its turn.
+    pub(crate) fn note_ack(&mut self, now: Duration, bytes: u64, took: Duration) {
+        if let Some(share) = &mut self.share {
+            share.note_ack(now, bytes, took);
+        }
     }
 
     /// The most bytes to read for one turn.
@@ -129,6 +155,9 @@ impl Throttle {
 
     /// Gives up the place in the queue: the bytes will not be sent.
     pub(crate) fn cancel(&mut self) {
+        if let Some(share) = &mut self.share {
+            share.cancel();
+        }
         if let Some((number, traffic)) = self.queued.take().zip(self.traffic.as_ref()) {
             traffic.pacer.lock().cancel(number);
         }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use quorate_protocol::Bounded;
@@ -361,9 +362,9 @@ impl Session {
     }
 
     /// Credit for one more producer stream; `None` when the broker has no memory left to promise.
-    pub(super) fn lease(&self) -> Option<CreditLease> {
+    pub(super) fn lease(&self, identity: &Arc<AtomicU64>) -> Option<CreditLease> {
         let window_max = self.service.limits().producer_credit_bytes.get();
-        CreditLease::open(&self.budget, self.service.memory(), window_max)
+        CreditLease::open(&self.budget, self.service.memory(), identity, window_max)
     }
 
     /// How much to read at once for a client with `bytes` of credit: never more than its largest

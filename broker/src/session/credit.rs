@@ -2,7 +2,7 @@
 //!
 //! All counts are totals since the stream was opened and never decrease, so a lost or repeated
 //! grant does no harm. Credit of a producer is a promise of memory, taken from the budgets of its
-//! connection and of the broker.
+//! connection and of the broker. One identity cannot take all of the broker's, however many connections it has.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -12,6 +12,10 @@ use quorate_protocol::Credit;
 
 /// The smallest window of a producer stream.
 const WINDOW_BYTES_MIN: u64 = 64 * 1024;
+/// This part of the broker's budget is kept for identities that hold little.
+const RESERVED_PART: u64 = 8;
+/// An identity holds little while it has at most this part of the broker's budget.
+const SMALL_PART: u64 = 64;
 
 /// A producer began a frame without credit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,6 +135,14 @@ impl CreditBudget {
             .saturating_sub(self.promised.load(Ordering::Relaxed))
     }
 
+    /// What is left for an identity that holds `held` bytes.
+    fn left_for(&self, held: u64) -> u64 {
+        match held <= self.total / SMALL_PART {
+            true => self.left(),
+            false => self.left().saturating_sub(self.total / RESERVED_PART),
+        }
+    }
+
     /// The budget divided by the number of open leases.
     fn share(&self) -> u64 {
         self.total / self.leases.load(Ordering::Relaxed).max(1)
@@ -147,6 +159,8 @@ impl CreditBudget {
 pub(super) struct CreditLease {
     connection: Arc<CreditBudget>,
     broker: Arc<CreditBudget>,
+    /// The bytes that all streams of its identity hold.
+    identity: Arc<AtomicU64>,
     window_max: u64,
     held: u64,
 }
@@ -156,15 +170,17 @@ impl CreditLease {
     pub(super) fn open(
         connection: &Arc<CreditBudget>,
         broker: &Arc<CreditBudget>,
+        identity: &Arc<AtomicU64>,
         window_max: u64,
     ) -> Option<Self> {
-        if broker.left() < WINDOW_BYTES_MIN {
+        if broker.left_for(identity.load(Ordering::Relaxed)) < WINDOW_BYTES_MIN {
             return None;
         }
         connection.leases.fetch_add(1, Ordering::Relaxed);
         let mut lease = Self {
             connection: Arc::clone(connection),
             broker: Arc::clone(broker),
+            identity: Arc::clone(identity),
             window_max,
             held: 0,
         };
@@ -175,17 +191,26 @@ impl CreditLease {
     /// Adjusts the window to the number of streams and the remaining budgets, and returns it.
     pub(super) fn resize(&mut self) -> u64 {
         let connection = self.connection.left().saturating_add(self.held);
-        let broker = self.broker.left().saturating_add(self.held) / 8;
+        let of_identity = self.identity.load(Ordering::Relaxed);
+        let broker = self.broker.left_for(of_identity).saturating_add(self.held) / 8;
         let window = self
             .window_max
             .min(self.connection.share())
             .min(connection)
             .min(broker)
             .max(WINDOW_BYTES_MIN);
+        if window != self.held {
+            self.hold(window);
+        }
+        window
+    }
+
+    fn hold(&mut self, window: u64) {
         self.connection.promise(self.held, window);
         self.broker.promise(self.held, window);
+        self.identity.fetch_add(window, Ordering::Relaxed);
+        self.identity.fetch_sub(self.held, Ordering::Relaxed);
         self.held = window;
-        window
     }
 
     /// The window as last adjusted.
@@ -196,8 +221,7 @@ impl CreditLease {
 
 impl Drop for CreditLease {
     fn drop(&mut self) {
-        self.connection.promise(self.held, 0);
-        self.broker.promise(self.held, 0);
+        self.hold(0);
         self.connection.leases.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -236,7 +260,10 @@ mod tests {
         let connection = CreditBudget::new(16 * MIB);
         let broker = CreditBudget::new(1024 * MIB);
         let mut leases: Vec<_> = (0..33)
-            .map(|_| CreditLease::open(&connection, &broker, 4 * MIB).expect("memory is left"))
+            .map(|_| {
+                CreditLease::open(&connection, &broker, &Arc::default(), 4 * MIB)
+                    .expect("memory is left")
+            })
             .collect();
         assert!(connection.promised.load(Ordering::Relaxed) <= 16 * MIB + 33 * WINDOW_BYTES_MIN);
         for lease in &mut leases {
@@ -253,15 +280,34 @@ mod tests {
     fn broker_grants_less_and_then_nothing_when_full() {
         let broker = CreditBudget::new(4 * MIB);
         let connection = CreditBudget::new(16 * MIB);
-        let first = CreditLease::open(&connection, &broker, 4 * MIB).expect("memory is left");
+        let first = CreditLease::open(&connection, &broker, &Arc::default(), 4 * MIB)
+            .expect("memory is left");
         assert_eq!(first.window(), MIB / 2);
         let mut leases = vec![first];
-        while let Some(lease) = CreditLease::open(&CreditBudget::new(16 * MIB), &broker, 4 * MIB) {
+        while let Some(lease) = CreditLease::open(
+            &CreditBudget::new(16 * MIB),
+            &broker,
+            &Arc::default(),
+            4 * MIB,
+        ) {
             leases.push(lease);
         }
         assert!(broker.promised.load(Ordering::Relaxed) <= 4 * MIB);
         drop(leases);
-        assert!(CreditLease::open(&connection, &broker, 4 * MIB).is_some());
+        assert!(CreditLease::open(&connection, &broker, &Arc::default(), 4 * MIB).is_some());
+    }
+
+    #[test]
+    fn many_connections_leave_credit_for_other_identities() {
+        let (broker, greedy) = (CreditBudget::new(256 * MIB), Arc::default());
+        let open =
+            |identity| CreditLease::open(&CreditBudget::new(16 * MIB), &broker, identity, 4 * MIB);
+        let leases: Vec<_> = std::iter::from_fn(|| open(&greedy)).collect();
+        assert!((223 * MIB..=224 * MIB).contains(&broker.promised()));
+        let other = Arc::default();
+        assert_eq!(open(&other).map(|lease| lease.window()), Some(4 * MIB));
+        drop(leases);
+        assert_eq!(greedy.load(Ordering::Relaxed), 0);
     }
 
     proptest! {

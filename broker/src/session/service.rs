@@ -31,6 +31,7 @@ use crate::metrics::Metrics;
 use crate::metrics::Tracer;
 use crate::partition::Partition;
 use crate::partition::Registry;
+use crate::quotas::Fairness;
 use crate::quotas::Quotas;
 use crate::session::credit::CreditBudget;
 use crate::session::leader_changes::LeaderChanges;
@@ -76,6 +77,7 @@ pub struct Service {
     limits: RwLock<Arc<LimitsConfig>>,
     memory: Arc<CreditBudget>,
     quotas: Arc<Quotas>,
+    fairness: Arc<Fairness>,
     /// How many sessions there have been since the start.
     sessions: AtomicU64,
     drain: watch::Sender<Option<Duration>>,
@@ -109,6 +111,7 @@ impl Service {
         Arc::new(Self {
             memory: CreditBudget::new(parts.memory.get()),
             quotas: Quotas::new(Arc::clone(&parts.clock), Arc::clone(&parts.metrics)),
+            fairness: Fairness::new(parts.metrics.fairness_paced.clone()),
             metrics: SessionMetrics::new(Arc::clone(&parts.metrics)),
             log_limits: LogLimits::default(),
             limits: RwLock::new(Arc::new(parts.limits.clone())),
@@ -149,6 +152,11 @@ impl Service {
     pub(super) fn newest_quotas(&self) -> &Arc<Quotas> {
         self.quotas.update(self.topology().quotas());
         &self.quotas
+    }
+
+    /// The identities that publish to this broker.
+    pub(super) fn fairness(&self) -> &Arc<Fairness> {
+        &self.fairness
     }
 
     /// Decides what clients may do.

@@ -1,4 +1,4 @@
-//! Applies quotas to the streams of a session.
+//! Applies quotas and fair shares to the streams of a session.
 
 use std::sync::Arc;
 
@@ -14,6 +14,31 @@ use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
 
 impl Service {
+    /// Passes on which identities are delayed: to the other brokers, which write to the same disks, and to this one. Never ends.
+    pub async fn follow_delays(self: Arc<Self>) {
+        let (mut here, mut elsewhere) = (
+            self.fairness().watch_delayed(),
+            self.metadata().watch_delayed(),
+        );
+        let reporting = async {
+            while here.changed().await.is_ok() {
+                let delayed = *here.borrow_and_update();
+                if let Some(delayed) = delayed {
+                    self.fairness().protect(delayed);
+                    self.metadata().report_delayed(delayed).await;
+                }
+            }
+        };
+        let hearing = async {
+            while elsewhere.changed().await.is_ok() {
+                if let Some(delayed) = *elsewhere.borrow_and_update() {
+                    self.fairness().protect(delayed);
+                }
+            }
+        };
+        tokio::join!(reporting, hearing);
+    }
+
     /// Applies each change of the quotas, until the broker stops.
     pub async fn follow_quotas(self: Arc<Self>) {
         let mut topology = self.metadata().watch();

@@ -176,6 +176,8 @@ operations! {
         PEER_RELOAD = 75;
         /// Between brokers: the consumer groups that have a position in partitions that the receiver leads.
         PEER_CONSUMERS = 76;
+        /// Between brokers: the acks of a principal with little traffic are slow on the sender.
+        PEER_DELAYED = 77;
     }
 }
 

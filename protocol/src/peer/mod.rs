@@ -26,6 +26,7 @@ pub use request::PeerClock;
 pub use request::PeerClockReply;
 pub use request::PeerConsumers;
 pub use request::PeerConsumersReply;
+pub use request::PeerDelayed;
 pub use request::PeerExpired;
 pub use request::PeerExpiredReply;
 pub use request::PeerFigures;

@@ -190,6 +190,13 @@ pub struct LedRange {
     pub bytes: u64,
 }
 
+/// The acks of a principal with little traffic are slow on the sender. The receiver paces other principals that publish much.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerDelayed {
+    /// The hash of the principal, as for the owners of producer ids.
+    pub principal: u64,
+}
+
 /// Asks a leader which consumer groups have a position in its partitions. It refuses unless it leads all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerConsumers {
@@ -229,5 +236,6 @@ bodies! {
     PeerRangesReply,
     PeerConsumers,
     PeerConsumersReply,
+    PeerDelayed,
     PeerFigures,
 }

@@ -354,6 +354,7 @@ structs! {
     PeerRangesReply { ranges }
     LedRange { group log_start high_watermark bytes }
     PeerConsumers { groups }
+    PeerDelayed { principal }
     PeerConsumersReply { consumers }
     PeerFigures { delivered ack }
     SnapshotOpen { group tag from index term }
@@ -565,6 +566,7 @@ wire_types! {
         PeerRanges: "peer_ranges",
         PeerRangesReply: "peer_ranges_reply",
         PeerConsumers: "peer_consumers",
+        PeerDelayed: "peer_delayed",
         PeerConsumersReply: "peer_consumers_reply",
         PeerFigures: "peer_figures",
     }

@@ -126,6 +126,7 @@ pub fn run(input: &[u8]) {
         0xF1: ChangeQuota,
         0xF2: ListQuotas,
         0xF3: QuotaList,
+        0xF4: PeerDelayed,
         0xB6: ListHistory,
         0xB7: HistoryList,
         0xB8: CreateJoinToken,

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use quorate_protocol::BrokerId;
 use tokio::sync::watch;
 
+use crate::auth::PrincipalKey;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::reload_slot::ReloadSlot;
@@ -31,6 +32,8 @@ pub(crate) struct ReconcilerContext {
     pub(crate) removed: Arc<watch::Sender<bool>>,
     /// Whether an administrator has asked this broker to restart.
     pub(crate) restart: Arc<watch::Sender<bool>>,
+    /// The principal that another broker has last reported as delayed.
+    pub(crate) delayed: Arc<watch::Sender<Option<PrincipalKey>>>,
     pub(crate) reload: ReloadSlot,
 }
 

@@ -3,6 +3,7 @@
 pub(super) mod alarms;
 pub(super) mod cluster_status;
 pub(super) mod consumers;
+mod delays;
 pub mod describe;
 pub(super) mod leaders;
 pub(super) mod peer_requests;

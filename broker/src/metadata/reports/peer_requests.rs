@@ -14,6 +14,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::Op;
 use quorate_protocol::PeerAlarms;
 use quorate_protocol::PeerConsumers;
+use quorate_protocol::PeerDelayed;
 use quorate_protocol::PeerExpired;
 use quorate_protocol::PeerExpiredReply;
 use quorate_protocol::PeerForward;
@@ -26,6 +27,7 @@ use quorate_protocol::PeerTransfer;
 use quorate_protocol::Text;
 use tokio::sync::watch;
 
+use crate::auth::PrincipalKey;
 use crate::clock::Clock;
 use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::propose::Proposer;
@@ -55,6 +57,8 @@ pub(crate) struct PeerRequestHandler {
     pub(crate) clock: Arc<dyn Clock>,
     /// Whether an administrator has asked this broker to restart.
     pub(crate) restart: Arc<watch::Sender<bool>>,
+    /// The principal that another broker has last reported as delayed.
+    pub(crate) delayed: Arc<watch::Sender<Option<PrincipalKey>>>,
     pub(crate) reload: ReloadSlot,
 }
 
@@ -94,6 +98,7 @@ impl RequestHandler for WeakPeerRequestHandler {
                 Op::PEER_EXPIRED => handler.handle_expired(&body),
                 Op::PEER_RANGES => handler.handle_ranges(&body),
                 Op::PEER_CONSUMERS => handler.handle_consumers(&body),
+                Op::PEER_DELAYED => handler.handle_delayed(&body),
                 Op::PEER_FIGURES => Ok(handler.metrics.figures().to_bytes()),
                 _ => Err(refusal(
                     ErrorCode::UNKNOWN_FRAME,
@@ -114,6 +119,13 @@ impl PeerRequestHandler {
     fn handle_alarms(&self, from: BrokerId, body: &[u8]) -> Result<Bytes, PeerError> {
         let alarms = PeerAlarms::from_bytes(body).map_err(|error| malformed(&error))?;
         self.leaders.handle_alarms(from, alarms);
+        Ok(Bytes::new())
+    }
+
+    fn handle_delayed(&self, body: &[u8]) -> Result<Bytes, PeerError> {
+        let report = PeerDelayed::from_bytes(body).map_err(|error| malformed(&error))?;
+        self.delayed
+            .send_replace(Some(PrincipalKey::new(report.principal)));
         Ok(Bytes::new())
     }
 

@@ -36,10 +36,8 @@ use crate::partition::AppendError;
 use crate::partition::Partition;
 use crate::partition::PartitionStatus;
 use crate::quotas::Direction;
-use crate::quotas::Throttle;
 use crate::replication::RaftRole;
 use crate::session::connection::Session;
-use crate::session::credit::CreditLease;
 use crate::session::deadline::DeadlineTimer;
 use crate::session::deadline::limited;
 use crate::session::open;
@@ -65,12 +63,20 @@ pub(super) async fn serve(
     opened: &StreamOpen,
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
-    let (partition, params, lease) = accept(session, opened).await?;
+    let (partition, params) = accept(session, opened).await?;
+    let fairness = session.service().fairness();
+    let share = fairness.join(session.identity().key(), session.monotonic());
+    let lease = session.lease(share.credit()).ok_or_else(|| {
+        let detail = "the broker has no memory left for another producer stream";
+        Refusal::new(ErrorCode::OVERLOADED, detail).retry_after_ms(1000)
+    })?;
+    let throttle = session.throttle(Direction::Publish).with_share(share);
     let recorder = BatchRecorder {
         service: Arc::clone(session.service()),
         partition: partition.clone(),
     };
-    let producer_state = ProducerState::new(lease, partition.spec().committed_level(), recorder);
+    let committed = partition.spec().committed_level();
+    let producer_state = ProducerState::new(lease, throttle, committed, recorder);
     let PartitionStatus {
         log_start,
         high_watermark,
@@ -91,7 +97,6 @@ pub(super) async fn serve(
         params,
         producer_state,
         timer: DeadlineTimer::default(),
-        throttle: session.throttle(Direction::Publish),
         held: None,
         turn_timer: DeadlineTimer::default(),
         next: Sequence::ZERO,
@@ -104,16 +109,12 @@ pub(super) async fn serve(
 async fn accept(
     session: &Arc<Session>,
     opened: &StreamOpen,
-) -> Result<(Partition, ProduceParams, CreditLease), StreamError> {
+) -> Result<(Partition, ProduceParams), StreamError> {
     let params: ProduceParams = open::params(opened)?;
     let partition = open::target(session, opened, Permission::Publish)?;
     session.check_owner(params.producer).await?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
-    let lease = session.lease().ok_or_else(|| {
-        let detail = "the broker has no memory left for another producer stream";
-        Refusal::new(ErrorCode::OVERLOADED, detail).retry_after_ms(1000)
-    })?;
-    Ok((partition, params, lease))
+    Ok((partition, params))
 }
 
 /// One open PRODUCE stream.
@@ -124,7 +125,6 @@ struct ProduceStream<'a> {
     params: ProduceParams,
     producer_state: ProducerState,
     timer: DeadlineTimer,
-    throttle: Throttle,
     /// The batch that waits for its turn, until `turn_timer` expires.
     held: Option<ReceivedBatch>,
     turn_timer: DeadlineTimer,
@@ -228,7 +228,7 @@ impl ProduceStream<'_> {
 
     fn discard_held(&mut self) {
         if let Some(held) = self.held.take() {
-            self.throttle.cancel();
+            self.producer_state.throttle.cancel();
             self.producer_state.discard(held.bytes);
         }
     }
@@ -334,7 +334,7 @@ impl ProduceStream<'_> {
 
     /// Appends a batch if its turn has come, and holds it otherwise.
     async fn append_in_turn(&mut self, received: ReceivedBatch) -> Result<(), StreamError> {
-        let Some(delay) = self.throttle.poll(received.bytes) else {
+        let Some(delay) = self.producer_state.throttle.poll(received.bytes) else {
             self.append(&received.header, received.batch, received.bytes);
             return Ok(());
         };

@@ -11,6 +11,7 @@ use quorate_protocol::Bounded;
 use quorate_protocol::Credit;
 
 use crate::partition::Partition;
+use crate::quotas::Throttle;
 use crate::session::credit::CreditExceeded;
 use crate::session::credit::CreditLease;
 use crate::session::credit::ProducerCredit;
@@ -37,11 +38,15 @@ pub(super) struct BatchRecorder {
 }
 
 impl BatchRecorder {
-    fn handle_settled(&self, settled: &SettledBatch) {
+    fn handle_settled(&self, settled: &SettledBatch, throttle: &mut Throttle) {
         let SettledBatch { context, outcome } = settled;
         let (service, partition) = (&self.service, &self.partition);
         let clock = service.clock();
-        let took = clock.monotonic().saturating_sub(context.began);
+        let now = clock.monotonic();
+        let took = now.saturating_sub(context.began);
+        if outcome.as_ref().is_ok_and(|receipt| !receipt.duplicate) {
+            throttle.note_ack(now, context.bytes, took);
+        }
         let outcome = outcome.as_ref();
         let batch = AnsweredBatch {
             records: u64::from(context.sequences.count),
@@ -63,6 +68,8 @@ pub(super) struct ProducerState {
     pub(super) in_flight: InFlight,
     /// Outcomes that were not sent to the producer.
     pub(super) ack_queue: AckQueue,
+    /// Decides when the next batch may be appended.
+    pub(super) throttle: Throttle,
     /// The ack level that a committed batch has in this partition.
     committed: AckLevel,
     credit: ProducerCredit,
@@ -74,11 +81,17 @@ pub(super) struct ProducerState {
 
 impl ProducerState {
     /// A producer that may send as many bytes as the window of its lease.
-    pub(super) fn new(lease: CreditLease, committed: AckLevel, recorder: BatchRecorder) -> Self {
+    pub(super) fn new(
+        lease: CreditLease,
+        throttle: Throttle,
+        committed: AckLevel,
+        recorder: BatchRecorder,
+    ) -> Self {
         let window = lease.window();
         Self {
             in_flight: InFlight::default(),
             ack_queue: AckQueue::default(),
+            throttle,
             committed,
             credit: ProducerCredit::new(window),
             announced: Credit::new(window),
@@ -131,7 +144,7 @@ impl ProducerState {
     }
 
     fn settle(&mut self, settled: SettledBatch) {
-        self.recorder.handle_settled(&settled);
+        self.recorder.handle_settled(&settled, &mut self.throttle);
         let SettledBatch { context, outcome } = settled;
         self.credit.settle(context.bytes, self.lease.resize());
         let level = self.granted(context.level);

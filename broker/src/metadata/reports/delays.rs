@@ -1,0 +1,45 @@
+//! Tells the other brokers that the acks of a principal are slow, and hears the same from them.
+
+use std::time::Duration;
+
+use quorate_protocol::Body;
+use quorate_protocol::Op;
+use quorate_protocol::PeerDelayed;
+use tokio::sync::watch;
+
+use crate::auth::PrincipalKey;
+use crate::metadata::handle::Metadata;
+
+/// Brokers of this feature level know [`PeerDelayed`].
+const REPORTING_LEVEL: u16 = 3;
+/// The time between two reports of a broker, however many principals are delayed.
+const REPORT_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Metadata {
+    /// Notifies when another broker reports a delayed principal.
+    pub(crate) fn watch_delayed(&self) -> watch::Receiver<Option<PrincipalKey>> {
+        self.shared.context.delayed.subscribe()
+    }
+
+    /// Reports a delayed principal to the other brokers. Returns when the next report may follow.
+    pub(crate) async fn report_delayed(&self, principal: PrincipalKey) {
+        let (leaders, topology) = (self.leaders(), self.topology());
+        let peers = leaders.peers();
+        let mut replies = Vec::new();
+        if let Some(peers) = peers.filter(|_| self.feature_level() >= REPORTING_LEVEL) {
+            let principal = principal.get();
+            let body = PeerDelayed { principal }.to_bytes();
+            let others = topology
+                .brokers()
+                .keys()
+                .filter(|id| **id != leaders.own_id());
+            replies.extend(
+                others
+                    .map(|id| peers.request(*id, Op::PEER_DELAYED, body.clone(), REPORT_INTERVAL)),
+            );
+        }
+        tokio::time::sleep(REPORT_INTERVAL).await;
+        // The requests are sent already. A report that was lost is followed by another one while the delay lasts.
+        drop(replies);
+    }
+}

@@ -1,0 +1,160 @@
+//! The latency that the acks of a stream have when nothing delays them, and which acks are much slower. No clock: time is an argument.
+//!
+//! A stream that begins beside a heavy identity sees only full queues, and would take their latency for its base. So for its first
+//! seconds it assumes at most the base that earlier streams of the broker have found. If that is too low, heavy identities are paced
+//! for these seconds without need, and the broker remembers the higher base.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// The latency of larger batches depends on their size.
+const SAMPLE_BYTES_MAX: u64 = 32 << 10;
+/// A base is the median of so many acks in a row.
+const SAMPLES: usize = 5;
+/// Differences below this are noise of the scheduler.
+const NOISE: Duration = Duration::from_micros(200);
+/// A stream forgets a base after one to two such periods, because replicas move.
+const BASE_PERIOD: Duration = Duration::from_secs(300);
+/// After so much steady traffic a stream relies on its own base. Pacing empties the queues within this time.
+const PROBE_TIME: Duration = Duration::from_secs(5);
+/// Acks that are further apart are no steady traffic.
+const GAP_MAX: Duration = Duration::from_millis(400);
+/// What a broker assumes before a stream has found a higher base.
+const ASSUMED_BASE: Duration = Duration::from_millis(1);
+/// For how long a broker remembers a higher base.
+const KNOWN_FOR: Duration = Duration::from_secs(1_800);
+
+/// The highest base that a stream of this broker has found lately.
+#[derive(Debug, Default)]
+pub(super) struct KnownBase {
+    highest: Duration,
+    until: Duration,
+}
+
+impl KnownBase {
+    fn get(&self, now: Duration) -> Duration {
+        match now < self.until {
+            true => self.highest,
+            false => ASSUMED_BASE,
+        }
+    }
+
+    fn add(&mut self, now: Duration, base: Duration) {
+        if base > self.get(now) {
+            (self.highest, self.until) = (base, now + KNOWN_FOR);
+        }
+    }
+}
+
+/// The base of one stream: the lowest median of consecutive acks.
+#[derive(Debug, Default)]
+pub(super) struct BaseLatency {
+    samples: [Duration; SAMPLES],
+    count: usize,
+    /// The lowest median of this period and of the one before.
+    lowest: [Option<Duration>; 2],
+    period_end: Duration,
+    /// The time of steady traffic so far, up to `PROBE_TIME`.
+    probed: Duration,
+    last_ack: Duration,
+}
+
+impl BaseLatency {
+    /// Adds an ack. Returns whether it was much slower than the base; `None` if it says nothing.
+    pub(super) fn is_slow(
+        &mut self,
+        now: Duration,
+        (bytes, took): (u64, Duration),
+        known: &Mutex<KnownBase>,
+    ) -> Option<bool> {
+        if bytes > SAMPLE_BYTES_MAX {
+            return None;
+        }
+        let mut base = self.add(now, took)?;
+        if self.probed < PROBE_TIME {
+            let gap = now.saturating_sub(std::mem::replace(&mut self.last_ack, now));
+            self.probed += if gap <= GAP_MAX { gap } else { Duration::ZERO };
+            let mut known = known.lock();
+            if self.probed >= PROBE_TIME {
+                known.add(now, base);
+            }
+            base = base.min(known.get(now));
+        }
+        Some(took > base * 2 + NOISE)
+    }
+
+    fn add(&mut self, now: Duration, took: Duration) -> Option<Duration> {
+        *self.samples.get_mut(self.count)? = took;
+        self.count = (self.count + 1) % SAMPLES;
+        if self.count == 0 {
+            self.samples.sort_unstable();
+            let [_, _, median, ..] = self.samples;
+            if now >= self.period_end {
+                (self.lowest, self.period_end) = ([None, self.lowest[0]], now + BASE_PERIOD);
+            }
+            self.lowest[0] = Some(self.lowest[0].map_or(median, |lowest| lowest.min(median)));
+        }
+        self.lowest.into_iter().flatten().min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The clock and the known base of a broker.
+    #[derive(Default)]
+    struct Broker {
+        now: Duration,
+        known: Mutex<KnownBase>,
+    }
+
+    impl Broker {
+        /// How many of the acks of these seconds are slow, at ten per second.
+        fn slow(&mut self, stream: &mut BaseLatency, seconds: u32, latency_ms: u64) -> usize {
+            let ack = (1_000, Duration::from_millis(latency_ms));
+            let acks = (0..seconds * 10).filter(|_| {
+                self.now += Duration::from_millis(100);
+                stream.is_slow(self.now, ack, &self.known) == Some(true)
+            });
+            acks.count()
+        }
+    }
+
+    #[test]
+    fn ack_is_slow_far_above_the_base_of_its_stream() {
+        let (mut broker, mut stream) = (Broker::default(), BaseLatency::default());
+        broker.slow(&mut stream, 10, 10);
+        assert_eq!(broker.slow(&mut stream, 10, 20), 0);
+        assert_eq!(broker.slow(&mut stream, 10, 21), 100);
+        let mut is_slow = |bytes| stream.is_slow(broker.now, (bytes, BASE_PERIOD), &broker.known);
+        assert_eq!(is_slow(SAMPLE_BYTES_MAX), Some(true));
+        assert_eq!(is_slow(SAMPLE_BYTES_MAX + 1), None);
+    }
+
+    #[test]
+    fn stream_that_begins_under_load_is_slow() {
+        let mut broker = Broker::default();
+        broker.slow(&mut BaseLatency::default(), 10, 5);
+        assert_eq!(broker.slow(&mut BaseLatency::default(), 2, 500), 16);
+    }
+
+    #[test]
+    fn distant_replicas_are_taken_for_load_only_once() {
+        let mut broker = Broker::default();
+        assert_eq!(broker.slow(&mut BaseLatency::default(), 60, 80), 50);
+        assert_eq!(broker.slow(&mut BaseLatency::default(), 60, 80), 0);
+        broker.now += KNOWN_FOR;
+        assert_eq!(broker.slow(&mut BaseLatency::default(), 60, 80), 50);
+    }
+
+    #[test]
+    fn base_follows_a_lasting_change_of_the_latency() {
+        let (mut broker, mut stream) = (Broker::default(), BaseLatency::default());
+        broker.slow(&mut stream, 10, 1);
+        assert_eq!(broker.slow(&mut stream, 580, 50), 5_800);
+        broker.slow(&mut stream, 20, 50);
+        assert_eq!(broker.slow(&mut stream, 10, 50), 0);
+    }
+}
