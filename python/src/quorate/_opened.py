@@ -17,7 +17,7 @@ from quorate import _errors
 Self = TypeVar("Self", bound="Opened")
 
 
-# How long closing waits for receipts, unless the program says otherwise. By default, each message
+# How long `close` waits for receipts, unless the program says otherwise. By default, each message
 # has a receipt or an error within the same time (`producer.delivery_timeout_ms`).
 CLOSE_SECONDS = 30.0
 # The same after an interrupt or a cancellation.
