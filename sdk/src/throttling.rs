@@ -1,6 +1,7 @@
 //! What a client does when a broker delays a stream: it stops its deadlines meanwhile, and reports the quota.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,9 +89,8 @@ impl Throttling {
         let quota: Arc<str> = Arc::from(notice.quota.as_str());
         let mut reported = self.reported.lock();
         reported.retain(|_, at| now < *at + REPORT_INTERVAL);
-        let key = (Arc::clone(&quota), limit);
-        if !reported.contains_key(&key) {
-            reported.insert(key, now);
+        if let Entry::Vacant(entry) = reported.entry((Arc::clone(&quota), limit)) {
+            entry.insert(now);
             events.publish(Event::QuotaReached {
                 quota,
                 limit,

@@ -191,9 +191,7 @@ impl State {
             Command::Credential(change) => self.change_credentials(change),
             Command::Quota(change) => self.change_quota(&change),
             Command::Noted { entry, command } => {
-                let effect = self.apply(*command)?;
-                self.history.add(entry);
-                Ok(effect)
+                self.apply(*command).inspect(|_| self.history.add(entry))
             }
             Command::JoinToken(change) => self.change_join_tokens(change),
             Command::AlterTopic { id, change, down } => self.alter_topic(id, &change, &down),
