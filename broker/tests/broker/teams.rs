@@ -338,10 +338,8 @@ async fn team_sees_and_changes_only_its_own_groups() {
             &within(b.admin().delete_group(group)).await.unwrap_err(),
             "may not change the consumer group",
         );
-        let reset = b
-            .admin()
-            .reset_group(group, Start::Earliest)
-            .topic("b.orders");
+        let reset = b.admin().reset_group(group, Start::Earliest);
+        let reset = reset.topic("b.orders");
         // Any team may begin a group that an administrator has made.
         assert_eq!(within(reset.dry_run()).await.is_ok(), group == "billing");
         let change =
