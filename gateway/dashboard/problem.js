@@ -7,7 +7,7 @@ const HELP = {
   404: "It may have been deleted.",
   413: "Make the message smaller, or raise the topic's record_bytes_max.",
   416: "These messages are no longer stored. Go to the oldest one.",
-  429: "The broker is busy. Wait a moment.",
+  429: "A quota or a limit of the broker is reached. Wait a moment.",
   507: "The disk of a broker is full. Free disk space, or shorten the topic's retention.",
 };
 

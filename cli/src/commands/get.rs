@@ -4,6 +4,7 @@ use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::logging;
+use crate::quota_notes::noting_quotas;
 use crate::record_line;
 use crate::record_line::Details;
 use crate::runtime;
@@ -30,7 +31,8 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
     let (topic, key, output) = (arguments.topic, arguments.message_key, &invocation.output);
     runtime::run(settings.with_client(async |client| {
-        let Some(record) = client.get(&topic, key.clone()).await? else {
+        let getting = client.get(&topic, key.clone()).into_future();
+        let Some(record) = noting_quotas(client, output, getting).await? else {
             output.note(format_args!("{topic} has no message with this key"));
             return Ok(Exit::Failed);
         };

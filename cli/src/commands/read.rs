@@ -8,6 +8,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
+use crate::quota_notes::noting_quotas;
 use crate::record_line;
 use crate::record_line::Details;
 use crate::runtime;
@@ -56,7 +57,9 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 
 async fn read(topic: &str, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
     let page = settings
-        .with_client(async |client| Ok(client.read(topic).await?))
+        .with_client(async |client| {
+            Ok(noting_quotas(client, output, client.read(topic).into_future()).await?)
+        })
         .await?;
     print(&page, output)?;
     Ok(Exit::Done)
