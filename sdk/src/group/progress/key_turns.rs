@@ -74,6 +74,11 @@ impl KeyTurns {
         }
     }
 
+    /// Forgets the records that wait, because they were given back. Lent again, one of them could get its turn before an earlier one.
+    pub(crate) fn drop_waiting(&mut self) {
+        self.later.values_mut().for_each(VecDeque::clear);
+    }
+
     /// A record is to be handled again later. Returns the later ones of its key, which are dropped here.
     pub(crate) fn fail(&mut self, offset: Offset) -> Vec<Offset> {
         let key = self.current.remove(&offset);

@@ -62,6 +62,7 @@ impl PartitionProgress {
         }
         lent.returned
             .extend(std::mem::replace(&mut lent.open, kept));
+        lent.keys.iter_mut().for_each(KeyTurns::drop_waiting);
     }
 
     /// What the member has, if the broker has to be told. Failures are sent before, and their records are not claimed: an earlier

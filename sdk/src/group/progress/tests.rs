@@ -257,3 +257,27 @@ fn log_that_lacks_confirmed_answers_is_another_one() {
             && !progress.is_ahead_of(&assign(0, &[(7, 1)]), &[])
     );
 }
+
+#[test]
+fn returned_records_of_a_key_come_back_in_order() {
+    let record = |offset| Record {
+        key: Some("k".into()),
+        ..Record::sample(offset)
+    };
+    let next_waiting = |progress: &mut PartitionProgress| {
+        let waited = progress.keys()?.take()?;
+        progress.begin_lent(waited.unwrap()).map(|next| next.offset)
+    };
+    let mut progress = PartitionProgress::new(&assign(1, &[]), GroupOrder::Key);
+    progress.add_lent(&[(at(1), at(4))], &[]);
+    let begun = [1, 2, 3].map(|offset| progress.begin_lent(record(offset)).is_some());
+    assert_eq!(begun, [true, false, false]);
+    progress.deliver(at(1), NOW);
+    progress.return_unbegun();
+    progress.answer(at(1), Answer::Done, RULES, NOW);
+    // The program gets a record of another key after this step, and meanwhile the broker lends both again.
+    assert_eq!(next_waiting(&mut progress), None);
+    progress.add_lent(&[(at(2), at(4))], &[]);
+    assert_eq!(next_waiting(&mut progress), None);
+    assert!(progress.begin_lent(record(2)).is_some());
+}
