@@ -20,7 +20,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const WAITS_MAX: usize = 2;
 
 impl Metadata {
-    /// The time, since 1970, for a certificate that is issued to the owner of `shown`.
+    /// The Unix time for a certificate that is issued to the owner of `shown`.
     ///
     /// # Errors
     /// `shown` was revoked, or no majority of the brokers answers.
@@ -30,7 +30,7 @@ impl Metadata {
         Ok(now)
     }
 
-    /// The time, since 1970, for the first certificate of the holder of a join token whose use was counted.
+    /// The Unix time for the first certificate of the holder of a join token whose use was counted.
     ///
     /// # Errors
     /// The token was withdrawn meanwhile, the holder is banned, or no majority of the brokers answers.

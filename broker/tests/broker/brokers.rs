@@ -156,7 +156,7 @@ impl Brokers {
         self.site(id).peer.local_addr().unwrap()
     }
 
-    /// The folder of the cluster's authorities.
+    /// The directory of the cluster's CAs.
     pub(crate) fn authorities(&self) -> PathBuf {
         self.dir.path().join("pki")
     }

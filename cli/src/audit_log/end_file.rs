@@ -47,7 +47,7 @@ impl EndFile {
         }
     }
 
-    /// A failure is only logged: the log itself may be writable although its folder is not.
+    /// A failure is only logged: the log itself may be writable although its directory is not.
     pub(super) fn save(&mut self, end: &ChainEnd) {
         let saved = self.write(end);
         if let (Err(error), false) = (&saved, self.failed) {

@@ -265,10 +265,10 @@ mod tests {
 
     #[test]
     fn chain_continues_after_a_restart_and_in_a_new_file() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let (path, old) = (
-            folder.path().join("audit.log"),
-            folder.path().join("audit.log.1"),
+            directory.path().join("audit.log"),
+            directory.path().join("audit.log.1"),
         );
         let write = |topics: &[&str]| {
             let log = AuditFile::open(&path, "broker-1").unwrap();
@@ -299,11 +299,11 @@ mod tests {
 
     #[test]
     fn lost_lines_are_counted() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log/audit.log");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("log/audit.log");
         fs::create_dir(path.parent().unwrap()).unwrap();
         let log = AuditFile::open(&path, "broker-1").unwrap();
-        let moved = folder.path().join("moved");
+        let moved = directory.path().join("moved");
         fs::rename(path.parent().unwrap(), &moved).unwrap();
         log.write(event("a"));
         log.finish(Duration::from_secs(10));
@@ -332,15 +332,15 @@ mod tests {
         let rotations: [Rotation; 3] = [
             |path| fs::remove_file(path).unwrap(),
             |path| fs::write(path, "").unwrap(),
-            // As version 0.2 and logrotate leave the folder.
+            // As version 0.2 and logrotate leave the directory.
             |path| {
                 fs::remove_file(path.with_file_name(".audit.log.end")).unwrap();
                 fs::rename(path, path.with_file_name("audit.log.1")).unwrap();
             },
         ];
         for rotate in rotations {
-            let folder = tempfile::tempdir().unwrap();
-            let [path, copy] = ["audit.log", "copy"].map(|name| folder.path().join(name));
+            let directory = tempfile::tempdir().unwrap();
+            let [path, copy] = ["audit.log", "copy"].map(|name| directory.path().join(name));
             run(&path, &["a", "b"]);
             fs::copy(&path, &copy).unwrap();
             rotate(&path);
@@ -352,13 +352,13 @@ mod tests {
 
     #[test]
     fn chain_continues_behind_a_line_that_is_cut_anywhere() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("audit.log");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit.log");
         run(&path, &["a"]);
         let first = fs::read(&path).unwrap().len();
         run(&path, &["bü"]);
         let whole = fs::read(&path).unwrap();
-        let end_file = folder.path().join(".audit.log.end");
+        let end_file = directory.path().join(".audit.log.end");
         let end = fs::read(&end_file).unwrap();
         for (length, zeros) in (first..whole.len() - 1).zip([0, 9].into_iter().cycle()) {
             fs::write(&path, [&whole[..length], &vec![0; zeros]].concat()).unwrap();
@@ -372,8 +372,8 @@ mod tests {
 
     #[test]
     fn line_that_was_cut_later_is_missing() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("audit.log");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit.log");
         run(&path, &["a", "b", "c"]);
         let text = fs::read_to_string(&path).unwrap();
         let second = text.lines().nth(1).unwrap();

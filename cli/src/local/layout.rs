@@ -166,23 +166,23 @@ impl Layout {
         self.root.join("gateway/logins")
     }
 
-    /// Issues a certificate for a client, and returns its folder.
+    /// Issues a certificate for a client, and returns its directory.
     pub(crate) fn issue_client(&self, name: &str) -> Result<PathBuf, Failure> {
-        let folder = self.authorities().join("clients").join(name);
+        let directory = self.authorities().join("clients").join(name);
         let request = IssueRequest {
             role: Role::Client,
             name: name.to_owned(),
             sans: Vec::new(),
             ttl: None,
             csr: None,
-            out: Some(folder.clone()),
+            out: Some(directory.clone()),
             now: clock::wall(),
         };
         let authority = Authority::load(&self.authorities());
         let authority = authority.map_err(|error| Failure::identity(error.to_string()))?;
         let issued = authority.issue(&request);
         issued.map_err(|error| Failure::identity(error.to_string()))?;
-        Ok(folder)
+        Ok(directory)
     }
 
     fn make_token(&self) -> Result<(), Failure> {

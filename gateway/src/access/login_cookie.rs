@@ -50,7 +50,7 @@ impl LoginCookies {
         }
     }
 
-    /// The value of `Set-Cookie` that logs a browser in. `now` is the time since 1970. `link` is the token of the link
+    /// The value of `Set-Cookie` that logs a browser in. `now` is the Unix time. `link` is the token of the link
     /// that was used up: it tells this login from another one of the same second.
     pub(crate) fn cookie(&self, principal: &str, link: &str, now: Duration) -> String {
         let (until, link) = ((now + LIFETIME).as_secs(), hex(&hash(link)));

@@ -37,7 +37,7 @@ fn every_handler_is_described() {
     }
 }
 
-/// The paths of all routes that are registered below a folder: each stands before its guard.
+/// The paths of all routes that are registered below a directory: each stands before its guard.
 fn collect(folder: &Path, routes: &mut Vec<String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

@@ -75,7 +75,7 @@ pub(crate) struct State {
     /// Number of the newest consumer group.
     pub(crate) last_consumer_group: u32,
     pub(crate) join_tokens: JoinTokens,
-    /// The newest time that a broker has put into the certificate of a client, in microseconds since 1970.
+    /// The newest time that a broker has put into the certificate of a client, as Unix time in microseconds.
     pub(crate) last_issued_us: u64,
     pub(crate) access_trial: Option<AccessTrial>,
     pub(crate) history: History,

@@ -18,7 +18,7 @@ const REVOKE: u8 = 3;
 /// A change that concerns the credentials of clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CredentialCommand {
-    /// A broker is about to issue a certificate with this time, in microseconds since 1970.
+    /// A broker is about to issue a certificate with this time, as Unix time in microseconds.
     Issue { issued_us: u64 },
     /// Creates a join token, and keeps its author.
     CreateToken { token: JoinToken, now_us: u64 },

@@ -74,7 +74,7 @@ impl BenchCluster {
 
     /// The same settings with a new certificate of another identity.
     pub(super) fn neighbor(&self, settings: &Settings) -> Result<Vec<(String, String)>, Failure> {
-        let folder = self.layout.issue_client("bench-neighbor")?;
+        let directory = self.layout.issue_client("bench-neighbor")?;
         let mut pairs = settings.pairs();
         for (key, value) in &mut pairs {
             let file = match key.as_str() {
@@ -82,7 +82,7 @@ impl BenchCluster {
                 "client.key_file" => "key.pem",
                 _ => continue,
             };
-            *value = folder.join(file).display().to_string();
+            *value = directory.join(file).display().to_string();
         }
         Ok(pairs)
     }
