@@ -61,6 +61,8 @@ strip --strip-unneeded -o "$work/libquorate.so" "$library"
 export QUORATE_WHEEL_LIBRARY=$work/libquorate.so
 export QUORATE_WHEEL_PLATFORM=manylinux_${version/./_}_$machine
 python=${PYTHON:-python3}
+export QUORATE_WHEEL_NOTICES=$work/THIRD-PARTY-NOTICES
+"$python" "$here/../packaging/notices.py" quorate-ffi >"$QUORATE_WHEEL_NOTICES"
 if "$python" -c "import hatchling" 2>/dev/null; then
   (cd "$here" && "$python" -m hatchling build --target wheel --directory "$work/wheel") \
     >"$work/log" 2>&1 || { cat "$work/log" >&2; exit 1; }

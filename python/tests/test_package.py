@@ -63,3 +63,13 @@ def test_another_library_is_refused(library: Path, tmp_path: Path) -> None:
 
 def test_version_is_that_of_the_library() -> None:
     assert quorate.__version__.count(".") == 2
+
+
+def test_licences_of_the_linked_code_are_in_the_package() -> None:
+    assert "Apache License" in (_PACKAGE / "LICENSE").read_text(encoding="utf-8")
+    notices = (_PACKAGE / "THIRD-PARTY-NOTICES").read_text(encoding="utf-8")
+    for expected in ["\naws-lc-sys ", "\nquinn ", "\nThe Rust standard library: ", "Amazon.com"]:
+        assert expected in notices
+    # Only the broker has these.
+    assert "\nraft " not in notices
+    assert "\npreact" not in notices

@@ -1,0 +1,163 @@
+#!/usr/bin/env python3
+"""Prints the licence notices of the third-party code in a program or library of this workspace."""
+
+from __future__ import annotations
+
+import argparse
+import html
+import json
+import re
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parent.parent
+# LICENSE-MIT, COPYING, NOTICE.txt and so on; in a directory of vendored files also preact.LICENSE.
+LICENCE_FILE = re.compile(
+    r"((un)?licen[cs]e|copying|copyright|notice)([-_.].*)?|.*\.license", re.IGNORECASE
+)
+SOURCE_SUFFIXES = {".rs", ".c", ".h", ".py", ".sh"}
+# These crates are published without a licence file. Their manifests offer Apache-2.0.
+APACHE_WITHOUT_FILE = {"fxhash", "raft-proto"}
+# Where Debian, and where Fedora, has the terms of the GNU C library.
+LIBC_FILES = [
+    ["/usr/share/doc/libc6/copyright", "/usr/share/common-licenses/LGPL-2.1"],
+    ["/usr/share/licenses/glibc/LICENSES", "/usr/share/licenses/glibc/COPYING.LIB"],
+]
+
+
+class MissingNoticeError(Exception):
+    """Code is linked whose licence text cannot be found."""
+
+
+@dataclass
+class Component:
+    """Code of others, with the texts that must accompany it."""
+
+    title: str
+    texts: list[str]
+
+
+def output(*command: str) -> str:
+    return subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout.decode()
+
+
+def read(file: Path) -> str:
+    return file.read_text(encoding="utf-8", errors="replace")
+
+
+def licence_files(directory: Path) -> list[Path]:
+    """Also those in subdirectories, which cover bundled code such as AWS-LC."""
+    named = (file for file in directory.rglob("*") if LICENCE_FILE.fullmatch(file.name))
+    return sorted(file for file in named if file.is_file() and file.suffix not in SOURCE_SUFFIXES)
+
+
+def linked_crates(package: str) -> list[dict[str, Any]]:
+    """The metadata of the crates in `package`, without macros, build scripts and tests."""
+    host = output("rustc", "--print", "host-tuple").strip()
+    cargo = ["cargo", "--quiet", "--locked"]
+    edges = "--edges=normal,no-proc-macro"
+    tree = output(*cargo, "tree", "--package", package, edges, "--prefix=none")
+    linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
+    metadata = output(*cargo, "metadata", "--format-version=1", "--filter-platform", host)
+    known = {(one["name"], f"v{one['version']}"): one for one in json.loads(metadata)["packages"]}
+    return [known[name, version] for name, version in sorted(linked)]
+
+
+def of_crate(crate: dict[str, Any], apache: str) -> Component:
+    directory = Path(crate["manifest_path"]).parent
+    files = licence_files(directory)
+    if crate["license_file"]:
+        files.append(directory / crate["license_file"])
+    texts = [read(file) for file in files]
+    title = f"{crate['name']} {crate['version']} ({crate['license'] or 'see the text'})"
+    if not texts and crate["name"] in APACHE_WITHOUT_FILE and "Apache-2.0" in title:
+        return Component(f"{title}, by {', '.join(crate['authors'])}", [apache])
+    if not texts:
+        raise MissingNoticeError(
+            f"{title} has no licence file in {directory}; "
+            "read its terms and handle it in packaging/notices.py"
+        )
+    return Component(title, texts)
+
+
+def vendored(crate: Path) -> list[Component]:
+    """The files in the `vendor` directories of a crate of ours. NAME.LICENSE covers NAME.*."""
+    files = [file for file in crate.glob("**/vendor/*") if file.name != "README.md"]
+    components = []
+    for name in sorted({file.parent / file.name.split(".")[0] for file in files}):
+        licence = name.with_suffix(".LICENSE")
+        if not licence.is_file():
+            raise MissingNoticeError(f"{licence} is missing; copy it from the vendored package")
+        components.append(Component(name.name, [read(licence)]))
+    return components
+
+
+def standard_library(documents: Path) -> Component:
+    page = read(documents / "COPYRIGHT-library.html")
+    # The page has the licence texts of the library's dependencies, but only names its own.
+    quoted = re.compile(r"<pre>(.*?)</pre>", re.DOTALL)
+    texts = [html.unescape(text) for text in quoted.findall(page)]
+    rest = html.unescape(re.sub(r"<[^>]*>", "", quoted.sub("", page)))
+    lines = [line.strip() for line in rest.splitlines() if line.strip()]
+    named = [file for file in sorted(documents.glob("licenses/*")) if file.stem in rest]
+    return Component("The Rust standard library", ["\n".join(lines), *map(read, named), *texts])
+
+
+def c_library() -> Component:
+    for names in LIBC_FILES:
+        if all(Path(name).is_file() for name in names):
+            return Component("The GNU C library", [read(Path(name)) for name in names])
+    raise MissingNoticeError(
+        f"the terms of the C library are not in {LIBC_FILES}; add their place to LIBC_FILES"
+    )
+
+
+def components(package: str, static: bool) -> list[Component]:
+    documents = Path(output("rustc", "--print", "sysroot").strip()) / "share/doc/rust"
+    if not (documents / "COPYRIGHT-library.html").is_file():
+        raise MissingNoticeError(
+            f"{documents} lacks the notices of the standard library; use a toolchain of rustup"
+        )
+    apache = read(documents / "licenses/Apache-2.0.txt")
+    found = []
+    for crate in linked_crates(package):
+        if crate["source"]:
+            found.append(of_crate(crate, apache))
+        else:
+            found += vendored(Path(crate["manifest_path"]).parent)
+    return [*found, standard_library(documents), *([c_library()] if static else [])]
+
+
+def render(found: list[Component]) -> str:
+    """Lists the components, then each text once, numbered."""
+    numbers: dict[str, int] = {}
+    listed, texts = [], []
+    for component in found:
+        own = set()
+        for text in component.texts:
+            words = " ".join(text.split())
+            if words not in numbers:
+                numbers[words] = len(numbers) + 1
+                texts.append(f"{f' Text {len(numbers)} ':=^79}\n\n{text.rstrip()}\n")
+            own.add(numbers[words])
+        listed.append(f"{component.title}: text {', '.join(map(str, sorted(own)))}")
+    heading = "Quorate contains the following software of others. The texts follow the list.\n"
+    return "\n".join([heading, *listed, "", *texts])
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("package", help="quorate-cli or quorate-ffi")
+    parser.add_argument("--static", action="store_true", help="the C library is linked in")
+    arguments = parser.parse_args()
+    try:
+        sys.stdout.buffer.write(render(components(arguments.package, arguments.static)).encode())
+    except (MissingNoticeError, subprocess.CalledProcessError) as error:
+        sys.exit(f"packaging/notices.py: {error}")
+
+
+if __name__ == "__main__":
+    main()
