@@ -1,4 +1,7 @@
 # Alerts for a Quorate cluster: load them with rule_files, see README.md beside this file.
+#
+# increase() does not count the first sample of a series. So where one event matters, a series that is younger than the range
+# counts with its whole value: `X unless X offset 10m`.
 groups:
   - name: quorate
     rules:
@@ -70,7 +73,9 @@ groups:
           summary: "Partitions changed their leader {{ $value | humanize }} times within ten minutes"
           description: "Unless brokers were restarted or drained: look for lost packets, slow disks and stalled tasks."
       - alert: QuorateChecksumsWrong
-        expr: increase(quorate_crc_failures_total[10m]) > 0
+        expr: >-
+          ((quorate_crc_failures_total unless quorate_crc_failures_total offset 10m)
+          or increase(quorate_crc_failures_total[10m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} met bytes that do not match their checksum ({{ $labels.where }})"
@@ -82,7 +87,9 @@ groups:
           summary: "The kernel dropped packets for {{ $labels.instance }} ({{ $labels.plane }})"
           description: "Allow larger buffers: sysctl -w net.core.rmem_max=8388608, then restart the broker. If they are: it lacks CPU."
       - alert: QuoratePanic
-        expr: increase(quorate_panics_total[10m]) > 0
+        expr: >-
+          ((quorate_panics_total unless quorate_panics_total offset 10m)
+          or increase(quorate_panics_total[10m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "A task of {{ $labels.instance }} panicked"
@@ -116,13 +123,17 @@ groups:
           summary: "The consumer group {{ $labels.group }} has members, but settles no record of {{ $labels.topic }}"
           description: "Its handlers hang or fail, or all its records are delayed. See the logs of its members, and quorate group describe {{ $labels.group }}."
       - alert: QuorateGroupMissesRecords
-        expr: sum by (job, group, topic) (increase(quorate_group_missed_records_total[10m])) > 0
+        expr: >-
+          sum by (job, group, topic) ((quorate_group_missed_records_total unless quorate_group_missed_records_total offset 10m)
+          or increase(quorate_group_missed_records_total[10m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanize }} records of {{ $labels.topic }} were removed before the consumer group {{ $labels.group }} had handled them"
           description: "Raise the retention of the topic, or start more members."
       - alert: QuorateRecordsSetAside
-        expr: sum by (job, group, topic) (increase(quorate_group_aside_records_total[10m])) > 0
+        expr: >-
+          sum by (job, group, topic) ((quorate_group_aside_records_total unless quorate_group_aside_records_total offset 10m)
+          or increase(quorate_group_aside_records_total[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "The consumer group {{ $labels.group }} has set aside {{ $value | humanize }} records of {{ $labels.topic }}"

@@ -1,0 +1,25 @@
+# Tests of docs/monitoring/alerts.yml: promtool test rules tests/alerts.yml
+rule_files: [../docs/monitoring/alerts.yml]
+tests:
+  - name: a series whose first sample is not 0 raises an alert for ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'quorate_group_aside_records_total{job="quorate",instance="a",group="g",topic="t"}', values: _x20 3x20}
+      - {series: 'quorate_group_missed_records_total{job="quorate",instance="a",group="g",topic="t"}', values: _x20 3x20}
+      - {series: 'quorate_crc_failures_total{job="quorate",instance="a",where="disk"}', values: _x20 3x20}
+      - {series: 'quorate_panics_total{job="quorate",instance="a"}', values: _x20 3x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 19m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 21m, exp_samples: [{labels: '{}', value: 4}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 32m, exp_samples: [{labels: '{}', value: 0}]}
+  - name: an old series raises an alert when it grows
+    interval: 1m
+    input_series:
+      - {series: 'quorate_group_aside_records_total{job="quorate",instance="a",group="g",topic="t"}', values: 0x20 3x20}
+      - {series: 'quorate_group_missed_records_total{job="quorate",instance="a",group="g",topic="t"}', values: 0x20 3x20}
+      - {series: 'quorate_crc_failures_total{job="quorate",instance="a",where="disk"}', values: 0x20 3x20}
+      - {series: 'quorate_panics_total{job="quorate",instance="a"}', values: 0x20 3x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 5m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 22m, exp_samples: [{labels: '{}', value: 4}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 33m, exp_samples: [{labels: '{}', value: 0}]}
