@@ -81,6 +81,11 @@ impl Broker {
         self.monitor.clone()
     }
 
+    /// Sets the TCP port of the HTTP gateway beside this broker, which login links name. Only the first call counts.
+    pub fn set_gateway_port(&self, port: u16) {
+        self.service.set_gateway_port(port);
+    }
+
     /// A function that raises or clears the alarm about the gateway's file of tokens.
     pub fn token_file_alarm(&self) -> impl Fn(bool) + Send + Sync + use<> {
         let local_status = Arc::clone(&self.local_status);

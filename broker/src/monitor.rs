@@ -130,6 +130,15 @@ impl Monitor {
         &self.0.quotas
     }
 
+    /// The cluster's metadata, which has the tokens of the gateway; `None` after the shutdown.
+    #[must_use]
+    pub fn metadata(&self) -> Option<Metadata> {
+        let components = self.0.components.lock();
+        components
+            .as_ref()
+            .map(|components| components.metadata.clone())
+    }
+
     /// All metrics as OpenMetrics text. Empty if `metrics.enabled` is false.
     #[must_use]
     pub fn metrics(&self) -> String {

@@ -13,6 +13,7 @@ mod gateway;
 mod invocation;
 mod lines;
 mod local;
+mod local_admin;
 mod log_queue;
 mod logging;
 mod new_broker;

@@ -23,6 +23,8 @@ const CERTIFICATE_DIR: &str = "/var/lib/quorate-tls";
 /// A file in the data folder that permits a start with an otherwise empty one, as `--init` does. A disk that is not mounted
 /// has none.
 const FIRST_START: &str = "first-start";
+/// How far the default port of the gateway is above that for clients.
+const GATEWAY_OFFSET: u16 = 3;
 const SERVICE_IS_USED: &str = "if that broker and its data are not needed any more, stop the service quorate and delete what is in \
      /etc/quorate, /var/lib/quorate and /var/lib/quorate-tls";
 
@@ -36,6 +38,12 @@ pub(crate) struct Machine {
     #[arg(long, value_name = "PORT", default_value_t = 4747)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..65_535))]
     port: u16,
+    /// TCP port of the HTTP gateway, with dashboard, metrics and health checks [default: --port plus 3]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    gateway_port: Option<u16>,
+    /// Configure no HTTP gateway
+    #[arg(long, conflicts_with = "gateway_port")]
+    no_gateway: bool,
     /// Folder for the broker's data [default: /var/lib/quorate, or `data` in the folder of the configuration]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -67,6 +75,8 @@ struct ConfigFile<'a> {
     listeners: Listeners,
     tls: Tls,
     authority: AuthorityFolder,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gateway: Option<GatewaySection>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     peers: Vec<KnownBroker>,
 }
@@ -100,6 +110,11 @@ struct Tls {
 #[derive(Serialize)]
 struct AuthorityFolder {
     dir: PathBuf,
+}
+
+#[derive(Serialize)]
+struct GatewaySection {
+    listen: String,
 }
 
 /// The folders of a new broker.
@@ -139,10 +154,14 @@ impl BrokerFolders {
 }
 
 /// What the user of a new broker does next.
-pub(crate) fn next_step(config: &str, runs: bool) -> String {
-    match runs {
+pub(crate) fn next_step(config: &str, runs: bool, gateway: Option<&str>) -> String {
+    let start = match runs {
         true => "it runs as the service quorate; its log: journalctl -u quorate".to_owned(),
         false => format!("start it with: quorate serve --config {config} --init"),
+    };
+    match gateway {
+        Some(url) => format!("{start}\ndashboard: {url}; to log in: quorate gateway login"),
+        None => start,
     }
 }
 
@@ -196,6 +215,26 @@ impl Machine {
         self.address(self.port + 1)
     }
 
+    /// The URL of this machine's gateway; `None`: it gets none.
+    pub(crate) fn gateway_url(&self) -> Result<Option<String>, Failure> {
+        let url = |port| Ok(format!("https://{}", self.address(port)?));
+        self.gateway_port()?.map(url).transpose()
+    }
+
+    fn gateway_port(&self) -> Result<Option<u16>, Failure> {
+        if self.no_gateway {
+            return Ok(None);
+        }
+        let port = self.gateway_port.or(self.port.checked_add(GATEWAY_OFFSET));
+        port.map(Some).ok_or_else(|| {
+            Failure::usage(format!(
+                "--port {} leaves no port for the gateway",
+                self.port
+            ))
+            .with_help("add --gateway-port PORT, or --no-gateway")
+        })
+    }
+
     fn address(&self, port: u16) -> Result<String, Failure> {
         let missing = || {
             Failure::usage("--advertise is missing")
@@ -215,6 +254,8 @@ impl Machine {
 
     /// The folders of a new broker with its configuration in `dir`. Fails if one of them is in use.
     pub(crate) fn folders(&self, dir: Option<&Path>) -> Result<BrokerFolders, Failure> {
+        // Fails before a file is written or a token is used.
+        self.gateway_port()?;
         let found = |dir| absolute(dir).map_err(|error| Failure::file("find", dir, &error));
         let config = found(dir.unwrap_or_else(|| Path::new(CONFIG_DIR)))?;
         let is_default = config == Path::new(CONFIG_DIR);
@@ -281,6 +322,9 @@ impl Machine {
                 key_file: folders.certificate.join("key.pem"),
             },
             authority: AuthorityFolder { dir: authority },
+            gateway: self.gateway_port()?.map(|port| GatewaySection {
+                listen: format!("{any}:{port}"),
+            }),
             peers: broker.members,
         };
         let text = toml::to_string(&config).map_err(|error| Failure::local(error.to_string()))?;
@@ -303,6 +347,8 @@ mod tests {
             let machine = Machine {
                 advertise: Some(host.to_owned()),
                 port: 4747,
+                gateway_port: None,
+                no_gateway: false,
                 data: None,
             };
             machine.peer_address().ok()
@@ -311,5 +357,30 @@ mod tests {
         assert_eq!(address("2001:db8::1").unwrap(), "[2001:db8::1]:4748");
         assert_eq!(address("[2001:db8::1]").unwrap(), "[2001:db8::1]:4748");
         assert_eq!(address("b1.example.com:4747"), None);
+    }
+
+    #[test]
+    fn gateway_port_follows_the_port_unless_it_is_set() {
+        let url = |port, gateway_port, no_gateway| {
+            let machine = Machine {
+                advertise: Some("b1".to_owned()),
+                port,
+                gateway_port,
+                no_gateway,
+                data: None,
+            };
+            machine.gateway_url().ok()
+        };
+        assert_eq!(url(4747, None, false).unwrap().unwrap(), "https://b1:4750");
+        assert_eq!(
+            url(65_532, None, false).unwrap().unwrap(),
+            "https://b1:65535"
+        );
+        assert_eq!(url(65_533, None, false), None);
+        assert_eq!(
+            url(65_533, Some(443), false).unwrap().unwrap(),
+            "https://b1:443"
+        );
+        assert_eq!(url(65_533, None, true), Some(None));
     }
 }

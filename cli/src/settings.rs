@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::Client;
+use quorate::ClientBuilder;
 use quorate::ErrorCode;
 
 use crate::failure::Exit;
@@ -165,8 +166,12 @@ impl Settings {
 
     /// Connects with these settings; returns when a broker has accepted the client.
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
+        self.connect_with(Client::builder()).await
+    }
+
+    /// The same with a builder that has what is no setting.
+    pub(crate) async fn connect_with(&self, mut builder: ClientBuilder) -> Result<Client, Failure> {
         self.check_target()?;
-        let mut builder = Client::builder();
         for (key, (value, _)) in &self.values {
             builder = builder.set(key, value);
         }

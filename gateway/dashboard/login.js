@@ -7,6 +7,6 @@ export const Login = ({ loggedOut }) => html`
     <p>A link works once. This browser then stays logged in for 12 hours.</p>
     <ul>
       <li><code>quorate dev</code> prints a link when its brokers are ready.</li>
-      <li><code>quorate gateway login</code>, run on the machine of a broker, creates a new link.</li>
+      <li><code>quorate gateway login</code>, run by an administrator, creates a new link.</li>
     </ul>
   </main>`;

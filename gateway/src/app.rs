@@ -204,7 +204,20 @@ impl App {
     pub(crate) fn check_credentials(&self, caller: &Caller) -> Result<(), Problem> {
         let checked = self.host().check_revocation(caller);
         checked.map_err(|revoked| Problem::of(ErrorCode::REVOKED, revoked))?;
-        match caller.login().map(|login| self.logouts().contains(login)) {
+        if caller
+            .stored_token()
+            .is_some_and(|hash| self.host().stored_token(hash).is_none())
+        {
+            return Err(Problem::of(
+                ErrorCode::REVOKED,
+                "this token was withdrawn, or has expired",
+            ));
+        }
+        let has_ended = |login| match self.host().login_has_ended(login) {
+            true => Ok(true),
+            false => self.logouts().contains(login),
+        };
+        match caller.login().map(has_ended) {
             None | Some(Ok(false)) => Ok(()),
             Some(Ok(true)) => Err(Problem::unauthorized(
                 "this login was ended; run `quorate gateway login` for a new link",

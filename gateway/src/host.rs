@@ -22,6 +22,7 @@ pub struct Caller {
     issued: Option<Duration>,
     serial: Option<Arc<str>>,
     login: Option<Arc<str>>,
+    stored_token: Option<Arc<str>>,
 }
 
 impl Caller {
@@ -35,6 +36,7 @@ impl Caller {
             issued: None,
             serial: None,
             login: None,
+            stored_token: None,
         }
     }
 
@@ -55,6 +57,20 @@ impl Caller {
     pub(crate) fn with_login(self, login: &str) -> Self {
         let login = Some(login.into());
         Self { login, ..self }
+    }
+
+    /// The same caller with the SHA-256 of its token, which the host stores.
+    pub(crate) fn with_stored_token(self, hash: &str) -> Self {
+        let stored_token = Some(hash.into());
+        Self {
+            stored_token,
+            ..self
+        }
+    }
+
+    /// The SHA-256 of the caller's token, if the host stores it.
+    pub(crate) fn stored_token(&self) -> Option<&str> {
+        self.stored_token.as_deref()
     }
 
     /// What identifies the caller's login; `None`: it has a token or a certificate.
@@ -119,6 +135,9 @@ pub struct BrokerCounters {
 /// Resolves to the counters of several brokers.
 pub type CountersFuture<'a> = Pin<Box<dyn Future<Output = Vec<BrokerCounters>> + Send + 'a>>;
 
+/// Resolves when the host has stored a change, or with the reason why it could not.
+pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
+
 /// Resolves when some caller may do more or less than before.
 pub struct AccessChange(Pin<Box<dyn Future<Output = ()> + Send>>);
 
@@ -175,6 +194,27 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// Why there is no such caller, as a sentence.
     fn named(&self, principal: &str) -> Result<Caller, String>;
+
+    /// The caller whose bearer token has this SHA-256, in hexadecimal digits. A host that stores no tokens need not implement
+    /// this, nor the next three methods.
+    fn stored_token(&self, _hash: &str) -> Option<Caller> {
+        None
+    }
+
+    /// Uses up the login link whose token has this SHA-256, and returns its principal; `None`: it is unknown, used or expired.
+    fn use_login_link<'a>(&'a self, _hash: &'a str) -> StoreFuture<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Ends a login until its cookie expires, at the Unix time `expires`.
+    fn end_login<'a>(&'a self, _login: &'a str, _expires: Duration) -> StoreFuture<'a, ()> {
+        Box::pin(async { Err("this host stores no logouts".to_owned()) })
+    }
+
+    /// Whether [`end_login`](Self::end_login) has ended this login.
+    fn login_has_ended(&self, _login: &str) -> bool {
+        false
+    }
 
     /// Refuses a caller whose credentials were revoked. A host without revocations need not implement this.
     ///

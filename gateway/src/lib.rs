@@ -67,6 +67,7 @@ pub use crate::access::TokensError;
 pub use crate::access::add_token;
 pub use crate::access::check_tokens;
 pub use crate::access::make_link;
+pub use crate::access::new_token;
 pub use crate::config::Config;
 pub use crate::config::Limits;
 pub use crate::host::AccessChange;
@@ -78,6 +79,7 @@ pub use crate::host::Host;
 pub use crate::host::OverQuota;
 pub use crate::host::QuotaConnection;
 pub use crate::host::QuotaTurns;
+pub use crate::host::StoreFuture;
 pub use crate::listener::GatewayCertificate;
 pub use crate::listener::TlsConfigError;
 pub use quorate_protocol::Access;
@@ -103,6 +105,14 @@ pub enum StartError {
         /// The error of the operating system.
         source: io::Error,
     },
+}
+
+/// Checks certificates and key as [`Gateway::start`] does.
+///
+/// # Errors
+/// They cannot be used.
+pub fn check_certificate(pem: GatewayCertificate<'_>) -> Result<(), TlsConfigError> {
+    GatewayTls::load(pem).map(drop)
 }
 
 /// A running gateway. It runs until [`Gateway::close`] is called or its runtime ends; dropping this

@@ -109,7 +109,7 @@ impl Authorizer {
         self.policy.rules()
     }
 
-    /// Resolves at the next change of the access rules or revocations.
+    /// Resolves at the next change of the access rules, revocations or gateway tokens.
     pub fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
         self.policy.changed()
     }
@@ -211,6 +211,13 @@ impl Authorizer {
             .inspect_err(|_| self.count_refusal(access.permission))?;
         self.used.note(principal, access.permission, access.topic);
         Ok(())
+    }
+
+    /// Writes to the audit log that a browser has logged in with the link of an administrator.
+    pub fn record_login(&self, who: Requester<'_>, author: &str) {
+        let mut action = AuditedAction::new("gateway.login", Access::to(Permission::Connect));
+        action.detail = format!("link of {author}");
+        self.record(who, action, None);
     }
 
     /// Counts a refusal in the metrics.

@@ -373,17 +373,17 @@ pub(crate) static KEYS: [Key; 59] = [
     key(
         ("gateway", "tokens_file"),
         Form::Path,
-        KeyDefault::Derived(
-            "none: only certificates are accepted",
-            "/etc/quorate/tokens",
-        ),
-        "File with bearer tokens, one line SHA256HEX ROLE/NAME for each. `quorate gateway token` writes it.",
+        KeyDefault::Derived("none: the cluster stores the tokens", "/etc/quorate/tokens"),
+        "File with more bearer tokens, one line SHA256HEX ROLE/NAME for each. `quorate gateway token --tokens-file` writes it.",
     ),
     key(
         ("gateway", "login_dir"),
         Form::Path,
-        KeyDefault::Derived("none: browsers cannot log in", "/var/lib/quorate-logins"),
-        "Folder with one-time links that log browsers in. `quorate gateway login` creates them.",
+        KeyDefault::Derived(
+            "none: the cluster stores the links",
+            "/var/lib/quorate-tls/logins",
+        ),
+        "Directory with more login links, which the broker must be able to write. `quorate gateway login --login-dir` creates them.",
     ),
     key(
         ("gateway", "cors_origins"),

@@ -132,6 +132,7 @@ impl Policy for AppliedPolicy {
             (
                 topology.access_rules().version,
                 topology.revocations().version,
+                topology.gateway_tokens.version,
             )
         };
         let seen = versions(&topology.borrow_and_update());

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
@@ -88,6 +89,7 @@ pub struct Service {
     authorizer: Arc<Authorizer>,
     metrics: Arc<SessionMetrics>,
     log_limits: LogLimits,
+    gateway_port: OnceLock<u16>,
 }
 
 impl fmt::Debug for Service {
@@ -114,6 +116,7 @@ impl Service {
             fairness: Fairness::new(parts.metrics.fairness_paced.clone()),
             metrics: SessionMetrics::new(Arc::clone(&parts.metrics)),
             log_limits: LogLimits::default(),
+            gateway_port: OnceLock::new(),
             limits: RwLock::new(Arc::new(parts.limits.clone())),
             parts,
             sessions: AtomicU64::new(0),
@@ -162,6 +165,14 @@ impl Service {
     /// Decides what clients may do.
     pub(crate) const fn authorizer(&self) -> &Arc<Authorizer> {
         &self.authorizer
+    }
+
+    pub(crate) fn set_gateway_port(&self, port: u16) {
+        self.gateway_port.get_or_init(|| port);
+    }
+
+    pub(super) fn gateway_port(&self) -> Option<u16> {
+        self.gateway_port.get().copied()
     }
 
     pub(super) fn set_cut_off(&self, cut_off: bool) {

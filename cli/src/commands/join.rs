@@ -57,6 +57,8 @@ struct BrokerOutput<'a> {
     config: String,
     /// Whether the installed service runs the broker.
     started: bool,
+    /// The URL of its gateway.
+    gateway: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -179,6 +181,7 @@ struct PreparedBroker {
     joined: JoinedBroker,
     config: PathBuf,
     started: bool,
+    gateway: Option<String>,
 }
 
 impl PreparedBroker {
@@ -192,6 +195,7 @@ impl PreparedBroker {
                 name,
                 config: config.to_string(),
                 started: self.started,
+                gateway: self.gateway.as_deref(),
             })?;
             return Ok(Exit::Done);
         }
@@ -199,7 +203,11 @@ impl PreparedBroker {
             "joined cluster `{cluster}` as {name}: {config}"
         ))?;
         output.flush()?;
-        output.note(new_broker::next_step(&config.to_string(), self.started));
+        output.note(new_broker::next_step(
+            &config.to_string(),
+            self.started,
+            self.gateway.as_deref(),
+        ));
         Ok(Exit::Done)
     }
 }
@@ -243,6 +251,7 @@ fn join_as_broker(
         joined,
         config,
         started,
+        gateway: machine.gateway_url()?,
     })
 }
 

@@ -130,10 +130,9 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         issue_certificate(&config, output)?;
     }
     check_files(&config)?;
-    if !pending || !arguments.check {
-        gateway::check(&config)?;
-    }
+    gateway::check(&config)?;
     if arguments.check {
+        gateway::check_for_service(&config, output)?;
         return checked(output);
     }
     logging::start_broker(config.logging);

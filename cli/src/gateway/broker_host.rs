@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use quorate::QuotaLimit;
 use quorate_broker::Monitor;
@@ -14,6 +15,7 @@ use quorate_broker::auth::Principal;
 use quorate_broker::auth::Requester;
 use quorate_broker::auth::Role;
 use quorate_broker::auth::TrustDomain;
+use quorate_broker::metadata::Metadata;
 use quorate_broker::quotas::Direction;
 use quorate_broker::quotas::QuotaRefusal;
 use quorate_broker::quotas::Throttle;
@@ -28,6 +30,7 @@ use quorate_gateway::OverQuota;
 use quorate_gateway::Permission;
 use quorate_gateway::QuotaConnection;
 use quorate_gateway::QuotaTurns;
+use quorate_gateway::StoreFuture;
 
 /// The broker in this process, as the gateway sees it.
 #[derive(Clone, Debug)]
@@ -49,6 +52,11 @@ impl BrokerHost {
     /// Reports the broker as not ready from now on.
     pub(crate) fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
+    }
+
+    fn metadata(&self) -> Result<Metadata, String> {
+        let metadata = self.monitor.metadata();
+        metadata.ok_or_else(|| "the broker has shut down".to_owned())
     }
 
     /// The principal of a caller, unless the cluster has never had a quota. The name of an authenticated caller is valid.
@@ -78,7 +86,7 @@ impl BrokerHost {
 struct CallerThrottle(Throttle);
 
 impl QuotaTurns for CallerThrottle {
-    fn delay(&mut self, bytes: u64) -> Option<std::time::Duration> {
+    fn delay(&mut self, bytes: u64) -> Option<Duration> {
         self.0.poll(bytes).map(|delay| delay.time)
     }
 }
@@ -115,7 +123,7 @@ pub(super) fn named(cluster: &TrustDomain, name: &str) -> Result<Caller, String>
 }
 
 /// The caller with this principal. A broker is never a caller.
-fn caller(principal: &Principal, until: Option<std::time::Duration>) -> Result<Caller, String> {
+fn caller(principal: &Principal, until: Option<Duration>) -> Result<Caller, String> {
     if principal.role() == Role::Broker {
         return Err(format!("{principal} is a broker, not a caller"));
     }
@@ -135,6 +143,40 @@ impl Host for BrokerHost {
 
     fn named(&self, principal: &str) -> Result<Caller, String> {
         named(&self.cluster, principal)
+    }
+
+    fn stored_token(&self, hash: &str) -> Option<Caller> {
+        let token = self.monitor.metadata()?.bearer_token(hash)?;
+        let caller = Caller::new(
+            &token.principal,
+            token.expires_us.map(Duration::from_micros),
+        );
+        Some(caller.issued_at(Some(Duration::from_micros(token.created_us))))
+    }
+
+    fn use_login_link<'a>(&'a self, hash: &'a str) -> StoreFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let used = self.metadata()?.use_login_link(hash).await;
+            let Some(link) = used.map_err(|error| error.detail)? else {
+                return Ok(None);
+            };
+            let holder = principal(&self.cluster, &link.principal)?;
+            let authorizer = self.monitor.authorizer();
+            authorizer.record_login(Requester::over_http(&holder), &link.author);
+            Ok(Some(link.principal))
+        })
+    }
+
+    fn end_login<'a>(&'a self, login: &'a str, expires: Duration) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            let ended = self.metadata()?.end_login(login, expires).await;
+            ended.map_err(|error| error.detail)
+        })
+    }
+
+    fn login_has_ended(&self, login: &str) -> bool {
+        let metadata = self.monitor.metadata();
+        metadata.is_none_or(|metadata| metadata.login_has_ended(login))
     }
 
     fn check(

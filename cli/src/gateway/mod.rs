@@ -3,6 +3,7 @@
 
 mod broker_host;
 mod certificate_files;
+mod checks;
 mod settings;
 
 use std::io;
@@ -25,13 +26,11 @@ use crate::failure::Failure;
 use crate::gateway::broker_host::BrokerHost;
 use crate::gateway::certificate_files::GatewayFiles;
 
+pub(crate) use crate::gateway::checks::check;
+pub(crate) use crate::gateway::checks::check_for_service;
+
 /// Time between two attempts to connect to the broker of this process.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Checks the gateway's files, if the gateway is configured.
-pub(crate) fn check(config: &Config) -> Result<(), Failure> {
-    settings::check(config)
-}
 
 /// A running gateway.
 #[derive(Debug)]
@@ -94,6 +93,7 @@ impl BrokerGateway {
         spawn(work, ends).map_err(|error| Failure::system("cannot start the gateway", &error))?;
         let unexplained = |_| Failure::local("the gateway stopped during its start");
         let address = starting.await.map_err(unexplained)??;
+        broker.set_gateway_port(address.port());
         Ok(Some(Self {
             address,
             process,

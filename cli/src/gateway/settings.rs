@@ -1,45 +1,10 @@
 //! Converts the broker's configuration to that of the gateway.
 
-use quorate_broker::auth::TrustDomain;
 use quorate_broker::config::Config;
 use quorate_broker::config::TlsMaterial;
-use quorate_certs::InspectError;
 use quorate_gateway::Limits;
 
 use crate::failure::Failure;
-use crate::gateway::broker_host;
-
-/// Checks the gateway's certificate, key and token file.
-pub(super) fn check(config: &Config) -> Result<(), Failure> {
-    let Some(gateway) = &config.gateway else {
-        return Ok(());
-    };
-    let help = "correct [gateway] in the configuration";
-    let refused = |message: String| Failure::identity(message).with_help(help);
-    gateway
-        .read(&config.tls)
-        .map_err(|error| refused(error.to_string()))?;
-    let (certificate, key) = (&gateway.cert_file, &gateway.key_file);
-    let matches = match quorate_certs::key_matches(certificate, key) {
-        // Only the TLS library knows this kind of key. Public CAs may use such keys.
-        Err(InspectError::NotAKey(_)) => true,
-        matches => matches.map_err(|error| refused(error.to_string()))?,
-    };
-    if !matches {
-        let (key, certificate) = (key.display(), certificate.display());
-        return Err(refused(format!(
-            "`gateway.key_file` {key} does not belong to `gateway.cert_file` {certificate}"
-        )));
-    }
-    if let Some(tokens) = &gateway.tokens_file {
-        let cluster = TrustDomain::parse(&config.node.cluster);
-        let cluster = cluster.map_err(|error| refused(error.to_string()))?;
-        let named = |name: &str| broker_host::named(&cluster, name);
-        let checked = quorate_gateway::check_tokens(tokens, &named);
-        checked.map_err(|error| refused(error.to_string()))?;
-    }
-    Ok(())
-}
 
 /// The configuration of the gateway and the content of its files; `None` if there is none.
 pub(super) fn gateway(

@@ -27,6 +27,12 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 pub(crate) struct HttpsCaller {
     gateway: SocketAddr,
     tls: TlsConnector,
+    /// Header lines of every request.
+    credentials: String,
+}
+
+fn status(head: &str) -> u16 {
+    head[9..12].parse().unwrap()
 }
 
 impl HttpsCaller {
@@ -47,7 +53,31 @@ impl HttpsCaller {
             .with_client_auth_cert(chain("cert.pem"), key)
             .unwrap();
         let tls = TlsConnector::from(Arc::new(tls));
-        Self { gateway, tls }
+        Self {
+            gateway,
+            tls,
+            credentials: String::new(),
+        }
+    }
+
+    /// The same caller with a header such as `Authorization: Bearer TOKEN`, which takes precedence over its certificate.
+    pub(crate) fn with_header(self, header: &str) -> Self {
+        let credentials = format!("{header}\r\n");
+        Self {
+            credentials,
+            ..self
+        }
+    }
+
+    /// Opens a login link at this gateway, whichever host it names. Returns the header with the cookie, or else the status.
+    pub(crate) async fn log_in(&self, link: &str) -> Result<String, u16> {
+        let request = format!("GET /login{}", link.split_once("/login").unwrap().1);
+        let (head, _) = self.head(&request, "", "").await;
+        let cookie = head
+            .split_once("set-cookie: ")
+            .ok_or_else(|| status(&head))?
+            .1;
+        Ok(format!("Cookie: {}", cookie.split_once(';').unwrap().0))
     }
 
     /// Returns the status, and the connection behind the head of the response.
@@ -57,12 +87,22 @@ impl HttpsCaller {
         headers: &str,
         body: &str,
     ) -> (u16, BufReader<TlsStream<TcpStream>>) {
-        let (gateway, length) = (self.gateway, body.len());
+        let (head, stream) = self.head(request, headers, body).await;
+        (status(&head), stream)
+    }
+
+    async fn head(
+        &self,
+        request: &str,
+        headers: &str,
+        body: &str,
+    ) -> (String, BufReader<TlsStream<TcpStream>>) {
+        let (gateway, credentials, length) = (self.gateway, &self.credentials, body.len());
         let tcp = TcpStream::connect(gateway).await.unwrap();
         let stream = self.tls.connect(ServerName::from(gateway.ip()), tcp).await;
         let mut stream = BufReader::new(stream.unwrap());
         let text = format!(
-            "{request} HTTP/1.1\r\nHost: {gateway}\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
+            "{request} HTTP/1.1\r\nHost: {gateway}\r\nContent-Length: {length}\r\n{credentials}{headers}\r\n{body}"
         );
         stream.write_all(text.as_bytes()).await.unwrap();
         let mut head = String::new();
@@ -73,7 +113,7 @@ impl HttpsCaller {
                 "{request}: {head}"
             );
         }
-        (head[9..12].parse().unwrap(), stream)
+        (head, stream)
     }
 
     /// Returns the status and the body for a request such as `GET /metrics`.

@@ -1,5 +1,6 @@
 //! Ports for brokers that a test configures itself.
 
+use std::net::TcpListener;
 use std::net::UdpSocket;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering;
@@ -10,7 +11,7 @@ const COUNT: u32 = 2_000;
 
 static TAKEN: AtomicU32 = AtomicU32::new(0);
 
-/// A UDP port that is free, as is the next one.
+/// A UDP port that is free, as are the next one and the TCP port of its gateway.
 pub(crate) fn free_port() -> u16 {
     let is_free = |port| UdpSocket::bind(("127.0.0.1", port)).is_ok();
     let next = |_| {
@@ -18,6 +19,8 @@ pub(crate) fn free_port() -> u16 {
         u16::try_from(FIRST + number % COUNT).unwrap()
     };
     let mut ports = (0..COUNT).map(next);
-    let free = ports.find(|port| is_free(*port) && is_free(port + 1));
+    let free = ports.find(|port| {
+        is_free(*port) && is_free(port + 1) && TcpListener::bind(("127.0.0.1", port + 3)).is_ok()
+    });
     free.expect("a free port")
 }

@@ -25,7 +25,7 @@ impl ServiceOfTest {
         let home = Home::new();
         let socket = UnixDatagram::bind(home.path("notify")).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        let machine = ["--advertise", "127.0.0.1", "--dir", "etc"];
+        let machine = ["--advertise", "127.0.0.1", "--dir", "etc", "--no-gateway"];
         let created = home.json(&[&["cluster", "create", "prod"], &machine[..]].concat());
         Self {
             home,

@@ -9,6 +9,8 @@ use axum::http::HeaderName;
 use axum::http::header;
 use axum::http::request::Parts;
 
+use crate::access::tokens::hash;
+use crate::access::tokens::hex;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
@@ -77,7 +79,10 @@ pub(crate) fn list_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator
 }
 
 fn by_token(token: &str, app: &App) -> Result<Caller, Problem> {
-    let known = app.tokens().caller(token);
+    let known = app.tokens().caller(token).or_else(|| {
+        let hash = hex(&hash(token));
+        Some(app.host().stored_token(&hash)?.with_stored_token(&hash))
+    });
     known.ok_or_else(|| Problem::unauthorized("this token is unknown"))
 }
 

@@ -1,20 +1,24 @@
-//! Reads and writes small secret files. Files that other users can access are refused.
+//! Reads and writes small secret files. Their permissions follow the rule for private keys.
 
 use std::fs::DirBuilder;
 use std::fs::File;
 use std::fs::Metadata;
+use std::fs::Permissions;
 use std::io;
 use std::io::Read;
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::fchown;
+use std::os::unix::fs::lchown;
 use std::path::Path;
 
 /// A larger file is surely the wrong one.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The permission bits of group and others.
-const SHARED_BITS: u32 = 0o077;
+const ROOT: u32 = 0;
+const GROUP_READS: u32 = 0o640;
 const OWNER_ONLY: u32 = 0o600;
 
 /// Distinguishes the versions of a file.
@@ -40,30 +44,63 @@ impl FileVersion {
     }
 }
 
-/// Appends to a file that only its owner can access; creates it if it does not exist.
+/// Appends to a secret file; creates it if it does not exist.
 pub(crate) fn append_secret(path: &Path, text: &str) -> io::Result<()> {
     let mut options = File::options();
-    let options = options.append(true).create(true).mode(OWNER_ONLY);
-    let mut file = options.open(path)?;
+    let options = options.append(true).mode(OWNER_ONLY);
+    let mut file = match options.clone().create_new(true).open(path) {
+        Ok(file) => share_with_service(&file, path).map(|()| file)?,
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => options.open(path)?,
+        Err(error) => return Err(error),
+    };
     refuse_shared(&file.metadata()?)?;
     // A single write, so that appends of other processes do not mix with it.
     file.write_all(text.as_bytes())
 }
 
-/// Creates a folder that only its owner can access.
+/// Lets the service that owns a directory, or whose group does, read a file that root has just created there.
+fn share_with_service(file: &File, path: &Path) -> io::Result<()> {
+    let directory = parent(path).metadata()?;
+    match (file.metadata()?.uid(), directory.uid(), directory.gid()) {
+        (ROOT, ROOT, ROOT) => Ok(()),
+        (ROOT, ROOT, group) => {
+            fchown(file, None, Some(group))?;
+            file.set_permissions(Permissions::from_mode(GROUP_READS))
+        }
+        (ROOT, owner, group) => fchown(file, Some(owner), Some(group)),
+        _ => Ok(()),
+    }
+}
+
+fn parent(path: &Path) -> &Path {
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
+    parent.unwrap_or_else(|| Path::new("."))
+}
+
+/// Creates a directory that only its owner can access. If root creates it, the owner is that of its parent.
 pub(crate) fn make_private_dir(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
+    if path.is_dir() {
+        return Ok(());
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    let above = parent(path).metadata()?;
+    match (path.symlink_metadata()?.uid(), above.uid()) {
+        (ROOT, owner) if owner != ROOT => lchown(path, Some(owner), Some(above.gid())),
+        _ => Ok(()),
+    }
 }
 
 fn refuse_shared(metadata: &Metadata) -> io::Result<()> {
-    let mode = metadata.mode() & 0o7777;
-    if mode & SHARED_BITS == 0 {
-        return Ok(());
-    }
-    Err(io::Error::new(
-        io::ErrorKind::PermissionDenied,
-        format!("it has mode {mode:04o}, so other users can access it: chmod 600"),
-    ))
+    let (mode, owner) = (metadata.mode() & 0o7777, metadata.uid());
+    quorate_pem::check_key_permissions(mode, owner, owner).map_err(|_| {
+        let reason = format!(
+            "it has mode {mode:04o}, so other users can access it: chmod 600, or chmod 640 if it belongs to root and the \
+             broker's group"
+        );
+        io::Error::new(io::ErrorKind::PermissionDenied, reason)
+    })
 }
 
 /// Removes a file; `false` if it was removed already.
@@ -75,7 +112,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// The text of a file that only its owner can access.
+/// The text of a file that other users cannot access.
 pub(crate) fn read_secret(path: &Path) -> io::Result<(String, FileVersion)> {
     let file = File::open(path)?;
     // Metadata of the open file, because the path could name another file by now.
@@ -100,4 +137,53 @@ fn read_small(file: File) -> io::Result<String> {
         return Err(error);
     }
     Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::chown;
+
+    use super::*;
+
+    const SERVICE: u32 = 996;
+
+    #[test]
+    fn group_may_read_a_file_of_root_only() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("tokens");
+        append_secret(&path, "line").unwrap();
+        let is_root = path.metadata().unwrap().uid() == ROOT;
+        for (mode, accepted) in [
+            (0o600, true),
+            (0o640, is_root),
+            (0o440, is_root),
+            (0o660, false),
+            (0o644, false),
+        ] {
+            fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
+            assert_eq!(read_secret(&path).is_ok(), accepted, "{mode:o}");
+        }
+    }
+
+    #[test]
+    fn new_file_can_be_read_by_the_service() {
+        let dir = tempfile::tempdir().unwrap();
+        let made = |name: &str| {
+            let path = dir.path().join(name);
+            make_private_dir(parent(&path)).unwrap();
+            append_secret(&path, "line").unwrap();
+            let made = path.metadata().unwrap();
+            (made.uid(), made.gid(), made.mode() & 0o777)
+        };
+        let (owner, _, mode) = made("own");
+        assert_eq!(mode, OWNER_ONLY);
+        // Only root can create files for others.
+        if owner == ROOT {
+            chown(dir.path(), None, Some(SERVICE)).unwrap();
+            assert_eq!(made("tokens"), (ROOT, SERVICE, GROUP_READS));
+            chown(dir.path(), Some(SERVICE), None).unwrap();
+            assert_eq!(made("logins/link"), (SERVICE, SERVICE, OWNER_ONLY));
+        }
+    }
 }

@@ -44,6 +44,18 @@ pub fn make_link(dir: &Path, principal: &str, until: Duration) -> io::Result<Str
     Ok(token)
 }
 
+/// Creates the secret of a token or a login link that the [host](crate::Host::stored_token) stores. Returns the secret, and its
+/// SHA-256 in hexadecimal digits.
+///
+/// # Errors
+/// The operating system returns no random bytes.
+pub fn new_token() -> io::Result<(String, String)> {
+    // The prefix keeps a secret from looking like an option of a command.
+    let token = format!("qrt_{}", secret()?);
+    let hash = hex(&hash(&token));
+    Ok((token, hash))
+}
+
 /// 256 random bits in base64.
 fn secret() -> io::Result<String> {
     let mut bytes = [0; 32];

@@ -9,8 +9,11 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use axum::response::Redirect;
 use axum::response::Response;
+use quorate::ErrorCode;
 use serde::Deserialize;
 
+use crate::access::tokens::hash;
+use crate::access::tokens::hex;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
@@ -67,14 +70,8 @@ async fn login(
         let detail = "a preview does not log in: open the link in a browser";
         return Ok((uncached, Problem::forbidden(detail)).into_response());
     }
+    let redeemed = redeem(&app, &link.token).await?;
     let now = app.clock().wall();
-    let redeemed = app
-        .login_links()
-        .redeem(&link.token, now)
-        .map_err(|error| {
-            tracing::warn!(%error, "cannot read the login link");
-            Problem::internal("the login link cannot be read; the broker's log has the reason")
-        })?;
     let known = redeemed.and_then(|principal| app.host().named(&principal).ok());
     let caller = known.ok_or_else(|| {
         Problem::unauthorized(
@@ -88,6 +85,24 @@ async fn login(
     let cookie =
         HeaderValue::from_str(&cookie).map_err(|error| Problem::internal(error.to_string()))?;
     Ok(([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response())
+}
+
+/// Uses up a link of the cluster or of `gateway.login_dir`, and returns its principal.
+async fn redeem(app: &App, token: &str) -> Result<Option<String>, Problem> {
+    let stored = app.host().use_login_link(&hex(&hash(token))).await;
+    let unconfirmed = |reason| {
+        let detail =
+            format!("the cluster has not confirmed this login ({reason}): open the link again");
+        Problem::of(ErrorCode::LEADER_UNKNOWN, detail)
+    };
+    if let Some(principal) = stored.map_err(unconfirmed)? {
+        return Ok(Some(principal));
+    }
+    let redeemed = app.login_links().redeem(token, app.clock().wall());
+    redeemed.map_err(|error| {
+        tracing::warn!(%error, "cannot read the login link");
+        Problem::internal("the login link cannot be read; the broker's log has the reason")
+    })
 }
 
 fn is_preview(headers: &HeaderMap) -> bool {
@@ -106,18 +121,22 @@ async fn logout(State(app): State<App>, caller: Caller) -> Result<Response, Prob
     let login = caller.login().map(str::to_owned).ok_or_else(|| {
         Problem::invalid("this request has a token or a certificate, not a login: `quorate cert revoke` ends those")
     })?;
-    let (storing, now) = (app.clone(), app.clock().wall());
-    let stored = app
+    let (storing, now, ended) = (app.clone(), app.clock().wall(), login.clone());
+    let in_directory = app
         .tracker()
-        .spawn_blocking(move || storing.logouts().add(&login, now));
-    let stored = stored
+        .spawn_blocking(move || storing.logouts().add(&ended, now));
+    let in_cluster = app
+        .host()
+        .end_login(&login, caller.until().unwrap_or(now))
+        .await;
+    let in_directory = in_directory
         .await
         .unwrap_or_else(|error| Err(std::io::Error::other(error)));
-    stored.map_err(|error| {
-        Problem::internal(format!(
-            "cannot store the logout ({error}): the broker needs a gateway.login_dir that it may write"
-        ))
-    })?;
+    if let (Err(of_cluster), Err(of_directory)) = (in_cluster, in_directory) {
+        return Err(Problem::internal(format!(
+            "cannot store the logout, neither in the cluster ({of_cluster}) nor in gateway.login_dir ({of_directory})"
+        )));
+    }
     tracing::info!(%caller, "browser logged out");
     let removal = [(header::SET_COOKIE, app.login_cookies().removal())];
     Ok((StatusCode::NO_CONTENT, removal).into_response())

@@ -26,5 +26,6 @@ pub(crate) use crate::access::tokens::Tokens;
 
 pub use crate::access::issue::add_token;
 pub use crate::access::issue::make_link;
+pub use crate::access::issue::new_token;
 pub use crate::access::tokens::TokensError;
 pub use crate::access::tokens::check_tokens;

@@ -7,6 +7,7 @@ use crate::bounded::Text;
 use crate::certificate;
 use crate::cluster;
 use crate::control;
+use crate::gateway;
 use crate::group_admin;
 use crate::history;
 use crate::join;
@@ -148,6 +149,18 @@ operations! {
         /// The quotas, with their use on the broker.
         LIST_QUOTAS = 57: ListQuotas(quota::ListQuotas) -> quota::QuotaList,
             Read, DescribeCluster, "list_quotas", |_r| Resource::NONE;
+        /// Store a bearer token or a login link for all HTTP gateways.
+        CREATE_GATEWAY_TOKEN = 84: CreateGatewayToken(gateway::CreateGatewayToken) -> gateway::GatewayTokenCreated,
+            Change, ManageCluster, "gateway.token", |_r| Resource::NONE;
+        /// The bearer tokens and login links.
+        LIST_GATEWAY_TOKENS = 85: ListGatewayTokens(gateway::ListGatewayTokens) -> gateway::GatewayTokenList,
+            Read, ManageCluster, "list_gateway_tokens", |_r| Resource::NONE;
+        /// Make a bearer token or a login link invalid.
+        WITHDRAW_GATEWAY_TOKEN = 86: WithdrawGatewayToken(gateway::WithdrawGatewayToken) -> gateway::GatewayTokenInfo,
+            Change, ManageCluster, "gateway.withdraw", |_r| Resource::NONE;
+        /// The port of the broker's HTTP gateway.
+        FIND_GATEWAY = 87: FindGateway(gateway::FindGateway) -> gateway::GatewayFound,
+            Read, DescribeCluster, "find_gateway", |_r| Resource::NONE;
     }
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its callers.

@@ -16,7 +16,7 @@ use quorate_protocol::Outcome;
 use quorate_protocol::rpc;
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 21] = [
+const MESSAGES: [&str; 22] = [
     "hello",
     "control",
     "certificate",
@@ -35,6 +35,7 @@ const MESSAGES: [&str; 21] = [
     "quota",
     "history",
     "join",
+    "gateway",
     "peer/hello",
     "peer/request",
     "peer/snapshot",

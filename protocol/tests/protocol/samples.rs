@@ -261,6 +261,14 @@ structs! {
     QuotaInfo { quota publish deliver connections waiting }
     QuotaList { quotas }
     Throttled { quota rate wait_ms }
+    CreateGatewayToken { hash principal login valid_ms }
+    GatewayTokenCreated { token epoch }
+    GatewayTokenInfo { id principal author login created_us expires_us }
+    ListGatewayTokens { principal }
+    GatewayTokenList { tokens }
+    WithdrawGatewayToken { id }
+    FindGateway { epoch }
+    GatewayFound { port }
     ListHistory { about }
     HistoryEntryText { time_us principal action on detail }
     HistoryList { entries }
@@ -517,6 +525,14 @@ wire_types! {
         ChangeQuota: "change_quota",
         ListQuotas: "list_quotas",
         QuotaList: "quota_list",
+        CreateGatewayToken: "create_gateway_token",
+        GatewayTokenCreated: "gateway_token_created",
+        GatewayTokenInfo: "gateway_token_info",
+        ListGatewayTokens: "list_gateway_tokens",
+        GatewayTokenList: "gateway_token_list",
+        WithdrawGatewayToken: "withdraw_gateway_token",
+        FindGateway: "find_gateway",
+        GatewayFound: "gateway_found",
         ListHistory: "list_history",
         HistoryList: "history_list",
         CreateJoinToken: "create_join_token",

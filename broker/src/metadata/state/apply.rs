@@ -188,6 +188,7 @@ impl State {
             Command::Access(change) => self.change_access(change),
             Command::AccessTrial(change) => self.change_trial(change),
             Command::Revocation(change) => self.change_revocation(change),
+            Command::Gateway(change) => self.change_gateway_tokens(change),
             Command::Credential(change) => self.change_credentials(change),
             Command::Quota(change) => self.change_quota(&change),
             Command::Noted { entry, command } => {

@@ -1,4 +1,4 @@
-//! Applies changes of access rules, revocations, quotas and join tokens.
+//! Applies changes of access rules, revocations, quotas, join tokens and gateway tokens.
 
 use std::sync::Arc;
 
@@ -17,6 +17,8 @@ use crate::metadata::state::apply::State;
 use crate::metadata::state::credentials::CredentialCommand;
 use crate::metadata::state::credentials::covering;
 use crate::metadata::state::effect::Effect;
+use crate::metadata::state::gateway_tokens::GatewayCommand;
+use crate::metadata::state::gateway_tokens::GatewayTokens;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
 use crate::metadata::state::quotas::QuotaCommand;
 use crate::metadata::state::revocations::REVOCATIONS_MAX;
@@ -150,6 +152,10 @@ impl State {
                     undo: false,
                 })?;
                 self.join_tokens.withdraw_for(&wanted);
+                if let Some(left) = self.topology.gateway_tokens.after(&wanted) {
+                    // A part of the same epoch as the revocation.
+                    Arc::make_mut(&mut self.topology).gateway_tokens = Arc::new(left);
+                }
                 Ok(effect)
             }
         }
@@ -170,6 +176,16 @@ impl State {
     pub(crate) fn change_quota(&mut self, change: &QuotaCommand) -> Result<Effect, MetadataError> {
         let quotas = change.applied_to(self.topology.quotas())?;
         let epoch = self.update_topology(|topology| topology.quotas = Arc::new(quotas));
+        Ok(Effect::Applied { epoch })
+    }
+
+    pub(crate) fn change_gateway_tokens(
+        &mut self,
+        change: GatewayCommand,
+    ) -> Result<Effect, MetadataError> {
+        let mut tokens = GatewayTokens::clone(&self.topology.gateway_tokens);
+        tokens.apply(change, self.topology.revocations())?;
+        let epoch = self.update_topology(|topology| topology.gateway_tokens = Arc::new(tokens));
         Ok(Effect::Applied { epoch })
     }
 

@@ -37,6 +37,7 @@ use crate::metadata::state::encoding::encode_ids;
 use crate::metadata::state::encoding::encode_outcome;
 use crate::metadata::state::encoding::encode_replicas;
 use crate::metadata::state::encoding::encode_settings;
+use crate::metadata::state::gateway_tokens::GatewayTokens;
 use crate::metadata::state::history::History;
 use crate::metadata::state::join_tokens::JoinTokens;
 use crate::metadata::state::limits::BROKERS_MAX;
@@ -75,6 +76,7 @@ const HISTORY: u8 = 6;
 /// The newest time of issue, and the authors of join tokens. Feature level 3.
 const CREDENTIALS: u8 = 7;
 const QUOTAS: u8 = 8;
+const GATEWAY_TOKENS: u8 = 11;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -151,6 +153,10 @@ fn encode_parts(writer: &mut Writer, state: &State) {
     if state.topology.quotas.version > 0 {
         writer.u8(QUOTAS);
         encode_quotas(writer, &state.topology.quotas);
+    }
+    if state.topology.gateway_tokens.version > 0 {
+        writer.u8(GATEWAY_TOKENS);
+        state.topology.gateway_tokens.encode(writer);
     }
     writer.u8(END_OF_PARTS);
 }
@@ -237,6 +243,11 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     }
     if part == QUOTAS {
         Arc::make_mut(&mut state.topology).quotas = Arc::new(decode_quotas(reader)?);
+        part = reader.u8()?;
+    }
+    if part == GATEWAY_TOKENS {
+        Arc::make_mut(&mut state.topology).gateway_tokens =
+            Arc::new(GatewayTokens::decode(reader)?);
         part = reader.u8()?;
     }
     match part {

@@ -31,6 +31,7 @@ use crate::metadata::state::encoding::encode_registration;
 use crate::metadata::state::encoding::encode_report;
 use crate::metadata::state::encoding::encode_seeds;
 use crate::metadata::state::encoding::encode_settings;
+use crate::metadata::state::gateway_tokens::GatewayCommand;
 use crate::metadata::state::history::HistoryEntry;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
 use crate::metadata::state::limits::BROKERS_MAX;
@@ -64,6 +65,7 @@ const REVOCATION: u8 = 17;
 const NOTED: u8 = 18;
 const CREDENTIAL: u8 = 19;
 const QUOTA: u8 = 20;
+const GATEWAY: u8 = 27;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -179,6 +181,8 @@ pub(crate) enum Command {
     AccessTrial(TrialCommand),
     /// Refuses certificates, or accepts them again. Needs feature level 2.
     Revocation(RevocationCommand),
+    /// Changes the tokens or logouts of the HTTP gateways. Needs feature level 3.
+    Gateway(GatewayCommand),
     /// Issues or revokes credentials. Needs feature level 3.
     Credential(CredentialCommand),
     /// Creates, changes or removes a quota. Needs feature level 3.
@@ -221,6 +225,7 @@ impl Command {
             Self::JoinToken(_) => JOIN_TOKEN,
             Self::AccessTrial(_) => ACCESS_TRIAL,
             Self::Revocation(_) => REVOCATION,
+            Self::Gateway(_) => GATEWAY,
             Self::Credential(_) => CREDENTIAL,
             Self::Quota(_) => QUOTA,
             Self::Noted { .. } => NOTED,
@@ -287,6 +292,7 @@ impl Command {
             Self::JoinToken(change) => change.encode(writer),
             Self::AccessTrial(change) => change.encode(writer),
             Self::Revocation(change) => change.encode(writer),
+            Self::Gateway(change) => change.encode(writer),
             Self::Credential(change) => change.encode(writer),
             Self::Quota(change) => change.encode(writer),
             Self::Noted { entry, command } => {
@@ -365,6 +371,7 @@ impl Command {
             JOIN_TOKEN => Self::JoinToken(JoinTokenCommand::decode(reader)?),
             ACCESS_TRIAL => Self::AccessTrial(TrialCommand::decode(reader)?),
             REVOCATION => Self::Revocation(RevocationCommand::decode(reader)?),
+            GATEWAY => Self::Gateway(GatewayCommand::decode(reader)?),
             CREDENTIAL => Self::Credential(CredentialCommand::decode(reader)?),
             QUOTA => Self::Quota(QuotaCommand::decode(reader)?),
             ALTER_TOPIC => Self::AlterTopic {

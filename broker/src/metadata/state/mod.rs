@@ -13,6 +13,7 @@ pub(super) mod consumer_groups;
 pub(super) mod credentials;
 pub(super) mod effect;
 pub(super) mod encoding;
+pub(super) mod gateway_tokens;
 pub(super) mod history;
 pub(super) mod join_tokens;
 pub(super) mod level_file;

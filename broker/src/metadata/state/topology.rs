@@ -21,6 +21,7 @@ use quorate_protocol::TopicSettings;
 use crate::auth::AccessRules;
 use crate::auth::Revocations;
 use crate::metadata::state::consumer_groups::ConsumerGroup;
+use crate::metadata::state::gateway_tokens::GatewayTokens;
 use crate::partition::Members;
 use crate::partition::PartitionSpec;
 use crate::quotas::QuotaTable;
@@ -35,6 +36,7 @@ pub struct Topology {
     pub(in crate::metadata) consumer_groups: BTreeMap<String, Arc<ConsumerGroup>>,
     pub(in crate::metadata) access_rules: Arc<AccessRules>,
     pub(in crate::metadata) revocations: Arc<Revocations>,
+    pub(in crate::metadata) gateway_tokens: Arc<GatewayTokens>,
     pub(in crate::metadata) quotas: Arc<QuotaTable>,
 }
 

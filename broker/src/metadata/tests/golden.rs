@@ -31,6 +31,8 @@ use crate::metadata::state::command::CommandId;
 use crate::metadata::state::command::LoggedCommand;
 use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::credentials::CredentialCommand;
+use crate::metadata::state::gateway_tokens::GatewayCommand;
+use crate::metadata::state::gateway_tokens::GatewayToken;
 use crate::metadata::state::history::HistoryEntry;
 use crate::metadata::state::join_tokens::JoinToken;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
@@ -330,6 +332,43 @@ fn changes_of_credentials_have_stable_bytes() {
     }
     let bytes = checkpoint::encode(&state);
     assert!(stored("checkpoint.v2.credentials", &bytes) == bytes);
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+}
+
+#[test]
+fn gateway_tokens_have_stable_bytes() {
+    let create = |hash: &str, login| GatewayCommand::Create {
+        hash: hash.repeat(32),
+        token: GatewayToken {
+            principal: "client/web".to_owned(),
+            author: "admin/alice".to_owned(),
+            login,
+            created_us: 1_700_000_000_000_000,
+            expires_us: login.then_some(1_700_000_600_000_000),
+        },
+    };
+    let logout = GatewayCommand::Logout {
+        login: "1700043200-0c".to_owned(),
+        expires_us: 1_700_043_200_000_000,
+        now_us: 1_700_000_001_000_000,
+    };
+    let hash = "0b".repeat(32);
+    let mut state = state_of_level_1();
+    state.apply(Command::RaiseLevel { level: 3 }).unwrap();
+    for (name, change) in [
+        ("command.gateway_token", create("0a", false)),
+        ("command.gateway_link", create("0b", true)),
+        ("command.gateway_remove", GatewayCommand::Remove { hash }),
+        ("command.gateway_logout", logout),
+    ] {
+        let logged = logged(70, Command::Gateway(change));
+        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+        assert_eq!(stored(name, &bytes), bytes);
+        assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
+        state.apply(logged.command).unwrap();
+    }
+    let bytes = checkpoint::encode(&state);
+    assert!(stored("checkpoint.v2.gateway_tokens", &bytes) == bytes);
     assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
 }
 

@@ -10,6 +10,7 @@ use quorate_protocol::quantity::counted;
 use quorate_protocol::rpc;
 
 use crate::audit::AuditedAction;
+use crate::metadata::GATEWAY_TOKEN_ID_DIGITS;
 use crate::session::requests::quotas;
 
 /// Whether the audit log names a request also if it is allowed.
@@ -81,8 +82,6 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
         ClientRequest::ChangeAccessRules(wanted, _) => *detail = rules(wanted),
         ClientRequest::TryAccessRules(wanted, _) => *detail = rules(&wanted.change),
         ClientRequest::EndAccessTrial(wanted, _) if wanted.keep => "access.keep".clone_into(name),
-        ClientRequest::CreateJoinToken(wanted, _) => *on = wanted.principal.to_string(),
-        ClientRequest::WithdrawJoinToken(wanted, _) => *on = format!("join/{:016x}", wanted.id),
         ClientRequest::ChangeRevocation(wanted, _) | ClientRequest::Revoke(wanted, _) => {
             match (wanted.undo, wanted.ban) {
                 (true, _) => "certificate.accept".clone_into(name),
@@ -97,9 +96,31 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
             }
             (*on, *detail) = (wanted.principals.to_string(), quotas::limits(wanted));
         }
-        _ => {}
+        _ => describe_token(request, &mut action),
     }
     action
+}
+
+fn describe_token(request: &ClientRequest, action: &mut AuditedAction) {
+    let AuditedAction { name, on, detail } = action;
+    match request {
+        ClientRequest::CreateJoinToken(wanted, _) => *on = wanted.principal.to_string(),
+        ClientRequest::WithdrawJoinToken(wanted, _) => *on = format!("join/{:016x}", wanted.id),
+        ClientRequest::CreateGatewayToken(wanted, _) => {
+            if wanted.login {
+                "gateway.link".clone_into(name);
+            }
+            *on = wanted.principal.to_string();
+            *detail = wanted
+                .hash
+                .as_str()
+                .chars()
+                .take(GATEWAY_TOKEN_ID_DIGITS)
+                .collect();
+        }
+        ClientRequest::WithdrawGatewayToken(wanted, _) => *detail = wanted.id.to_string(),
+        _ => {}
+    }
 }
 
 /// What a change is made on, and its details.

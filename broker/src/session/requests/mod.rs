@@ -3,6 +3,7 @@
 mod access;
 mod audited;
 mod cluster;
+mod gateway;
 mod groups;
 mod join;
 mod quotas;
@@ -183,6 +184,10 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::ListRevocations(r, rpc) => rpc.reply(&access::list_revocations(session, r)),
         R::ChangeQuota(r, rpc) => rpc.reply(&quotas::change(at, r).await?),
         R::ListQuotas(r, rpc) => rpc.reply(&quotas::list(session, r)),
+        R::CreateGatewayToken(r, rpc) => rpc.reply(&gateway::create(at, r).await?),
+        R::ListGatewayTokens(r, rpc) => rpc.reply(&gateway::list(session, r)),
+        R::WithdrawGatewayToken(r, rpc) => rpc.reply(&gateway::withdraw(at, r).await?),
+        R::FindGateway(r, rpc) => rpc.reply(&gateway::find(session, *r).await?),
         R::CreateJoinToken(r, rpc) => rpc.reply(&join::create(at, r).await?),
         R::ListJoinTokens(r, rpc) => rpc.reply(&join::list(session, *r)),
         R::WithdrawJoinToken(r, rpc) => rpc.reply(&join::withdraw(at, *r).await?),

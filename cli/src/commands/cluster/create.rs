@@ -38,6 +38,8 @@ struct CreateOutput<'a> {
     servers: String,
     /// Whether the installed service runs the broker.
     started: bool,
+    /// The URL of its gateway.
+    gateway: Option<String>,
 }
 
 /// Creates authorities, configuration and a context. Starts the broker if its service is installed.
@@ -45,6 +47,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let (name, machine) = (arguments.name.as_str(), &arguments.machine);
     let folders = machine.folders(arguments.dir.as_deref())?;
     let servers = machine.client_address()?;
+    let gateway = machine.gateway_url()?;
     let authority = new_broker::authority_folder(&folders.config);
     let admin = authority.join("admins").join("admin");
     let mut contexts = Contexts::load()?;
@@ -77,6 +80,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             context: name,
             servers,
             started,
+            gateway,
         })?;
         return Ok(Exit::Done);
     }
@@ -87,7 +91,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     output.note(format_args!(
         "{}\n\
          then, for two more brokers: quorate cert token --role broker --uses 2 --ttl 1h",
-        new_broker::next_step(&config, started)
+        new_broker::next_step(&config, started, gateway.as_deref())
     ));
     if !arguments.closed {
         output.note(

@@ -3,13 +3,18 @@
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::time::SystemTime;
 
+use quorate::GatewayTokenKind;
 use serde::Serialize;
 
 use crate::commands::gateway::credential;
-use crate::commands::gateway::settings::GatewaySettings;
+use crate::commands::gateway::settings;
+use crate::commands::gateway::stored;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::local_admin::AdminOptions;
+use crate::output::Output;
 use crate::values;
 
 /// Arguments of `gateway login`.
@@ -19,15 +24,17 @@ pub(crate) struct Arguments {
     #[arg(value_name = "PRINCIPAL", value_parser = credential::principal)]
     #[arg(default_value = "admin/admin")]
     principal: String,
-    /// URL of the gateway [default: the context's]
+    /// URL of the gateway [default: the context's, or else that of a broker]
     #[arg(long, value_name = "URL")]
     url: Option<String>,
-    /// Folder in the broker's setting `gateway.login_dir` [default: the context's]
+    /// Put the link into this directory, a broker's `gateway.login_dir` [default: the context's, or else the cluster stores it]
     #[arg(long, value_name = "DIR")]
     login_dir: Option<PathBuf>,
     /// Time until the link expires, such as 10m or 1h
     #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "10m")]
     ttl: Duration,
+    #[command(flatten)]
+    admin: AdminOptions,
 }
 
 #[derive(Serialize)]
@@ -37,13 +44,42 @@ struct LoginOutput {
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), Failure> {
-    let settings = GatewaySettings::find(invocation)?;
-    let url = settings.text(("url", arguments.url.as_ref()), "gateway.url")?;
-    let dir = ("login-dir", arguments.login_dir.as_ref());
-    let dir = settings.path(dir, "gateway.login_dir")?;
-    let (expires, _) = credential::expiry(arguments.ttl);
-    let url = login_link(&url, &dir, &arguments.principal, arguments.ttl)?;
-    let output = &invocation.output;
+    let (output, principal, ttl) = (
+        &invocation.output,
+        arguments.principal.as_str(),
+        arguments.ttl,
+    );
+    let mut context = settings::of_context(&arguments.admin, invocation)?;
+    let url = arguments
+        .url
+        .clone()
+        .or_else(|| context.remove("gateway.url"));
+    let dir = arguments.login_dir.clone();
+    let (expires, _) = credential::expiry(ttl);
+    if let Some(dir) = dir.or_else(|| context.remove("gateway.login_dir").map(PathBuf::from)) {
+        let url = url.ok_or_else(|| {
+            Failure::usage("the selected context has no `gateway.url`")
+                .with_help("set --url to the address of the gateway")
+        })?;
+        return print(login_link(&url, &dir, principal, ttl)?, expires, output);
+    }
+    stored::with_admin(&arguments.admin, invocation, async |admin| {
+        let (token, created) =
+            stored::create(admin, GatewayTokenKind::Login, principal, Some(ttl)).await?;
+        let Some(url) = url.as_ref().or(created.gateways.first()) else {
+            admin.withdraw_gateway_token(&created.token.id).await?;
+            return Err(Failure::usage("no broker that answers runs a gateway")
+                .with_help("set gateway.listen in their configurations, such as \"0.0.0.0:4750\", and restart them"));
+        };
+        print(
+            link(url, &token),
+            created.token.expires.unwrap_or(expires),
+            output,
+        )
+    })
+}
+
+fn print(url: String, expires: SystemTime, output: &Output) -> Result<(), Failure> {
     if output.is_json() {
         let expires = quorate_json::seconds(expires);
         return output.object(&LoginOutput { url, expires });
@@ -62,5 +98,9 @@ pub(crate) fn login_link(
     let (_, until) = credential::expiry(ttl);
     let token = quorate_gateway::make_link(dir, principal, until)
         .map_err(|error| Failure::file("write", dir, &error))?;
-    Ok(format!("{}/login?token={token}", url.trim_end_matches('/')))
+    Ok(link(url, &token))
+}
+
+fn link(url: &str, token: &str) -> String {
+    format!("{}/login?token={token}", url.trim_end_matches('/'))
 }

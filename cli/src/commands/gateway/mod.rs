@@ -3,6 +3,7 @@
 mod credential;
 mod login;
 mod settings;
+mod stored;
 mod token;
 
 use crate::failure::Exit;
@@ -14,7 +15,7 @@ pub(crate) use crate::commands::gateway::login::login_link;
 /// The subcommands of `gateway`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Create an access token for programs that use HTTP
+    /// Create, list or withdraw access tokens for programs that use HTTP
     Token(token::Arguments),
     /// Create a link that logs a browser in to the dashboard once
     Login(login::Arguments),

@@ -1,0 +1,106 @@
+//! Connects as an administrator: with a context, or on a broker's machine with the CAs that the broker uses.
+//!
+//! A container has no context and no writable directory. A user that can read the private keys of the CAs can issue any
+//! certificate, so a short-lived one in memory grants nothing new.
+
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate::Client;
+use quorate::ClientBuilder;
+use quorate_certs::Authority;
+use quorate_certs::Role;
+use quorate_certs::SigningRequest;
+
+use crate::clock;
+use crate::commands::serve;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::settings::PrivateKey;
+use crate::settings::Settings;
+use crate::settings::Target;
+
+/// Where the package and the container image have the configuration.
+const CONFIG: &str = "/etc/quorate/quorate.toml";
+/// The audit log names the user `admin/local`.
+const NAME: &str = "local";
+const LIFETIME: Duration = Duration::from_secs(600);
+
+/// The connection options of a command that also works on a broker's machine without a context.
+#[derive(Debug, clap::Args)]
+pub(crate) struct AdminOptions {
+    /// Connect to the broker of this configuration, with its `authority.dir` [default without a context: /etc/quorate/quorate.toml]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["context", "servers"])]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    private_key: PrivateKey,
+}
+
+impl AdminOptions {
+    /// The name of the context that the options name; `None`: the selected one.
+    pub(crate) fn context<'a>(&'a self, invocation: &'a Invocation) -> Option<&'a str> {
+        let named = self.target.context.as_ref();
+        named
+            .or(invocation.target.context.as_ref())
+            .map(String::as_str)
+    }
+
+    /// Whether the options name a broker, so that the gateway settings of a context do not apply.
+    pub(crate) const fn names_broker(&self) -> bool {
+        self.config.is_some() || self.target.servers.is_some()
+    }
+
+    /// Connects with a builder that has what is no setting.
+    pub(crate) async fn connect(
+        &self,
+        invocation: &Invocation,
+        builder: ClientBuilder,
+    ) -> Result<Client, Failure> {
+        if let Some(file) = &self.config {
+            return connect_locally(file, builder).await;
+        }
+        let settings = invocation.settings(self.target.clone(), Some(self.private_key.clone()))?;
+        let has_target = settings.context().is_some() || settings.get("client.servers").is_some();
+        match !has_target && Path::new(CONFIG).exists() {
+            true => connect_locally(Path::new(CONFIG), builder).await,
+            false => settings.connect_with(builder).await,
+        }
+    }
+}
+
+async fn connect_locally(file: &Path, builder: ClientBuilder) -> Result<Client, Failure> {
+    let refused = |reason: String| {
+        Failure::usage(format!(
+            "cannot act as an administrator of the broker in {}",
+            file.display()
+        ))
+        .with_cause(reason)
+        .with_help("run this as root, or select an administrator's context: quorate ctx use NAME")
+    };
+    let config = serve::read_config(Some(file), &[]).map_err(refused)?;
+    let dir = config.authority_dir.as_deref();
+    let dir = dir.ok_or_else(|| refused("it has no authority.dir".to_owned()))?;
+    let authority = Authority::load(dir).map_err(|error| refused(error.to_string()))?;
+    let request = SigningRequest::create().map_err(|error| refused(error.to_string()))?;
+    let issued = authority.certify_request(
+        (Role::Admin, NAME),
+        &request.request,
+        Some(LIFETIME),
+        clock::wall(),
+    );
+    let issued = issued.map_err(|error| refused(error.to_string()))?;
+    let cas = config.tls.read_authorities();
+    let (peer_cas, _) = cas.map_err(|error| refused(error.to_string()))?;
+    let listeners = &config.listeners;
+    let own = listeners.advertise_client.clone();
+    let mut settings = Settings::default();
+    settings.flag(
+        "client.servers",
+        own.unwrap_or_else(|| listeners.client.to_string()),
+    );
+    let builder = builder.identity_pem(peer_cas, issued.certificate, request.key);
+    settings.connect_with(builder).await
+}

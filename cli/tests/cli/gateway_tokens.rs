@@ -1,0 +1,177 @@
+//! The gateway of `cluster create` and `join`, and the tokens and login links that the cluster stores.
+
+use std::net::TcpListener;
+
+use rustix::process::Signal;
+use serde_json::Value;
+use serde_json::json;
+
+use crate::machines::BrokerMachine;
+use crate::process::Home;
+use crate::process::read;
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+fn bearer(token: &Value) -> String {
+    format!("Authorization: Bearer {}", text(&token["token"]))
+}
+
+#[tokio::test]
+async fn token_works_at_every_broker_until_it_is_withdrawn() {
+    let first = BrokerMachine::create("");
+    let home = &first.home;
+    let token = home.json(&["gateway", "token", "web"]);
+    let later = first.add("");
+    home.json(&["topic", "create", "orders"]);
+    home.json(&["acl", "allow", "client/web", "consume", "orders"]);
+    // The command returns when every broker has the earlier changes too.
+    let other = home.json(&["gateway", "token", "other", "--ttl", "1h"]);
+    let call = async |machine, token, request| {
+        let caller = first.caller_of(machine).with_header(&bearer(token));
+        caller.request(request, "").await.0
+    };
+    for machine in [&first, &later] {
+        assert_eq!(call(machine, &token, "GET /v1/topics/orders").await, 200);
+        assert_eq!(call(machine, &token, "GET /metrics").await, 403);
+    }
+    let listed = &home.json(&["gateway", "token", "--list", "web"])["tokens"];
+    assert_eq!(listed.as_array().unwrap().len(), 1);
+    assert_eq!(listed[0]["id"], token["id"]);
+    assert_eq!(listed[0]["author"], "admin/admin");
+
+    let caller = first.caller_of(&later).with_header(&bearer(&token));
+    let stream = caller.follow("GET /v1/topics/orders/records").await;
+    home.json(&["gateway", "token", "--withdraw", text(&token["id"])]);
+    assert!(stream.await.contains("was withdrawn"));
+    assert_eq!(call(&later, &token, "GET /v1/topics").await, 401);
+
+    assert_eq!(call(&later, &other, "GET /v1/topics").await, 200);
+    home.json(&["cert", "revoke", "client/other"]);
+    let renewed = home.json(&["gateway", "token", "other"]);
+    assert_eq!(call(&later, &other, "GET /v1/topics").await, 401);
+    assert_eq!(call(&later, &renewed, "GET /v1/topics").await, 200);
+}
+
+#[tokio::test]
+async fn link_works_once_in_the_whole_cluster() {
+    let first = BrokerMachine::create("");
+    let second = first.add("");
+    let link = first.home.json(&["gateway", "login"]);
+    let link = text(&link["url"]);
+    assert!(
+        [&first, &second]
+            .iter()
+            .any(|machine| link.starts_with(text(&machine.made["gateway"])))
+    );
+    let as_token = json!({"token": link.split_once("token=").unwrap().1});
+    let caller = first.caller_of(&first).with_header(&bearer(&as_token));
+    assert_eq!(caller.request("GET /v1/topics", "").await.0, 401);
+
+    let callers = [first.caller_of(&first), first.caller_of(&second)];
+    let (machine, cookie) = match tokio::join!(callers[0].log_in(link), callers[1].log_in(link)) {
+        (Ok(cookie), Err(401)) => (&first, cookie),
+        (Err(401), Ok(cookie)) => (&second, cookie),
+        both => unreachable!("{both:?}"),
+    };
+    let browser = first.caller_of(machine).with_header(&cookie);
+    assert_eq!(browser.request("GET /metrics", "").await.0, 200);
+    assert_eq!(browser.request("POST /logout", "").await.0, 204);
+    assert_eq!(browser.request("GET /metrics", "").await.0, 401);
+
+    let token = first.home.json(&["gateway", "token", "web"]);
+    let as_link = format!("/login?token={}", text(&token["token"]));
+    assert_eq!(callers[0].log_in(&as_link).await, Err(401));
+}
+
+#[tokio::test]
+async fn only_administrators_create_tokens_and_are_audited() {
+    let mut machine = BrokerMachine::create("[logging]\naudit_file = \"audit.log\"");
+    let (program, container) = (Home::new(), Home::new());
+    let joining = machine.home.json(&["cert", "token", "--name", "billing"]);
+    program.json(&["join", text(&joining["token"])]);
+    for command in [
+        ["token", "admin/root"],
+        ["login", "billing"],
+        ["token", "--list"],
+    ] {
+        let refused = program.run(&[&["gateway"], &command[..]].concat());
+        assert!(
+            refused.code != 0 && refused.stderr.contains("may not"),
+            "{}",
+            refused.stderr
+        );
+    }
+    let link = container.json(&[
+        "gateway",
+        "login",
+        "anna",
+        "--config",
+        text(&machine.made["config"]),
+    ]);
+    let link = text(&link["url"]);
+    machine.caller_of(&machine).log_in(link).await.unwrap();
+    assert_eq!(machine.broker.end(Signal::TERM), Some(0));
+    let audit_file = machine.home.path("audit.log");
+    let audit = read(&audit_file);
+    let lines: Vec<Value> = audit
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let has = |principal: &str, action: &str, ok: bool| {
+        let mut lines = lines.iter();
+        lines.any(|line| {
+            line["principal"] == principal && line["do"] == action && (line["result"] == "ok") == ok
+        })
+    };
+    assert!(has("client/billing", "gateway.token", false), "{audit}");
+    assert!(has("admin/local", "gateway.link", true), "{audit}");
+    assert!(has("client/anna", "gateway.login", true), "{audit}");
+    let secret = link.split_once("token=").unwrap().1;
+    assert!(!audit.contains(secret) && !read(&machine.home.path("log")).contains(secret));
+}
+
+#[test]
+fn check_finds_gateway_problems_before_the_first_start() {
+    let home = Home::new();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let create = [
+        "cluster",
+        "create",
+        "prod",
+        "--dir",
+        "etc",
+        "--advertise",
+        "127.0.0.1",
+    ];
+    let created = home.json(&create);
+    assert_eq!(created["gateway"], "https://127.0.0.1:4750");
+    let check = |setting: &str| {
+        let serve = ["serve", "--check", "--config", text(&created["config"])];
+        let ports = [
+            "--set=listeners.client=127.0.0.1:0",
+            "--set=gateway.listen=127.0.0.1:0",
+        ];
+        home.run(&[&serve[..], &ports, &["--set", setting]].concat())
+    };
+    assert_eq!(check("logging.level=info").code, 0);
+    for (setting, reason) in [
+        (
+            format!("gateway.listen={}", taken.local_addr().unwrap()),
+            "cannot listen",
+        ),
+        (
+            "gateway.tokens_file=absent".to_owned(),
+            "gateway.tokens_file",
+        ),
+        ("gateway.cert_file=absent".to_owned(), "gateway.cert_file"),
+    ] {
+        let refused = check(&setting);
+        assert!(
+            refused.code == 2 && refused.stderr.contains(reason),
+            "{}",
+            refused.stderr
+        );
+    }
+}

@@ -1,0 +1,56 @@
+//! A cluster that `cluster create` and `join` have set up, with a home for each broker.
+
+use serde_json::Value;
+
+use crate::https::HttpsCaller;
+use crate::ports::free_port;
+use crate::process::Home;
+use crate::process::JsonProcess;
+
+pub(crate) struct BrokerMachine {
+    pub(crate) broker: JsonProcess,
+    pub(crate) home: Home,
+    /// What `cluster create` or `join` has printed.
+    pub(crate) made: Value,
+}
+
+impl BrokerMachine {
+    /// The first broker of a closed cluster. `settings` are lines for the end of its configuration.
+    pub(crate) fn create(settings: &str) -> Self {
+        Self::start(
+            &["cluster", "create", "prod", "--closed", "--dir", "etc"],
+            settings,
+        )
+    }
+
+    /// Another broker of this one's cluster.
+    pub(crate) fn add(&self, settings: &str) -> Self {
+        let token = self.home.json(&["cert", "token", "--role", "broker"]);
+        Self::start(
+            &["join", token["token"].as_str().unwrap(), "--out", "etc"],
+            settings,
+        )
+    }
+
+    fn start(command: &[&str], settings: &str) -> Self {
+        let (home, port) = (Home::new(), free_port().to_string());
+        let made = home.json(&[command, &["--advertise", "127.0.0.1", "--port", &port]].concat());
+        let config = made["config"].as_str().unwrap();
+        let text = std::fs::read_to_string(config)
+            .unwrap()
+            .replace("0.0.0.0", "127.0.0.1");
+        std::fs::write(config, format!("{text}\n{settings}")).unwrap();
+        let mut serve = home.command(&["serve", "--json", "--config", config, "--init"]);
+        let log = std::fs::File::create(home.path("log")).unwrap();
+        let mut broker = JsonProcess::start(serve.stderr(log));
+        broker.event("ready");
+        Self { broker, home, made }
+    }
+
+    /// A caller of the gateway of `machine`, with the certificate of this machine's administrator.
+    pub(crate) fn caller_of(&self, machine: &Self) -> HttpsCaller {
+        let url = machine.made["gateway"].as_str().unwrap();
+        let address = url.strip_prefix("https://").unwrap().parse().unwrap();
+        HttpsCaller::new(address, &self.home.path("etc/authority/admins/admin"))
+    }
+}
