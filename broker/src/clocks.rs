@@ -12,6 +12,7 @@ use crate::clock::CheckedClock;
 use crate::clock::Clock;
 use crate::clock::difference;
 use crate::peers::PeerStates;
+use crate::peers::Peers;
 use crate::peers::Reach;
 
 /// Time between two comparisons.
@@ -25,7 +26,8 @@ const ERROR_MICROS_MAX: u64 = AGREEMENT_MICROS / 2;
 pub(crate) struct ClockWatch {
     own_id: BrokerId,
     clock: Arc<CheckedClock>,
-    peers: watch::Receiver<PeerStates>,
+    peers: Peers,
+    states: watch::Receiver<PeerStates>,
     /// Whether the last log message was the warning about this broker's clock.
     warned: bool,
 }
@@ -33,14 +35,11 @@ pub(crate) struct ClockWatch {
 impl ClockWatch {
     /// Makes the first comparison at once: the only broker of a cluster has a valid time from then
     /// on.
-    pub(crate) fn new(
-        own_id: BrokerId,
-        clock: Arc<CheckedClock>,
-        peers: watch::Receiver<PeerStates>,
-    ) -> Self {
+    pub(crate) fn new(own_id: BrokerId, clock: Arc<CheckedClock>, peers: Peers) -> Self {
         let mut watch = Self {
             own_id,
             clock,
+            states: peers.states(),
             peers,
             warned: false,
         };
@@ -53,7 +52,7 @@ impl ClockWatch {
         loop {
             let pause = self.compare();
             tokio::select! {
-                Ok(()) = self.peers.changed() => {}
+                Ok(()) = self.states.changed() => {}
                 () = tokio::time::sleep(pause) => {}
                 () = stop.cancelled() => return,
             }
@@ -62,7 +61,7 @@ impl ClockWatch {
 
     /// Compares the clocks, and returns the pause until the next comparison.
     fn compare(&mut self) -> Duration {
-        let states = Arc::clone(&self.peers.borrow_and_update());
+        let states = Arc::clone(&self.states.borrow_and_update());
         let reached = states.values().filter(|peer| peer.state == Reach::Up);
         let (known, unknown): (Vec<_>, Vec<_>) =
             reached.partition(|peer| peer.clock_error_us < u64::MAX);
@@ -78,7 +77,12 @@ impl ClockWatch {
             others = origins(u64::MAX);
         }
         let before = self.clock.machine_ahead_micros();
-        self.clock.check(&others, states.len() + 1);
+        // The only broker that has ever run must not wait for the clocks of those that were added to its cluster.
+        let alone = states
+            .iter()
+            .all(|(id, peer)| peer.state != Reach::Up && self.peers.is_unstarted(*id));
+        self.clock
+            .check(&others, if alone { 1 } else { states.len() + 1 });
         self.log_changes(before, self.clock.machine_ahead_micros());
         if unknown.is_empty() {
             INTERVAL

@@ -135,7 +135,7 @@ async fn start(
     let clocks = ClockWatch::new(
         startup.config.node.id,
         Arc::clone(&startup.clock),
-        peers.states(),
+        peers.clone(),
     );
     startup.tracker.spawn(clocks.run(startup.stop.clone()));
     let groups = startup.start_groups(&peers, !starting_point.fresh)?;

@@ -77,6 +77,14 @@ impl Peers {
         self.0.members_current.store(current, Ordering::Relaxed);
     }
 
+    /// Whether the metadata has a broker as a member that has not registered its data directory yet.
+    pub(crate) fn is_unstarted(&self, broker: BrokerId) -> bool {
+        self.0.peer(broker).is_some_and(|peer| {
+            let member = peer.member.lock();
+            member.replica.is_some() && member.storage.is_none()
+        })
+    }
+
     /// Sets the cluster's feature level: brokers that do not support it are refused from now on.
     pub fn set_feature_level(&self, level: u16) {
         self.0.feature_level.fetch_max(level, Ordering::Relaxed);
