@@ -64,6 +64,8 @@ pub(crate) struct Failure {
     exit: Exit,
     index: Option<u64>,
     silent: bool,
+    /// Whether the general cause of the code is the cause of this error.
+    has_general_cause: bool,
 }
 
 impl Failure {
@@ -79,6 +81,7 @@ impl Failure {
             exit,
             index: None,
             silent: false,
+            has_general_cause: true,
         }
     }
 
@@ -95,17 +98,17 @@ impl Failure {
     /// A problem of this machine. The texts of the error code describe a defect of this program, so they do not apply,
     /// and repeating the command does not help.
     pub(crate) fn local(message: impl Into<String>) -> Self {
-        let failure = Self::new(ErrorCode::INTERNAL, Exit::Failed, message)
-            .with_cause("the operating system refused the operation");
         Self {
             retryable: false,
-            ..failure
+            has_general_cause: false,
+            ..Self::new(ErrorCode::INTERNAL, Exit::Failed, message)
         }
     }
 
     /// A system call failed.
     pub(crate) fn system(what: impl fmt::Display, error: &io::Error) -> Self {
         Self::local(format!("{what}: {error}"))
+            .with_cause("the operating system refused the operation")
             .with_help("repair the cause in the message, then run the command again")
     }
 
@@ -203,6 +206,7 @@ impl Failure {
     /// The JSON form.
     pub(crate) fn to_json(&self) -> impl Serialize {
         let (cause, fix) = general(self.code).unzip();
+        let cause = cause.filter(|_| self.has_general_cause);
         let cause = self.cause.clone().or_else(|| cause.map(str::to_owned));
         let help = self.help.clone().or_else(|| fix.map(str::to_owned));
         ErrorLine {
@@ -350,6 +354,17 @@ mod tests {
             json["error"]["cause"],
             "the operating system refused the operation"
         );
+    }
+
+    #[test]
+    fn only_a_failed_system_call_blames_the_system() {
+        let failure = Failure::local("broker 3 is not a member of the cluster");
+        assert!(
+            !failure.to_string().contains("operating system"),
+            "{failure}"
+        );
+        let json = serde_json::to_value(failure.to_json()).unwrap();
+        assert!(json["error"]["cause"].is_null(), "{json}");
     }
 
     #[test]
