@@ -201,7 +201,7 @@ impl Monitor {
         }
     }
 
-    /// Whether every broker was up and every replica in sync at one moment since the start.
+    /// Whether every broker was up or drained, and every replica in sync at one moment since the start.
     #[must_use]
     pub fn was_in_sync(&self) -> bool {
         if self.0.was_in_sync.load(Ordering::Relaxed) {
@@ -214,7 +214,15 @@ impl Monitor {
                 after: None,
             };
             let status = components.metadata.cluster_status(&request);
-            let up = |broker: &BrokerStatus| broker.state == BrokerState::UP;
+            let topology = components.metadata.topology();
+            let up = |broker: &BrokerStatus| {
+                let drained = topology
+                    .brokers()
+                    .get(&broker.id)
+                    .is_some_and(|one| one.draining);
+                broker.state == BrokerState::UP
+                    || (drained && broker.state == BrokerState::DRAINING)
+            };
             status.leaderless == 0 && status.under_replicated == 0 && status.brokers.iter().all(up)
         });
         self.0.was_in_sync.store(in_sync, Ordering::Relaxed);

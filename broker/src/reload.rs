@@ -12,6 +12,7 @@ use crate::config::ReloadReport;
 use crate::metadata;
 use crate::metadata::Metadata;
 use crate::metadata::Reload;
+use crate::peers::BoxFuture;
 use crate::session::Service;
 use crate::transport::Listener;
 
@@ -58,5 +59,12 @@ impl Reload for Reloader {
         } = &report;
         tracing::info!(?applied, ?needs_restart, "reloaded the configuration");
         Ok(report)
+    }
+
+    fn check_start(&self) -> BoxFuture<Result<(), String>> {
+        match &self.source {
+            Some(source) => source.check_start(),
+            None => Box::pin(std::future::ready(Ok(()))),
+        }
     }
 }

@@ -28,6 +28,7 @@ mod record_line;
 mod runtime;
 mod service;
 mod settings;
+mod start_check;
 mod step_reporter;
 mod stop;
 mod traces;

@@ -64,6 +64,8 @@ wire_code! {
         RESTART = 9,
         /// Let a broker read its configuration again.
         RELOAD = 10,
+        /// Let a broker check that it could start again. In the reply, `changed` says whether its version is able to check.
+        CHECK_START = 11,
     }
 }
 

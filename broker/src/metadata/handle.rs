@@ -215,6 +215,9 @@ impl Metadata {
         if change.kind == ClusterChangeKind::RESTART {
             return self.restart(change.broker, change.dry_run).await;
         }
+        if change.kind == ClusterChangeKind::CHECK_START {
+            return self.check_start(change.broker).await;
+        }
         if change.kind == ClusterChangeKind::RELOAD {
             return self.reload(change.broker, change.dry_run).await;
         }

@@ -1,7 +1,6 @@
 //! Reloads of a broker's configuration that an administrator asks for.
 
 use std::sync::Weak;
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::Body;
@@ -13,11 +12,9 @@ use quorate_protocol::Text;
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
+use crate::metadata::reload_slot::CHECKED_ANSWER_TIME_MAX;
 use crate::metadata::reload_slot::Reload;
 use crate::metadata::state::validate::Limits;
-
-/// How long the broker may take to answer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Metadata {
     /// Sets what reloads the configuration of this broker.
@@ -51,14 +48,21 @@ impl Metadata {
                 detail,
             });
         }
+        let named =
+            |code, detail: &str| MetadataError::new(code, format!("{}: {detail}", record.name));
         if broker == directory.own_id {
-            return self.shared.context.reload.reload();
+            let reloaded = self.shared.context.reload.reload().await;
+            return reloaded.map_err(|error| named(error.code, &error.detail));
         }
-        let asked = directory.request(broker, Op::PEER_RELOAD, Bytes::new(), ANSWER_TIME_MAX);
-        let answer = asked.await.map_err(|error| {
-            let detail = format!("{}: {}", record.name, error.detail);
-            MetadataError::new(error.code, detail)
-        })?;
+        let asked = directory.request(
+            broker,
+            Op::PEER_RELOAD,
+            Bytes::new(),
+            CHECKED_ANSWER_TIME_MAX,
+        );
+        let answer = asked
+            .await
+            .map_err(|error| named(error.code, &error.detail))?;
         ClusterChanged::from_bytes(&answer).map_err(|error| {
             let detail = format!("{} sent an invalid answer: {error}", record.name);
             MetadataError::new(ErrorCode::INTERNAL, detail)

@@ -1,52 +1,93 @@
 //! Restarts of brokers that an administrator asks for. The broker stops in order; its supervisor starts it again.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ClusterChanged;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::Op;
 use quorate_protocol::Text;
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
-
-/// How long the broker may take to answer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+use crate::metadata::reload_slot::CHECKED_ANSWER_TIME_MAX;
 
 impl Metadata {
-    /// Asks a broker to stop.
+    /// Asks a broker to stop. It refuses if it could not start again.
     pub(super) async fn restart(
         &self,
         broker: BrokerId,
         dry_run: bool,
     ) -> Result<ClusterChanged, MetadataError> {
-        let topology = self.topology();
-        let Some(record) = topology.brokers().get(&broker) else {
-            return Err(MetadataError::invalid(format!(
-                "broker {broker} is no member of the cluster"
-            )));
-        };
-        let directory = self.shared.proposer.directory();
-        if !dry_run && broker == directory.own_id {
-            self.shared.context.restart.send_replace(true);
-        } else if !dry_run {
-            let asked = directory.request(broker, Op::PEER_RESTART, Bytes::new(), ANSWER_TIME_MAX);
-            asked.await.map_err(|error| {
-                let detail = format!(
-                    "{} did not accept the request: {}",
-                    record.name, error.detail
-                );
-                MetadataError::new(error.code, detail)
-            })?;
+        let name = self.name_of(broker, ErrorCode::INVALID_ARGUMENT)?;
+        if dry_run {
+            self.check_start(broker).await?;
+        } else {
+            self.ask_with_check(broker, Op::PEER_RESTART)
+                .await
+                .map_err(|error| {
+                    let detail = format!("{name} did not accept the request: {}", error.detail);
+                    MetadataError::new(error.code, detail)
+                })?;
+            if broker == self.shared.config.id {
+                self.shared.context.restart.send_replace(true);
+            }
         }
-        let detail = format!(
-            "{} stops with exit code 75 and must be started again",
-            record.name
-        );
+        let detail = format!("{name} stops with exit code 75 and must be started again");
         Ok(ClusterChanged {
             changed: true,
             detail: Text::clipped(&detail),
+        })
+    }
+
+    /// Lets a broker check that it could start again. `changed` is false if its version cannot do that.
+    pub(super) async fn check_start(
+        &self,
+        broker: BrokerId,
+    ) -> Result<ClusterChanged, MetadataError> {
+        // To clients, `INVALID_ARGUMENT` means that this broker does not know the request.
+        let name = self.name_of(broker, ErrorCode::PRECONDITION_FAILED)?;
+        let (changed, detail) = match self.ask_with_check(broker, Op::PEER_CHECK_START).await {
+            Ok(()) => (true, format!("{name} could start again")),
+            Err(error) if error.code == ErrorCode::UNKNOWN_FRAME => (
+                false,
+                format!("{name} runs an earlier version, which cannot check"),
+            ),
+            Err(error) => {
+                return Err(MetadataError::new(
+                    error.code,
+                    format!("{name}: {}", error.detail),
+                ));
+            }
+        };
+        let detail = Text::clipped(&detail);
+        Ok(ClusterChanged { changed, detail })
+    }
+
+    /// Sends a request to another broker, which begins with the check of its start. This broker only makes the check.
+    async fn ask_with_check(&self, broker: BrokerId, op: Op) -> Result<(), MetadataError> {
+        let directory = self.shared.proposer.directory();
+        if broker == directory.own_id {
+            return self.shared.context.reload.check_start().await;
+        }
+        let asked = directory
+            .request(broker, op, Bytes::new(), CHECKED_ANSWER_TIME_MAX)
+            .await;
+        asked
+            .map(drop)
+            .map_err(|error| MetadataError::new(error.code, error.detail))
+    }
+
+    fn name_of(&self, broker: BrokerId, if_unknown: ErrorCode) -> Result<String, MetadataError> {
+        let name = self
+            .topology()
+            .brokers()
+            .get(&broker)
+            .map(|one| one.name.clone());
+        name.ok_or_else(|| {
+            MetadataError::new(
+                if_unknown,
+                format!("broker {broker} is no member of the cluster"),
+            )
         })
     }
 

@@ -220,6 +220,23 @@ fn change(kind: ClusterChangeKind, broker: u16, brokers: &Brokers) -> ClusterCha
 }
 
 #[tokio::test]
+async fn cluster_with_a_drained_broker_counts_as_in_sync() {
+    let brokers = Brokers::new(3);
+    let runs = brokers.start_cluster(3).await;
+    let mut client = brokers.client(&runs[0]).await;
+    client.create_topic("orders").await;
+    status_when(&mut client, is_whole).await;
+    let drain = change(ClusterChangeKind::DRAIN, 3, &brokers);
+    let _: ClusterChanged = client.ask(Op::CLUSTER_CHANGE, &drain).await;
+    let monitor = runs[0].monitor.as_ref().unwrap();
+    status_when(&mut client, |status| {
+        state(status, 3) == BrokerState::DRAINING && monitor.was_in_sync()
+    })
+    .await;
+    runs.into_iter().for_each(BrokerRun::kill);
+}
+
+#[tokio::test]
 async fn added_broker_joins_and_an_unknown_one_is_refused() {
     let brokers = Brokers::new(2);
     let runs = brokers.start_cluster(1).await;

@@ -354,6 +354,10 @@ impl ConfigSource for ServedConfig {
     fn applied(&self, config: &Config) {
         logging::set_level(config.logging.level);
     }
+
+    fn check_start(&self) -> std::pin::Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+        Box::pin(crate::start_check::run(self.file.as_deref(), &self.flags))
+    }
 }
 
 async fn serve(

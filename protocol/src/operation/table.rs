@@ -191,6 +191,8 @@ operations! {
         PEER_CONSUMERS = 76;
         /// Between brokers: the acks of a principal with little traffic are slow on the sender.
         PEER_DELAYED = 77;
+        /// Between brokers: the receiver checks that it could start again.
+        PEER_CHECK_START = 78;
     }
 }
 

@@ -14,6 +14,7 @@ use quorate_protocol::ClusterChanged as ChangedBody;
 use quorate_protocol::ClusterHealth as HealthCode;
 use quorate_protocol::ClusterStatus as StatusBody;
 use quorate_protocol::ClusterStatusRequest;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::LogIndex;
 use quorate_protocol::Offset;
 use quorate_protocol::PartitionCursor;
@@ -274,9 +275,26 @@ impl Admin {
         change
     }
 
-    /// Stops a broker in order, with exit code 75, so that its supervisor starts it again.
+    /// Stops a broker in order, with exit code 75, so that its supervisor starts it again. The broker refuses if
+    /// [`Self::check_broker_start`] fails.
     pub fn restart_broker(&self, broker: BrokerId) -> ChangeCluster {
         ChangeCluster::of_broker(self, ClusterChangeKind::RESTART, broker)
+    }
+
+    /// Lets a broker check that it could start again, as `quorate serve --check` does on its machine. Returns `true` if it could,
+    /// and `false` if that broker, or the one that this client has asked, is of a version that cannot check.
+    ///
+    /// If this future is dropped, the request ends.
+    ///
+    /// # Errors
+    /// The broker could not start, with the reason; it does not answer; or this client is not authorized.
+    pub async fn check_broker_start(&self, broker: BrokerId) -> Result<bool> {
+        let check = ChangeCluster::of_broker(self, ClusterChangeKind::CHECK_START, broker);
+        match check.dry_run().await {
+            Ok(checked) => Ok(checked.changed),
+            Err(error) if error.code() == ErrorCode::INVALID_ARGUMENT => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Lets a broker read its configuration and certificates again. The answer names the settings that it applied, and

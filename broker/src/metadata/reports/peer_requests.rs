@@ -86,11 +86,11 @@ impl RequestHandler for WeakPeerRequestHandler {
                 Op::PEER_JOIN => handler.handle_join(body).await,
                 Op::PEER_STATUS => handler.handle_status(from, &body),
                 Op::PEER_ALARMS => handler.handle_alarms(from, &body),
-                Op::PEER_RESTART => {
+                Op::PEER_CHECK_START => handler.check_start().await,
+                Op::PEER_RESTART => handler.check_start().await.inspect(|_| {
                     handler.restart.send_replace(true);
-                    Ok(Bytes::new())
-                }
-                Op::PEER_RELOAD => match handler.reload.reload() {
+                }),
+                Op::PEER_RELOAD => match handler.reload.reload().await {
                     Ok(changed) => Ok(changed.to_bytes()),
                     Err(error) => Err(refusal(error.code, error.detail)),
                 },
@@ -110,6 +110,13 @@ impl RequestHandler for WeakPeerRequestHandler {
 }
 
 impl PeerRequestHandler {
+    async fn check_start(&self) -> Result<Bytes, PeerError> {
+        match self.reload.check_start().await {
+            Ok(()) => Ok(Bytes::new()),
+            Err(error) => Err(refusal(error.code, error.detail)),
+        }
+    }
+
     fn handle_status(&self, from: BrokerId, body: &[u8]) -> Result<Bytes, PeerError> {
         let status = PeerStatus::from_bytes(body).map_err(|error| malformed(&error))?;
         self.leaders.handle_status(from, status);

@@ -8,6 +8,7 @@ mod reload;
 mod restart;
 mod status;
 mod status_report;
+mod sync_wait;
 
 use crate::commands::cluster::change::Change;
 use crate::failure::Exit;

@@ -2,6 +2,7 @@
 
 use quorate::BrokerId;
 use quorate::Client;
+use quorate::ErrorCode;
 use serde::Serialize;
 
 use crate::commands::cluster::change::find;
@@ -48,9 +49,15 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 
 /// Reloads all brokers, also those after one that refuses.
 async fn reload(client: &Client, brokers: &[BrokerId], output: &Output) -> Result<Exit, Failure> {
-    let mut failed = 0;
+    let (mut failed, mut reloaded) = (false, false);
     for broker in brokers {
-        match client.admin().reload_broker(*broker).await {
+        let result = client.admin().reload_broker(*broker).await;
+        // With this code, the broker has reloaded, but could not start with the settings that need a restart.
+        reloaded |= result
+            .as_ref()
+            .err()
+            .is_none_or(|error| error.code() == ErrorCode::PRECONDITION_FAILED);
+        match result {
             Ok(done) if output.is_json() => output.object(&Reloaded {
                 broker: broker.get(),
                 changed: done.changed,
@@ -58,14 +65,14 @@ async fn reload(client: &Client, brokers: &[BrokerId], output: &Output) -> Resul
             })?,
             Ok(done) => output.line(format_args!("broker {broker}: {}", done.detail))?,
             Err(error) => {
-                failed += 1;
+                failed = true;
                 output.failure(&Failure::from(error));
             }
         }
     }
-    Ok(match failed {
-        0 => Exit::Done,
-        failed if failed == brokers.len() => Exit::Failed,
-        _ => Exit::Partly,
+    Ok(match (failed, reloaded) {
+        (false, _) => Exit::Done,
+        (true, false) => Exit::Failed,
+        (true, true) => Exit::Partly,
     })
 }

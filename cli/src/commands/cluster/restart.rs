@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use quorate::BrokerId;
-use quorate::BrokerState;
 use quorate::BrokerStatus;
 use quorate::Client;
 use quorate::ClusterStatus;
@@ -11,6 +9,8 @@ use serde::Serialize;
 
 use crate::clock;
 use crate::commands::cluster::change::find;
+use crate::commands::cluster::sync_wait::SyncWait;
+use crate::commands::cluster::sync_wait::obstacles;
 use crate::encoding::counted;
 use crate::failure::Exit;
 use crate::failure::Failure;
@@ -18,12 +18,12 @@ use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::runtime;
 use crate::settings::PrivateKey;
-use crate::settings::Settings;
 use crate::settings::Target;
 use crate::values;
 
-/// Time between two looks at the cluster.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// A broker that has run for less cannot be told from its next process: uptimes are whole seconds, and reported once a second.
+const UPTIME_MIN: Duration = Duration::from_secs(2);
+const UNCHECKED: &str = "it, or the broker that passed on the request, runs an earlier version";
 
 /// Arguments of `cluster restart`.
 #[derive(Debug, clap::Args)]
@@ -34,6 +34,9 @@ pub(crate) struct Arguments {
     /// Restart all brokers, each after the one before is in sync again
     #[arg(long)]
     rolling: bool,
+    /// Only print the order, and whether each broker could start again
+    #[arg(long)]
+    dry_run: bool,
     /// How long a broker may take until it is in sync again
     #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "10m")]
     timeout: Duration,
@@ -49,123 +52,197 @@ struct Restarted<'a> {
     broker: &'a str,
     version: &'a str,
     took_ms: u128,
+    /// Whether the broker was able to check beforehand that it could start again.
+    checked: bool,
+}
+
+#[derive(Serialize)]
+struct DryRun<'a> {
+    ok: bool,
+    /// In the order of their restarts.
+    brokers: Vec<StartCheck<'a>>,
+    waits_for: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct StartCheck<'a> {
+    id: u16,
+    broker: &'a str,
+    /// `passed`, `failed` or `not_possible`.
+    check: &'static str,
+    detail: String,
 }
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (named, timeout) = (arguments.broker, arguments.timeout);
-    runtime::run(restart(named, timeout, &settings, &invocation.output))
+    let (output, timeout) = (&invocation.output, arguments.timeout);
+    runtime::run(settings.with_client(async |client| {
+        let status = client.admin().cluster_status().await?;
+        let brokers = in_order(client, &status, arguments.broker.as_deref()).await?;
+        match arguments.dry_run {
+            true => dry_run(client, &status, &brokers, output).await,
+            false => {
+                restart(
+                    SyncWait {
+                        client,
+                        output,
+                        timeout,
+                    },
+                    &brokers,
+                )
+                .await
+            }
+        }
+    }))
 }
 
-async fn restart(
-    named: Option<String>,
-    timeout: Duration,
-    settings: &Settings,
+/// The named broker, or all of them with the leader of the metadata last: then it changes only once.
+async fn in_order<'a>(
+    client: &Client,
+    status: &'a ClusterStatus,
+    named: Option<&str>,
+) -> Result<Vec<&'a BrokerStatus>, Failure> {
+    let mut brokers: Vec<_> = status.brokers.iter().collect();
+    brokers.sort_by_key(|broker| Some(broker.id) == status.metadata.leader);
+    if let Some(named) = named {
+        let id = find(client, named).await?;
+        brokers.retain(|broker| broker.id == id);
+        if brokers.is_empty() {
+            let failure = Failure::usage(format!("broker {id} is no member of the cluster"));
+            return Err(failure.with_help("`quorate cluster status` lists the brokers"));
+        }
+    }
+    Ok(brokers)
+}
+
+async fn dry_run(
+    client: &Client,
+    status: &ClusterStatus,
+    brokers: &[&BrokerStatus],
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let work = async |client: &Client| {
-        let status = in_sync(client, timeout, "the cluster").await?;
-        let brokers = match &named {
-            Some(named) => vec![find(client, named).await?],
-            None => last_the_leader(&status),
+    let mut checks = Vec::new();
+    for broker in brokers {
+        let (check, detail) = match client.admin().check_broker_start(broker.id).await {
+            Ok(true) => ("passed", "it could start again".to_owned()),
+            Ok(false) => ("not_possible", UNCHECKED.to_owned()),
+            Err(error) => ("failed", error.to_string()),
         };
-        for (done, broker) in brokers.iter().enumerate() {
-            if let Err(failure) = restart_one(client, *broker, timeout, output).await {
-                let left = brokers.len() - done;
-                return Err(
-                    failure.with_cause(format!("stopped with {} to go", counted(left, "broker")))
-                );
-            }
-        }
-        Ok(Exit::Done)
+        let (id, broker) = (broker.id.get(), broker.name.as_str());
+        checks.push(StartCheck {
+            id,
+            broker,
+            check,
+            detail,
+        });
+    }
+    let plan = DryRun {
+        ok: checks.iter().all(|one| one.check != "failed"),
+        brokers: checks,
+        waits_for: obstacles(client, status).await,
     };
-    settings.with_client(work).await
+    if output.is_json() {
+        output.object(&plan)?;
+    } else {
+        let rows = (1_usize..).zip(&plan.brokers).map(|(number, one)| {
+            vec![
+                number.to_string(),
+                one.broker.to_owned(),
+                one.check.replace('_', " "),
+                one.detail.clone(),
+            ]
+        });
+        output.table(&["ORDER", "BROKER", "CHECK", "DETAIL"], rows.collect())?;
+        if !plan.waits_for.is_empty() {
+            output.line(format_args!(
+                "the restart would wait: {}",
+                plan.waits_for.join("; ")
+            ))?;
+        }
+    }
+    Ok(if plan.ok { Exit::Done } else { Exit::Failed })
 }
 
-/// All brokers, the leader of the metadata last: then it changes only once.
-fn last_the_leader(status: &ClusterStatus) -> Vec<BrokerId> {
-    let mut brokers: Vec<_> = status.brokers.iter().map(|broker| broker.id).collect();
-    brokers.sort_by_key(|id| Some(*id) == status.metadata.leader);
-    brokers
+async fn restart(wait: SyncWait<'_>, brokers: &[&BrokerStatus]) -> Result<Exit, Failure> {
+    let just_started = |broker: &BrokerStatus| {
+        let is_meant = brokers.iter().any(|one| one.id == broker.id);
+        (is_meant && broker.uptime < UPTIME_MIN)
+            .then(|| format!("{} has just started", broker.name))
+    };
+    wait.until("the cluster", just_started).await?;
+    let mut refused = false;
+    for broker in brokers {
+        if let Err(error) = wait.client.admin().check_broker_start(broker.id).await {
+            wait.output
+                .failure(&with_advice(error).with_cause("no broker was stopped"));
+            refused = true;
+        }
+    }
+    if refused {
+        return Ok(Exit::Failed);
+    }
+    for (done, broker) in brokers.iter().enumerate() {
+        if let Err(failure) = restart_one(wait, broker).await {
+            let left = counted(brokers.len() - done, "broker");
+            let failure = failure.with_cause(format!("stopped with {left} to go"));
+            if done == 0 || failure.exit() == Exit::TimedOut {
+                return Err(failure);
+            }
+            wait.output.failure(&failure);
+            return Ok(Exit::Partly);
+        }
+    }
+    Ok(Exit::Done)
 }
 
-async fn restart_one(
-    client: &Client,
-    id: BrokerId,
-    timeout: Duration,
-    output: &Output,
-) -> Result<(), Failure> {
+/// The error of a check, or of a request to restart.
+fn with_advice(error: quorate::Error) -> Failure {
+    match error.code() == quorate::ErrorCode::PRECONDITION_FAILED {
+        true => Failure::from(error)
+            .with_help("repair that on the broker's machine until `quorate serve --check` passes, then run this again"),
+        false => Failure::from(error),
+    }
+}
+
+async fn restart_one(wait: SyncWait<'_>, broker: &BrokerStatus) -> Result<(), Failure> {
+    let (admin, output, name) = (wait.client.admin(), wait.output, &broker.name);
+    let checked = admin
+        .check_broker_start(broker.id)
+        .await
+        .map_err(with_advice)?;
+    if !checked {
+        let message =
+            format!("it is not possible to check whether {name} could start again: {UNCHECKED}");
+        output.remark(
+            &message,
+            "if it stays down, run `quorate serve --check` on its machine",
+        );
+    }
     let began = clock::now();
-    client.admin().restart_broker(id).await?;
-    let name = format!("broker {id}");
-    let waiting = async {
-        loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            // A broker that has just stopped may have been asked; the next attempt asks another one.
-            let Ok(status) = client.admin().cluster_status().await else {
-                continue;
-            };
-            let own = status
-                .brokers
-                .iter()
-                .find(|broker| broker.id == id)
-                .cloned();
-            let is_new = |broker: &BrokerStatus| broker.uptime < clock::since(began);
-            if let Some(broker) = own.filter(is_new)
-                && is_in_sync(&status)
-            {
-                return broker;
-            }
-        }
+    admin.restart_broker(broker.id).await.map_err(with_advice)?;
+    let still_old = |now: &BrokerStatus| {
+        (now.id == broker.id && now.uptime >= clock::since(began))
+            .then(|| format!("{name} has not stopped yet"))
     };
-    let Ok(back) = tokio::time::timeout(timeout, waiting).await else {
-        return Err(late(&name, timeout));
-    };
+    let status = wait
+        .until(&format!("broker {}", broker.id), still_old)
+        .await?;
+    let back = status.brokers.iter().find(|now| now.id == broker.id);
+    let version = &back.unwrap_or(broker).version;
     let took = clock::since(began);
     if output.is_json() {
         output.object(&Restarted {
             event: "restarted",
-            broker: &back.name,
-            version: &back.version,
+            broker: name,
+            version,
             took_ms: took.as_millis(),
+            checked,
         })?;
     } else {
-        let (name, version, seconds) = (&back.name, &back.version, took.as_secs_f64());
+        let seconds = took.as_secs_f64();
         output.line(format_args!(
             "{name} is in sync again after {seconds:.1} s, version {version}"
         ))?;
     }
     output.flush()
-}
-
-/// Waits until every broker is up and every replica in sync.
-async fn in_sync(client: &Client, timeout: Duration, what: &str) -> Result<ClusterStatus, Failure> {
-    let waiting = async {
-        loop {
-            let status = client.admin().cluster_status().await?;
-            if is_in_sync(&status) {
-                return Ok(status);
-            }
-            tokio::time::sleep(LOOK_INTERVAL).await;
-        }
-    };
-    let waited = tokio::time::timeout(timeout, waiting).await;
-    waited.unwrap_or_else(|_| Err(late(what, timeout)))
-}
-
-fn is_in_sync(status: &ClusterStatus) -> bool {
-    let partitions = status.partitions;
-    let mut brokers = status.brokers.iter();
-    partitions.leaderless == 0
-        && partitions.under_replicated == 0
-        && status.metadata.leader.is_some()
-        && brokers.all(|broker| broker.state == BrokerState::Up)
-}
-
-fn late(what: &str, timeout: Duration) -> Failure {
-    let message = format!("{what} was not in sync within {timeout:?}");
-    Failure::new(quorate::ErrorCode::TIMEOUT, Exit::TimedOut, message).with_help(
-        "`quorate cluster status` shows what is missing, and the log of the broker why. After an upgrade, the earlier \
-         version can be installed again until `quorate cluster finalize`",
-    )
 }
