@@ -27,6 +27,7 @@ mod membership;
 mod minority;
 mod older_copy;
 mod pause;
+mod placement;
 mod retention;
 mod rolling;
 mod snapshot;

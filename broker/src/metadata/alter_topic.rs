@@ -5,7 +5,6 @@ use std::time::Duration;
 use quorate_protocol::AlterTopic;
 use quorate_protocol::Body;
 use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Op;
 use quorate_protocol::PeerExpired;
@@ -13,6 +12,7 @@ use quorate_protocol::PeerExpiredReply;
 use quorate_protocol::StorageMode;
 use quorate_protocol::Text;
 use quorate_protocol::TopicAltered;
+use quorate_protocol::TopicName;
 use quorate_protocol::TopicSettings;
 use quorate_protocol::quantity::counted;
 use quorate_protocol::quantity::rounded_size;
@@ -20,8 +20,11 @@ use quorate_protocol::quantity::rounded_size;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::handle::unexpected_effect;
+use crate::metadata::reconciler::safety::broker_list;
+use crate::metadata::reconciler::safety::waits_for_brokers;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
+use crate::metadata::state::limits::to_usize;
 use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::Topic;
 use crate::metadata::state::validate;
@@ -46,17 +49,24 @@ impl Metadata {
         let before = self.topology().topic_named(&name).cloned();
         let before = before.ok_or_else(|| MetadataError::unknown_topic(name.as_str()))?;
         self.check_change(&before, &change)?;
-        let command = Command::AlterTopic {
+        let context = &self.shared.context;
+        let command = context.placed(Command::AlterTopic {
             id: before.id,
             change,
-            down: self.brokers_down(),
-        };
+            down: context.brokers_down(),
+        });
         // All brokers apply a command in the same way, so the result is known in advance.
         let mut state = self.shared.applied.state.read().clone();
         state.apply(command.clone())?;
         let after = state.topology.topic(before.id).cloned();
         let after = after.ok_or_else(unexpected_effect)?;
         self.check_remaining_replicas(&after)?;
+        let count = |length| u32::try_from(length).unwrap_or(u32::MAX);
+        if after.partitions.len() > before.partitions.len()
+            || after.planned_replica_count() > before.planned_replica_count()
+        {
+            self.check_brokers_up(&name, count(after.planned_replica_count()))?;
+        }
         let effects = self.effects(&before, &after).await;
         let changed = after.epoch != before.epoch;
         if changed && !request.dry_run {
@@ -65,7 +75,6 @@ impl Metadata {
             };
             self.wait_for_partitions(before.id, epoch).await;
         }
-        let count = |length| u32::try_from(length).unwrap_or(u32::MAX);
         Ok(TopicAltered {
             changed,
             partitions: count(after.partitions.len()),
@@ -106,11 +115,26 @@ impl Metadata {
         Ok(())
     }
 
-    fn brokers_down(&self) -> Vec<BrokerId> {
-        let up = self.shared.context.liveness.up();
-        let topology = self.topology();
-        let down = topology.brokers().keys().filter(|id| !up.contains(id));
-        down.copied().collect()
+    /// Refuses partitions with so many replicas that a majority of them would be down.
+    pub(super) fn check_brokers_up(
+        &self,
+        name: &TopicName,
+        replicas: u32,
+    ) -> Result<(), MetadataError> {
+        let brokers = self.shared.applied.state.read().brokers_for_new_replicas();
+        let down = self.shared.context.brokers_down();
+        let up = brokers.iter().filter(|id| !down.contains(id)).count();
+        let (replicas, needed) = (to_usize(replicas), to_usize(replicas / 2 + 1));
+        // Other errors say more if the cluster is too small, or if this broker is the one that is cut off.
+        if up >= needed || replicas > brokers.len() || up < 2 {
+            return Ok(());
+        }
+        let detail = format!(
+            "topic {name} would have no leader: {needed} of its {replicas} replicas must be up, but only {up} brokers \
+             are; start {}, or ask for fewer replicas",
+            broker_list(down)
+        );
+        Err(MetadataError::new(ErrorCode::PRECONDITION_FAILED, detail))
     }
 
     /// If there are fewer replicas afterwards, those that stay must have every record.
@@ -165,6 +189,12 @@ impl Metadata {
             ),
             _ => {}
         }
+        let up = self.shared.context.liveness.up();
+        effects.extend(waits_for_brokers(
+            &before.partitions,
+            &after.partitions,
+            &up,
+        ));
         effects
     }
 

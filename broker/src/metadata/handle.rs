@@ -269,6 +269,7 @@ impl Metadata {
         }
         validate::new_name(name.as_str())?;
         self.check_limits(&name, request)?;
+        self.check_brokers_up(&name, request.replicas)?;
         if request.dry_run {
             let replicas = self.shared.applied.state.read().check_create(
                 &name,
@@ -292,7 +293,7 @@ impl Metadata {
             settings,
             segment_bytes: self.shared.registry.segment_bytes(),
         };
-        match self.propose(command).await {
+        match self.propose(self.shared.context.placed(command)).await {
             Ok(Effect::TopicCreated { id, epoch }) => {
                 Ok(self.wait_for_topic_created(id, epoch, request).await)
             }

@@ -36,6 +36,11 @@ impl SpaceReports {
         *self.low_disks.write() = brokers;
     }
 
+    /// Whether the disk of a broker is low or full.
+    pub(crate) fn is_low_on(&self, broker: BrokerId) -> bool {
+        self.low_disks.read().contains(&broker)
+    }
+
     /// Whether the disk of any replica is low. A broker with a full disk gives up its leaderships, so it is often a follower's.
     pub(super) fn is_low_for(&self, partition: &Partition) -> bool {
         let (members, low) = (partition.members(), self.low_disks.read());

@@ -217,6 +217,7 @@ fn rolling_restart_restarts_every_broker() {
     let mut dev = JsonProcess::start(&mut home.command(&arguments));
     dev.event("ready");
     home.json(&["topic", "create", "orders", "--partitions", "3"]);
+    home.json(&["cluster", "drain", "broker-2"]);
     let ran = home.run(&["cluster", "restart", "--rolling", "--json"]);
     assert_eq!(ran.code, 0, "{}", ran.stderr);
     let restarted = ran.objects();
@@ -224,8 +225,87 @@ fn rolling_restart_restarts_every_broker() {
     names.sort_unstable();
     let expected = ["broker-1", "broker-2", "broker-3"].map(Some);
     assert_eq!(names, expected);
+    assert!(restarted.iter().all(|one| one["checked"] == true));
     let ended = dev.event("broker_exit");
     assert_eq!(ended["code"], 75, "{ended}");
     let unknown = home.run(&["cluster", "restart", "broker-9"]);
     assert!(unknown.stderr.contains("broker-9"), "{}", unknown.stderr);
+}
+
+#[test]
+fn no_broker_is_stopped_if_one_could_not_start_again() {
+    let home = Home::new();
+    let mut dev = JsonProcess::start(&mut home.command(&[&DEV[..], &["--data", "dev"]].concat()));
+    dev.event("ready");
+    let up = |status: &Value| {
+        status["brokers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|one| one["state"] == "up")
+    };
+    until(&home, &["cluster", "status"], up);
+    let dry_run = ["cluster", "restart", "--rolling", "--dry-run", "--json"];
+    let plan = &home.run(&dry_run).objects()[0];
+    assert_keys(plan, &["ok", "brokers", "waits_for"]);
+    assert_keys(&plan["brokers"][2], &["id", "broker", "check", "detail"]);
+    assert_eq!(plan["ok"], true, "{plan}");
+    // The broker whose turn comes last.
+    let last = plan["brokers"][2]["broker"].as_str().unwrap();
+    let path = home.path(&format!("dev/{last}/quorate.toml"));
+    let config = std::fs::read_to_string(&path).unwrap();
+    let missing_file = config.replace("gateway/tokens", "gateway/absent");
+    let unknown_key = format!("{config}[absent]\nkey = 5\n");
+    for broken in [&unknown_key, &missing_file] {
+        std::fs::write(&path, broken).unwrap();
+        let ran = home.run(&dry_run);
+        assert_eq!(ran.code, 1, "{}", ran.stdout);
+        assert!(ran.stdout.contains(r#""check":"failed""#), "{}", ran.stdout);
+        let ran = home.run(&["cluster", "restart", "--rolling", "--timeout", "20s"]);
+        assert_eq!(ran.code, 1, "{}", ran.stderr);
+        for part in [last, "absent", "no broker was stopped"] {
+            assert!(ran.stderr.contains(part), "{}", ran.stderr);
+        }
+    }
+    let reloaded = home.run(&["cluster", "reload", last]);
+    assert_eq!(reloaded.code, 3, "{}", reloaded.stderr);
+    let advice = "do not restart it for gateway.tokens_file";
+    assert!(reloaded.stderr.contains(advice), "{}", reloaded.stderr);
+    until(&home, &["cluster", "status"], up);
+}
+
+#[test]
+fn restart_and_new_topic_name_the_broker_that_is_down() {
+    let home = Home::new();
+    let mut dev = JsonProcess::start(&mut home.command(&[&DEV[..], &["--respawn", "1h"]].concat()));
+    let ready = dev.event("ready");
+    kill(pid(&ready["brokers"][2]), Signal::KILL);
+    until(&home, &["cluster", "status"], |status| {
+        status["brokers"][2]["state"] == "down"
+    });
+    let ran = home.run(&["cluster", "restart", "1", "--timeout", "4s"]);
+    assert_eq!(ran.code, 124, "{}", ran.stderr);
+    assert!(
+        ran.stderr.contains("waiting: broker-3 is down"),
+        "{}",
+        ran.stderr
+    );
+    let ran = home.run(&["topic", "create", "orders"]);
+    assert!(ran.stdout.contains("3 replicas"), "{}", ran.stderr);
+    assert!(
+        ran.stderr.contains("lacks its replicas on broker-3"),
+        "{}",
+        ran.stderr
+    );
+}
+
+#[test]
+fn every_change_of_a_cluster_has_a_dry_run() {
+    let home = Home::new();
+    for command in [
+        "restart", "drain", "undrain", "add", "move", "transfer", "remove", "replace", "finalize",
+    ] {
+        let help = home.run(&["cluster", command, "--help"]);
+        assert!(help.stdout.contains("--dry-run"), "{command}");
+    }
 }

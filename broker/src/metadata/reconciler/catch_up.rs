@@ -42,6 +42,20 @@ impl CatchUpTracker {
     }
 }
 
+/// The members that have every committed entry at this moment. They need not be watched for several rounds.
+pub(crate) fn complete_members(
+    commit: LogIndex,
+    progress: &[MemberProgress],
+) -> impl Iterator<Item = ReplicaId> {
+    let complete = move |member: &&MemberProgress| {
+        member.active && !member.snapshot && member.matched >= commit
+    };
+    progress
+        .iter()
+        .filter(complete)
+        .map(|member| member.replica)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,6 +75,14 @@ mod tests {
             caught_up.record_round(LogIndex::new(*last), &[at(*matched, *active)]);
         }
         !caught_up.caught_up_for(2).is_empty()
+    }
+
+    #[test]
+    fn member_is_complete_with_every_committed_entry() {
+        let complete = |member| complete_members(LogIndex::new(9), &[member]).count() == 1;
+        assert!(complete(at(9, true)));
+        assert!(!complete(at(8, true)));
+        assert!(!complete(at(9, false)));
     }
 
     #[test]

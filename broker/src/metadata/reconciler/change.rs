@@ -32,6 +32,8 @@ use crate::metadata::state::topology::Topology;
 const NAME_BYTES_MAX: usize = 128;
 /// How long a request waits for a leadership transfer, which continues without it.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long a request waits for partitions to elect their leaders.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl ReconcilerContext {
     /// Makes a change, and notes it in the history. A dry run only describes its effect.
@@ -47,17 +49,28 @@ impl ReconcilerContext {
             return Ok(reply(false, &format!("broker {id} is not a member")));
         }
         let command = command_of(change, &before)?;
-        safety::check(&before, &command, &self.liveness.up())?;
+        let up = self.liveness.up();
+        safety::check(&before, &command, &up)?;
+        let mut plan = Command::Plan(command.clone());
+        match command {
+            PlanCommand::ReplaceBroker { id } => self.check_leaders(id).await?,
+            PlanCommand::RemoveBroker { .. } => plan = self.placed(plan),
+            _ => {}
+        }
         // All brokers apply a command in the same way, so the result is known in advance.
-        let after = self.simulate(command.clone())?;
-        let effect = describe_effect(&command, &before, &after);
+        let (before, after) = self.simulate(plan.clone())?;
+        let mut effect = describe_effect(&command, &before, &after);
+        if let PlanCommand::RemoveBroker { .. } = command {
+            let [old, new] = [&before, &after].map(|all| all.assignments().map(|(_, one)| one));
+            effect
+                .extend(safety::waits_for_brokers(old, new, &up).map(|waits| format!("; {waits}")));
+        }
         let changed = before.epoch != after.epoch;
         if change.dry_run {
             return Ok(reply(changed, &effect));
         }
         if changed {
-            let plan = Command::Plan(command.clone()).noted(entry);
-            self.proposer.propose(&plan).await?;
+            self.proposer.propose(&plan.noted(entry)).await?;
         }
         if let PlanCommand::PreferLeader { partition, broker } = command {
             self.request_transfer(partition.group, broker).await;
@@ -65,10 +78,24 @@ impl ReconcilerContext {
         Ok(reply(changed, &effect))
     }
 
-    fn simulate(&self, command: PlanCommand) -> Result<Arc<Topology>, MetadataError> {
+    /// The topology now, and after a command.
+    fn simulate(&self, command: Command) -> Result<(Arc<Topology>, Arc<Topology>), MetadataError> {
         let mut state: State = self.applied.state.read().clone();
-        state.apply_plan(command)?;
-        Ok(state.topology)
+        let before = Arc::clone(&state.topology);
+        state.apply(command)?;
+        Ok((before, state.topology))
+    }
+
+    /// Checks that the partitions of a broker have leaders without it. Waits for the elections, if it has just failed.
+    async fn check_leaders(&self, id: BrokerId) -> Result<(), MetadataError> {
+        let is_led = |group| self.liveness.leader_of(group).is_some();
+        let check = || safety::check_leaders(&self.topology(), id, is_led);
+        let mut leaders = self.liveness.leaders.changed();
+        let led = leaders.wait_for(|_| check().is_ok());
+        match tokio::time::timeout(ELECTION_TIME_MAX, led).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => check(),
+        }
     }
 
     /// Asks the leader of a group to transfer its leadership to a broker. If that fails, the

@@ -11,6 +11,9 @@ use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::reload_slot::ReloadSlot;
 use crate::metadata::settings::LocalStatus;
+use crate::metadata::state::apply::PLACEMENT_LEVEL;
+use crate::metadata::state::command::Command;
+use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::machine::AppliedMetadata;
 use crate::metadata::state::topology::Topology;
 use crate::partition::Members;
@@ -44,6 +47,36 @@ impl ReconcilerContext {
 
     pub(crate) fn topology(&self) -> Arc<Topology> {
         Arc::clone(&self.applied.topology.borrow())
+    }
+
+    /// The members that are not connected.
+    pub(crate) fn brokers_down(&self) -> Vec<BrokerId> {
+        let (topology, up) = (self.topology(), self.liveness.up());
+        let down = topology.brokers.keys().filter(|id| !up.contains(id));
+        down.copied().collect()
+    }
+
+    /// Adds to a command what this broker knows about the others, if the feature level allows that.
+    pub(crate) fn placed(&self, command: Command) -> Command {
+        if self.applied.feature_level() < PLACEMENT_LEVEL {
+            return command;
+        }
+        let topology = self.topology();
+        let members = || topology.brokers.keys().copied();
+        let reports = self.liveness.leaders.broker_reports();
+        let unfit = |id: &BrokerId| reports.get(id).is_some_and(|report| report.draining);
+        let conditions = BrokerConditions {
+            down: self.brokers_down(),
+            low_disk: members()
+                .filter(|id| self.registry.space().is_low_on(*id))
+                .collect(),
+            unfit_to_lead: members().filter(unfit).collect(),
+        };
+        let command = Box::new(command);
+        Command::Placed {
+            conditions,
+            command,
+        }
     }
 
     /// The replicas of group 0.

@@ -13,6 +13,7 @@ use quorate_protocol::ReplicaId;
 use tokio_util::sync::CancellationToken;
 
 use crate::metadata::reconciler::catch_up::CatchUpTracker;
+use crate::metadata::reconciler::catch_up::complete_members;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::join_all::join_all;
 use crate::metadata::reconciler::liveness::eligible_leaders;
@@ -25,6 +26,8 @@ use crate::metadata::reconciler::step::TargetMembers;
 use crate::metadata::reconciler::step::next_step;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::plan_command::PlanCommand;
+use crate::metadata::state::topology::Assignment;
+use crate::metadata::state::topology::PartitionRef;
 use crate::metadata::state::topology::Topology;
 use crate::partition::Partition;
 use crate::replication::Change;
@@ -33,7 +36,9 @@ use crate::replication::RaftRole;
 
 /// Time between two rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// Rounds that a learner must keep up before it becomes a voter.
+/// While partitions move, their steps are also taken so many times between two rounds.
+const STEPS_PER_ROUND: u32 = 10;
+/// Rounds that a learner must keep up before it becomes a voter, unless it has every committed entry.
 const ROUNDS_TO_VOTE: u32 = 2;
 /// Rounds without a leader of group 0 after which a broker gives up its leaderships: it no longer
 /// learns of new topics and producers, but other brokers may.
@@ -48,9 +53,10 @@ const CHANGE_TIME_MAX: Duration = Duration::from_millis(500);
 /// The reconciler with its state between two rounds.
 pub(crate) struct Reconciler {
     context: ReconcilerContext,
-    /// The moves to carry out, and the epoch of the topology that they were computed from.
+    /// The moves to carry out.
     pending_moves: BTreeMap<GroupId, PendingMove>,
-    moves_epoch: u64,
+    /// The epoch of the last topology in which no partition was to move.
+    settled_epoch: u64,
     catch_up: BTreeMap<GroupId, CatchUpTracker>,
     repairs: RepairState,
     /// Consecutive rounds without a known leader of group 0.
@@ -62,7 +68,7 @@ impl Reconciler {
         Self {
             context,
             pending_moves: BTreeMap::new(),
-            moves_epoch: 0,
+            settled_epoch: 0,
             catch_up: BTreeMap::new(),
             repairs: RepairState::default(),
             rounds_without_leader: 0,
@@ -70,25 +76,49 @@ impl Reconciler {
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let mut topology = self.context.applied.topology.subscribe();
-        loop {
-            if stop.run_until_cancelled(self.round()).await.is_none() {
-                return;
+        let rounds = async {
+            loop {
+                self.round().await;
+                self.pause().await;
             }
-            let pause = tokio::time::sleep(ROUND);
-            if stop.run_until_cancelled(pause).await.is_none() {
-                return;
+        };
+        stop.run_until_cancelled(rounds).await;
+    }
+
+    /// Waits for the next round. Meanwhile it takes the steps of moves, so that a small partition does not need a round for each.
+    async fn pause(&mut self) {
+        let mut stepping = true;
+        for step in 0..STEPS_PER_ROUND {
+            if !stepping || self.pending_moves.is_empty() {
+                return tokio::time::sleep(ROUND / STEPS_PER_ROUND * (STEPS_PER_ROUND - step))
+                    .await;
             }
-            topology.mark_unchanged();
+            let next = tokio::time::sleep(ROUND / STEPS_PER_ROUND);
+            self.update_moves();
+            let led = self.context.registry.led().into_iter();
+            let moving = led.filter(|one| self.pending_moves.contains_key(&one.spec().group));
+            stepping = self.advance_moves(&inspect(moving).await, false).await;
+            next.await;
+        }
+    }
+
+    fn update_moves(&mut self) {
+        let topology = self.context.topology();
+        if self.settled_epoch == topology.epoch {
+            return;
+        }
+        self.pending_moves = pending_moves(&topology, |group| {
+            let report = self.context.liveness.leaders.report(group);
+            report.leader.map(|_| report.bytes)
+        });
+        if topology.assignments().all(|(_, one)| one.moving.is_none()) {
+            self.settled_epoch = topology.epoch;
         }
     }
 
     async fn round(&mut self) {
+        self.update_moves();
         let topology = self.context.topology();
-        if self.moves_epoch != topology.epoch {
-            self.pending_moves = pending_moves(&topology);
-            self.moves_epoch = topology.epoch;
-        }
         let own = topology.brokers.get(&self.context.own_id());
         self.rounds_without_leader = match self.context.proposer.group().status().leader {
             Some(_) => 0,
@@ -102,7 +132,7 @@ impl Reconciler {
         }
         self.context.repair(&mut self.repairs).await;
         let catch_up = self.inspect_led_groups(&topology).await;
-        self.advance_moves(&catch_up).await;
+        self.advance_moves(&catch_up, true).await;
         if self.context.preferred_leader {
             self.return_leaderships(&topology, &catch_up);
         }
@@ -121,14 +151,7 @@ impl Reconciler {
             });
             elsewhere || self.pending_moves.contains_key(&spec.group)
         });
-        let concerned = concerned.map(|partition| async {
-            let now = partition.inspect().await;
-            (partition, now)
-        });
-        let inspected = join_all(concerned).await.into_iter();
-        let inspected: Vec<_> = inspected
-            .filter_map(|(partition, now)| Some((partition, now.filter(|now| now.ready)?)))
-            .collect();
+        let inspected = inspect(concerned).await;
         let groups: BTreeSet<_> = inspected.iter().map(|(one, _)| one.spec().group).collect();
         self.catch_up.retain(|group, _| groups.contains(group));
         for (partition, now) in &inspected {
@@ -145,7 +168,27 @@ impl Reconciler {
             .unwrap_or_default()
     }
 
-    async fn advance_moves(&self, inspected: &[(Partition, Inspection)]) {
+    /// The members of a moving group that may vote or lead.
+    fn replicas_ready(&self, partition: PartitionRef, now: &Inspection) -> BTreeSet<ReplicaId> {
+        let mut ready = self.replicas_caught_up(partition.group, ROUNDS_TO_VOTE);
+        let topology = self.context.topology();
+        let planned = topology.assignment(partition).map(Assignment::planned);
+        // Until its broker has reported a replica as created, the loss of its files would not be noticed.
+        let created = |replica: &ReplicaId| {
+            let mut planned = planned.into_iter().flatten();
+            planned.any(|held| held.replica == *replica && held.created)
+        };
+        ready.extend(complete_members(now.commit, &now.progress).filter(created));
+        ready
+    }
+
+    /// Takes the next step of each move, and returns whether none has failed. A transfer holds up publishers until it ends, so
+    /// it is tried once per round only.
+    async fn advance_moves(
+        &self,
+        inspected: &[(Partition, Inspection)],
+        may_transfer: bool,
+    ) -> bool {
         let (mut changes, mut done) = (Vec::new(), Vec::new());
         for (partition, now) in inspected {
             let group = partition.spec().group;
@@ -159,21 +202,19 @@ impl Reconciler {
             let view = GroupView {
                 own: partition.spec().replica,
                 membership: &now.membership,
-                caught_up: &self.replicas_caught_up(group, ROUNDS_TO_VOTE),
+                caught_up: &self.replicas_ready(pending_move.partition, now),
             };
             match next_step(&target, &view) {
-                Step::Wait => {}
-                Step::Transfer(next) => partition.transfer(next),
+                Step::Transfer(next) if may_transfer => partition.transfer(next),
+                Step::Wait | Step::Transfer(_) => {}
                 Step::Change(step) => changes.push((partition.clone(), step)),
                 Step::Done => done.push(pending_move.clone()),
             }
         }
-        join_all(
-            changes
-                .into_iter()
-                .map(|(partition, step)| change(partition, step)),
-        )
-        .await;
+        let changes = changes
+            .into_iter()
+            .map(|(partition, step)| change(partition, step));
+        let mut succeeded = !join_all(changes).await.contains(&false);
         for PendingMove { partition, to } in done {
             let label = self.context.topology().label(partition);
             let report = Command::Plan(PlanCommand::CompleteMove { partition, to });
@@ -181,9 +222,11 @@ impl Reconciler {
                 Ok(_) => tracing::info!(partition = label, "partition move completed"),
                 Err(error) => {
                     tracing::debug!(partition = label, %error, "could not record the completed move; will retry");
+                    succeeded = false;
                 }
             }
         }
+        succeeded
     }
 
     /// Transfers each partition to its preferred leader once that replica has caught up.
@@ -238,11 +281,22 @@ impl Reconciler {
     }
 }
 
-async fn change(partition: Partition, step: Vec<Change>) {
+/// The state of those partitions that this broker is ready to lead.
+async fn inspect(partitions: impl Iterator<Item = Partition>) -> Vec<(Partition, Inspection)> {
+    let inspections = partitions.map(|partition| async {
+        let now = partition.inspect().await.filter(|now| now.ready)?;
+        Some((partition, now))
+    });
+    join_all(inspections).await.into_iter().flatten().collect()
+}
+
+/// Returns whether the change was made in time.
+async fn change(partition: Partition, step: Vec<Change>) -> bool {
     let label = partition.spec().label();
     tracing::info!(partition = label, ?step, "changing replica set");
     let changed = tokio::time::timeout(CHANGE_TIME_MAX, partition.change(step)).await;
-    if let Ok(Err(failure)) = changed {
+    if let Ok(Err(failure)) = &changed {
         tracing::warn!(partition = label, %failure, "could not change the replica set; will retry");
     }
+    matches!(changed, Ok(Ok(_)))
 }

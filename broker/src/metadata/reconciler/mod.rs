@@ -14,6 +14,6 @@ pub(super) mod local_replicas;
 pub(super) mod pending_moves;
 pub(super) mod removal;
 mod repair;
-mod safety;
+pub(super) mod safety;
 pub(super) mod step;
 mod transfer;

@@ -11,7 +11,26 @@ use crate::metadata::state::topology::PartitionRef;
 use crate::metadata::state::topology::Topology;
 
 /// Partitions that move to the same broker at the same time.
-const MOVES_PER_BROKER_MAX: usize = 4;
+const MOVES_PER_BROKER_MAX: usize = 32;
+/// So many of them may have any size.
+const LARGE_MOVES_PER_BROKER_MAX: usize = 4;
+/// Further ones move only while all of them together have at most this size.
+const BYTES_PER_BROKER_MAX: u64 = 1 << 30;
+
+/// What one broker receives.
+#[derive(Debug, Clone, Copy, Default)]
+struct Inflow {
+    moves: usize,
+    bytes: u64,
+}
+
+impl Inflow {
+    const fn has_room_for(self, bytes: u64) -> bool {
+        self.moves < LARGE_MOVES_PER_BROKER_MAX
+            || (self.moves < MOVES_PER_BROKER_MAX
+                && self.bytes.saturating_add(bytes) <= BYTES_PER_BROKER_MAX)
+    }
+}
 
 /// A group whose members should change now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,25 +40,30 @@ pub(crate) struct PendingMove {
     pub(crate) to: Vec<ReplicaId>,
 }
 
-/// The moves to carry out now. They depend only on the topology, so that all leaders respect
-/// [`MOVES_PER_BROKER_MAX`] without talking to each other.
-pub(crate) fn pending_moves(topology: &Topology) -> BTreeMap<GroupId, PendingMove> {
-    let mut busy: BTreeMap<BrokerId, usize> = BTreeMap::new();
+/// The moves to carry out now. They depend only on the topology and on the reports that every broker gets, so that all leaders
+/// respect the limits without talking to each other.
+///
+/// `size` returns the bytes of a partition, or `None` if it has no leader: then it cannot move, and must not hold up the others.
+pub(crate) fn pending_moves(
+    topology: &Topology,
+    size: impl Fn(GroupId) -> Option<u64>,
+) -> BTreeMap<GroupId, PendingMove> {
+    let mut inflows: BTreeMap<BrokerId, Inflow> = BTreeMap::new();
     let mut pending_moves = BTreeMap::new();
     for (partition, assignment) in topology.assignments() {
-        if assignment.moving.is_none() {
-            continue;
-        }
-        let receiving_brokers: Vec<_> = receiving_brokers(assignment).collect();
-        let full = |broker| {
-            busy.get(broker)
-                .is_some_and(|count| *count >= MOVES_PER_BROKER_MAX)
+        let fits = |bytes| {
+            let mut known = receiving_brokers(assignment).filter_map(|broker| inflows.get(&broker));
+            known.all(|inflow| inflow.has_room_for(bytes))
         };
-        if receiving_brokers.iter().any(full) {
+        if assignment.moving.is_none() || !fits(0) {
             continue;
         }
-        for broker in receiving_brokers {
-            *busy.entry(broker).or_default() += 1;
+        let Some(bytes) = size(partition.group).filter(|bytes| fits(*bytes)) else {
+            continue;
+        };
+        for broker in receiving_brokers(assignment) {
+            let inflow = inflows.entry(broker).or_default();
+            (inflow.moves, inflow.bytes) = (inflow.moves + 1, inflow.bytes.saturating_add(bytes));
         }
         let to = assignment.planned().iter().map(|held| held.replica);
         let to = to.collect();

@@ -7,16 +7,20 @@ use std::collections::BTreeSet;
 
 use quorate_protocol::BrokerId;
 use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupId;
 use quorate_protocol::ReplicaId;
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topology::AssignedReplica;
+use crate::metadata::state::topology::Assignment;
 use crate::metadata::state::topology::PartitionRef;
 use crate::metadata::state::topology::Topology;
 
 /// The largest number of voters in group 0.
 const METADATA_VOTERS_MAX: usize = 5;
+/// Topics that a refusal names. With the longest names, the advice still fits into its text.
+const TOPICS_NAMED_MAX: usize = 5;
 
 /// Returns why a change must not be made now, if there is a reason.
 pub(crate) fn check(
@@ -57,6 +61,52 @@ pub(crate) fn check(
     }
 }
 
+/// Refuses to replace a broker while one of its partitions has no leader. The other replicas may be damaged or incomplete
+/// although their brokers are up, so this broker may have the last complete copy.
+pub(crate) fn check_leaders(
+    topology: &Topology,
+    id: BrokerId,
+    is_led: impl Fn(GroupId) -> bool,
+) -> Result<(), MetadataError> {
+    let Some(topics) = topics_with(topology, |one| one.holds(id) && !is_led(one.group)) else {
+        return Ok(());
+    };
+    Err(refused(format!(
+        "broker {id} may have the last complete copy of partitions that have no leader without it, in {topics}: keep \
+         its data directory, and start it again if you can. `quorate cluster status` shows the other replicas. To give \
+         up the records, run `quorate topic delete TOPIC`, then this command again"
+    )))
+}
+
+/// A sentence about the brokers that are down and get new replicas nevertheless, if there are any.
+pub(crate) fn waits_for_brokers<'a>(
+    before: impl IntoIterator<Item = &'a Assignment>,
+    after: impl IntoIterator<Item = &'a Assignment>,
+    up: &BTreeSet<BrokerId>,
+) -> Option<String> {
+    let absent = |one: &'a Assignment| {
+        one.planned()
+            .iter()
+            .filter(|held| !up.contains(&held.broker))
+    };
+    let known: BTreeSet<_> = before
+        .into_iter()
+        .flat_map(absent)
+        .map(|held| held.replica)
+        .collect();
+    let new = after
+        .into_iter()
+        .flat_map(absent)
+        .filter(|held| !known.contains(&held.replica));
+    let brokers: BTreeSet<_> = new.map(|held| held.broker).collect();
+    (!brokers.is_empty()).then(|| {
+        format!(
+            "too few brokers are up, so some of the new replicas wait for {}",
+            broker_list(brokers)
+        )
+    })
+}
+
 /// How a broker loses its replicas.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Loss {
@@ -72,30 +122,52 @@ fn check_partition_majorities(
     up: &BTreeSet<BrokerId>,
     loss: Loss,
 ) -> Result<(), MetadataError> {
-    for (partition, assignment) in topology.assignments() {
-        let replicas = &assignment.replicas;
-        if !replicas.iter().any(|held| held.broker == id) {
-            continue;
-        }
+    let is_stuck = |assignment: &Assignment| {
         let helps = |held: &&AssignedReplica| {
-            (loss == Loss::Leaves || held.broker != id) && !assignment.is_being_replaced(held)
+            (loss == Loss::Leaves || held.broker != id)
+                && !assignment.is_being_replaced(held)
+                && up.contains(&held.broker)
         };
-        let ready = replicas
-            .iter()
-            .filter(helps)
-            .filter(|held| up.contains(&held.broker));
-        let needed = majority(replicas.len());
-        if ready.count() < needed {
-            let down = names_of_down(replicas, up);
-            return Err(refused(format!(
-                "{} would have no majority without broker {id}: {needed} of its {} replicas must be \
-                 up. Down: {down}",
-                topology.label(partition),
-                replicas.len()
-            )));
-        }
+        let replicas = &assignment.replicas;
+        assignment.holds(id) && replicas.iter().filter(helps).count() < majority(replicas.len())
+    };
+    if let Some(topics) = topics_with(topology, |one| is_stuck(one) && one.replicas.len() == 1) {
+        return Err(refused(format!(
+            "broker {id} has the only replica of partitions in {topics}. To keep their records, start it on its data \
+             directory, and run `quorate topic set TOPIC --replicas 3`. If that directory is lost, so are the records: run \
+             `quorate topic delete TOPIC` for each, then this command again"
+        )));
     }
-    Ok(())
+    let Some(topics) = topics_with(topology, is_stuck) else {
+        return Ok(());
+    };
+    let stuck = topology.assignments().filter(|(_, one)| is_stuck(one));
+    let missing = stuck.flat_map(|(_, one)| {
+        let lacks =
+            |held: &&AssignedReplica| !up.contains(&held.broker) || one.is_being_replaced(held);
+        one.replicas.iter().filter(lacks).map(|held| held.broker)
+    });
+    Err(refused(format!(
+        "partitions in {topics} would have no majority without broker {id}. Down, or not refilled yet: {}. Start these \
+         on their data directories, and wait until they are in sync; the remaining copies are kept meanwhile. To give up \
+         the records, run `quorate topic delete TOPIC`, then this command again",
+        broker_list(missing.collect::<BTreeSet<_>>())
+    )))
+}
+
+/// Names the topics that have such a partition, if there are any.
+fn topics_with(topology: &Topology, matches: impl Fn(&Assignment) -> bool) -> Option<String> {
+    let mut topics = topology
+        .topics()
+        .filter(|topic| topic.partitions.iter().any(&matches));
+    let names = topics.by_ref().take(TOPICS_NAMED_MAX);
+    let names: Vec<_> = names.map(|topic| topic.name.as_str()).collect();
+    match (names.as_slice(), topics.count()) {
+        ([], _) => None,
+        ([name], _) => Some(format!("topic {name}")),
+        (names, 0) => Some(format!("the topics {}", names.join(", "))),
+        (names, more) => Some(format!("the topics {} and {more} more", names.join(", "))),
+    }
 }
 
 /// Checks that the other brokers have a majority in group 0.
@@ -179,7 +251,15 @@ const fn majority(of: usize) -> usize {
 
 fn names_of_down(replicas: &[AssignedReplica], up: &BTreeSet<BrokerId>) -> String {
     let down = replicas.iter().filter(|held| !up.contains(&held.broker));
-    let names: Vec<_> = down.map(|held| format!("broker {}", held.broker)).collect();
+    broker_list(down.map(|held| held.broker))
+}
+
+/// Brokers as a list for a message.
+pub(crate) fn broker_list(brokers: impl IntoIterator<Item = BrokerId>) -> String {
+    let names: Vec<_> = brokers
+        .into_iter()
+        .map(|id| format!("broker {id}"))
+        .collect();
     if names.is_empty() {
         return "none".to_owned();
     }
@@ -195,7 +275,6 @@ mod tests {
     use std::sync::Arc;
 
     use quorate_protocol::ByteSize;
-    use quorate_protocol::GroupId;
     use quorate_protocol::GroupTag;
     use quorate_protocol::PartitionId;
     use quorate_protocol::StorageId;
@@ -208,7 +287,6 @@ mod tests {
     use crate::metadata::state::apply::State;
     use crate::metadata::state::apply::initial_replica;
     use crate::metadata::state::command::Command;
-    use crate::metadata::state::topology::Assignment;
     use crate::metadata::state::topology::BrokerRecord;
     use crate::metadata::state::topology::Registration;
     use crate::metadata::state::topology::Topic;
@@ -376,6 +454,40 @@ mod tests {
         };
         state.apply(create).unwrap();
         state
+    }
+
+    #[test]
+    fn refusal_names_the_topics_with_their_only_replica() {
+        let mut state = cluster();
+        let id = BrokerId::new(5);
+        let up = (1..5).map(BrokerId::new).collect();
+        let refusals = (2..=7).map(|number| {
+            let create = Command::CreateTopic {
+                id: TopicId::new(number),
+                name: TopicName::try_from(format!("single-{number}").as_str()).unwrap(),
+                partitions: 10,
+                replicas: 1,
+                settings: TopicSettings::default(),
+                segment_bytes: ByteSize::new(1 << 20),
+            };
+            state.apply(create).unwrap();
+            let refused = check(&state.topology, &PlanCommand::ReplaceBroker { id }, &up);
+            refused.unwrap_err().detail
+        });
+        let refusals: Vec<_> = refusals.collect();
+        assert!(refusals[0].contains("only replica of partitions in topic single-2."));
+        assert!(refusals[4].contains("single-5, single-6."), "{refusals:?}");
+        assert!(refusals[5].contains("single-6 and 1 more."), "{refusals:?}");
+        assert!(refusals[5].contains("quorate topic delete"));
+    }
+
+    #[test]
+    fn broker_is_not_replaced_while_its_partition_has_no_leader() {
+        let topology = partition_on(4, &[1, 2, 3]);
+        let refused = check_leaders(&topology, BrokerId::new(3), |_| false).unwrap_err();
+        assert!(refused.detail.contains("topic orders"), "{refused}");
+        check_leaders(&topology, BrokerId::new(3), |_| true).unwrap();
+        check_leaders(&topology, BrokerId::new(4), |_| false).unwrap();
     }
 
     #[test]

@@ -1,12 +1,14 @@
-//! The problems that a broker finds on its own machine.
+//! The problems that a broker finds on its own machine, and in the metadata.
 
 use quorate_protocol::Alarm;
 use quorate_protocol::BrokerId;
 use quorate_protocol::Text;
+use quorate_protocol::quantity::counted;
 
 use crate::clock::Clock;
 use crate::clock::difference;
 use crate::metadata::settings::LocalStatus;
+use crate::metadata::state::topology::Topology;
 use crate::partition::Registry;
 
 /// A larger clock difference raises an alarm.
@@ -16,6 +18,8 @@ pub(crate) const CLOCK_SKEW: &str = "clock_skew";
 /// The codes of alarms about free space.
 pub(crate) const DISK_LOW: &str = "disk_low";
 pub(crate) const DISK_FULL: &str = "disk_full";
+/// Topics with too few replicas that get an alarm of their own.
+const TOPIC_ALARMS_MAX: usize = 16;
 
 /// The alarms that only this broker can raise. It reports them to the others.
 pub(crate) fn own_alarms(
@@ -55,6 +59,46 @@ pub(crate) fn own_alarms(
         alarms.push(clock_skew(own_id, ahead));
     }
     alarms
+}
+
+/// Alarms about topics that have fewer replicas than the default is now, unless that number was asked for.
+pub(crate) fn few_replicas(topology: &Topology) -> Vec<Alarm> {
+    let wanted = topology.default_replica_count();
+    let topics = topology
+        .topics()
+        .filter(|topic| topology.default_replicas.contains(&topic.id));
+    let mut short = topics.filter_map(|topic| {
+        let fewest = topic
+            .partitions
+            .iter()
+            .map(|one| one.replicas.len())
+            .min()?;
+        (fewest < wanted).then_some((topic, fewest))
+    });
+    let named = short.by_ref().take(TOPIC_ALARMS_MAX).map(|(topic, fewest)| {
+        let (name, has) = (&topic.name, counted(fewest, "replica"));
+        match topic.partitions.iter().all(|one| one.planned().len() >= wanted) {
+            true => format!("topic {name} has {has}; the others are being copied"),
+            false => format!(
+                "topic {name} has {has}, from when the cluster had fewer brokers: run `quorate topic set {name} --replicas \
+                 {wanted}`"
+            ),
+        }
+    });
+    let mut texts: Vec<_> = named.collect();
+    match short.count() {
+        0 => {}
+        more => texts.push(format!(
+            "the same holds for {}: see `quorate topic list`",
+            counted(more, "more topic")
+        )),
+    }
+    let alarm = |text: String| Alarm {
+        code: Text::clipped("few_replicas"),
+        broker: None,
+        text: Text::clipped(&text),
+    };
+    texts.into_iter().map(alarm).collect()
 }
 
 pub(crate) fn clock_skew(broker: BrokerId, ahead_micros: i64) -> Alarm {

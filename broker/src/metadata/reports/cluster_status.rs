@@ -23,6 +23,7 @@ use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reports::alarms::CLOCK_SKEW_US_MAX;
 use crate::metadata::reports::alarms::alarm;
 use crate::metadata::reports::alarms::clock_skew;
+use crate::metadata::reports::alarms::few_replicas;
 use crate::metadata::reports::alarms::own_alarms;
 use crate::metadata::reports::describe::holders;
 use crate::metadata::reports::describe::partition_reports;
@@ -193,6 +194,7 @@ impl StatusBuilder<'_> {
             let known = is_self.then_some(self.local_status.certificate);
             certificate(broker, known.unwrap_or_default(), now_s)
         }));
+        alarms.extend(few_replicas(&self.topology));
         alarms
     }
 
@@ -274,10 +276,9 @@ fn state_of(
     match (is_self, reach) {
         (false, Reach::Down) => BrokerState::DOWN,
         (false, Reach::Suspect) => BrokerState::SUSPECT,
-        _ if broker.draining || report.is_some_and(|report| report.draining) => {
-            BrokerState::DRAINING
-        }
+        _ if report.is_some_and(|report| report.draining) => BrokerState::DRAINING,
         _ if report.is_none_or(|report| report.catching_up) && !is_self => BrokerState::CATCHING_UP,
+        _ if broker.draining => BrokerState::DRAINING,
         _ => BrokerState::UP,
     }
 }

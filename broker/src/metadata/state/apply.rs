@@ -4,6 +4,7 @@
 //! groups and replicas are never reused.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_protocol::BrokerId;
@@ -26,6 +27,7 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::state::access_trial::AccessTrial;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::command::LoggedCommand;
+use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::encoding::clipped;
 use crate::metadata::state::history::History;
@@ -36,7 +38,7 @@ use crate::metadata::state::limits::PROPOSERS_MAX;
 use crate::metadata::state::limits::REPLICAS_DEFAULT;
 use crate::metadata::state::limits::TOPICS_MAX;
 use crate::metadata::state::limits::to_usize;
-use crate::metadata::state::placement::place_replicas;
+use crate::metadata::state::placement::Placement;
 use crate::metadata::state::producers::IdsExhausted;
 use crate::metadata::state::producers::NamedProducer;
 use crate::metadata::state::producers::ProducerIds;
@@ -50,6 +52,9 @@ use crate::metadata::state::topology::Topology;
 /// The first number for replicas other than those of group 0 on the cluster's first brokers: these
 /// have the numbers of their brokers.
 const FIRST_REPLICA: u64 = 1 << 16;
+
+/// The feature level from which brokers know [`Command::Placed`].
+pub(crate) const PLACEMENT_LEVEL: u16 = 3;
 
 /// A deleted group of which some brokers still have files.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,7 +155,23 @@ impl State {
 
     /// Applies one command. A refused command changes nothing.
     pub(crate) fn apply(&mut self, command: Command) -> Result<Effect, MetadataError> {
+        self.apply_with(command, None)
+    }
+
+    /// `conditions`: those of the enclosing [`Command::Placed`].
+    fn apply_with(
+        &mut self,
+        command: Command,
+        conditions: Option<&BrokerConditions>,
+    ) -> Result<Effect, MetadataError> {
         match command {
+            Command::Placed { .. } if self.feature_level < PLACEMENT_LEVEL => {
+                Err(MetadataError::needs_higher_level(self.feature_level))
+            }
+            Command::Placed {
+                conditions,
+                command,
+            } => self.apply_with(*command, Some(&conditions)),
             Command::InitCluster { voters, seeds } => Ok(self.init_cluster(voters, seeds)),
             Command::RegisterBroker { id, registration } => self.register_broker(id, registration),
             Command::CreateTopic {
@@ -161,15 +182,15 @@ impl State {
                 settings,
                 segment_bytes,
             } => {
-                let replicas = self.check_create(&name, partitions, replicas)?;
-                self.create_topic(NewTopic {
+                let topic = NewTopic {
                     id,
                     name,
                     partitions,
                     replicas,
                     settings,
                     segment_bytes,
-                })
+                };
+                self.create_topic(topic, conditions)
             }
             Command::DeleteTopic { name } => self.delete_topic(&name),
             Command::ReplicasCreated { broker, replicas } => {
@@ -178,12 +199,8 @@ impl State {
             Command::ReplicasRemoved { broker, replicas } => {
                 Ok(self.mark_removed(broker, &replicas))
             }
-            Command::Plan(command) => self.apply_plan(command),
-            Command::RaiseLevel { level } => {
-                self.feature_level = self.feature_level.max(level);
-                self.upgrade_groups();
-                Ok(self.unchanged())
-            }
+            Command::Plan(command) => self.apply_plan(command, conditions),
+            Command::RaiseLevel { level } => Ok(self.raise_level(level)),
             Command::Group(command) => self.apply_group(command),
             Command::Access(change) => self.change_access(change),
             Command::AccessTrial(change) => self.change_trial(change),
@@ -195,31 +212,43 @@ impl State {
                 self.apply(*command).inspect(|_| self.history.add(entry))
             }
             Command::JoinToken(change) => self.change_join_tokens(change),
-            Command::AlterTopic { id, change, down } => self.alter_topic(id, &change, &down),
-            Command::AllocateProducerIds { principal } => self
-                .producers
-                .allocate_block(principal)
-                .map(Effect::ProducerIds)
-                .map_err(exhausted_error),
+            Command::AlterTopic { id, change, down } => {
+                self.alter_topic(id, &change, &down, conditions)
+            }
+            Command::AllocateProducerIds { principal } => self.allocate_producer_ids(principal),
             Command::ClaimProducerName {
                 principal,
                 name,
                 candidate,
-            } => self
-                .producers
-                .claim(principal, &name, candidate)
-                .map(Effect::Producer)
-                .map_err(exhausted_error),
+            } => self.claim_producer_name(principal, &name, candidate),
             Command::ResumeProducer {
                 principal,
                 name,
                 producer,
                 epoch,
-            } => {
-                self.check_producer(principal, name.as_deref(), producer, epoch)?;
-                Ok(Effect::Producer(NamedProducer { producer, epoch }))
-            }
+            } => self.resume_producer(principal, name.as_deref(), producer, epoch),
         }
+    }
+
+    fn raise_level(&mut self, level: u16) -> Effect {
+        self.feature_level = self.feature_level.max(level);
+        self.upgrade_groups();
+        self.unchanged()
+    }
+
+    fn allocate_producer_ids(&mut self, principal: PrincipalKey) -> Result<Effect, MetadataError> {
+        let block = self.producers.allocate_block(principal);
+        block.map(Effect::ProducerIds).map_err(exhausted_error)
+    }
+
+    fn claim_producer_name(
+        &mut self,
+        principal: PrincipalKey,
+        name: &str,
+        candidate: ProducerId,
+    ) -> Result<Effect, MetadataError> {
+        let claimed = self.producers.claim(principal, name, candidate);
+        claimed.map(Effect::Producer).map_err(exhausted_error)
     }
 
     /// Returns the number of replicas for a new topic, or why it cannot be created.
@@ -329,7 +358,11 @@ impl State {
         }
     }
 
-    fn create_topic(&mut self, topic: NewTopic) -> Result<Effect, MetadataError> {
+    fn create_topic(
+        &mut self,
+        topic: NewTopic,
+        conditions: Option<&BrokerConditions>,
+    ) -> Result<Effect, MetadataError> {
         let NewTopic {
             id,
             name,
@@ -338,16 +371,16 @@ impl State {
             settings,
             segment_bytes,
         } = topic;
+        let has_default = replicas == 0 && conditions.is_some();
+        let replicas = self.check_create(&name, partitions, replicas)?;
         let enough = self.next_group.checked_add(partitions).is_some();
         if !enough || self.topology.topics.contains_key(&id) {
             let detail = "no numbers are left for new groups or topics".to_owned();
             return Err(MetadataError::new(ErrorCode::INTERNAL, detail));
         }
-        let loads = self.brokers_for_new_replicas();
-        let partitions = place_replicas(loads, partitions, replicas)
-            .into_iter()
-            .map(|brokers| self.new_assignment(id, brokers))
-            .collect();
+        let mut placement =
+            Placement::new(&self.topology, self.brokers_for_new_replicas(), conditions);
+        let partitions = self.new_assignments(id, to_usize(partitions), replicas, &mut placement);
         let epoch = self.topology.epoch + 1;
         let topic = Arc::new(Topic {
             id,
@@ -360,11 +393,28 @@ impl State {
         let epoch = self.update_topology(|topology| {
             topology.names.insert(name, id);
             topology.topics.insert(id, topic);
+            topology.default_replicas.extend(has_default.then_some(id));
         });
         Ok(Effect::TopicCreated { id, epoch })
     }
 
-    pub(crate) fn new_assignment(&mut self, topic: TopicId, brokers: Vec<BrokerId>) -> Assignment {
+    /// Places new partitions. The caller has checked that there are enough brokers.
+    pub(super) fn new_assignments(
+        &mut self,
+        topic: TopicId,
+        partitions: usize,
+        replicas: usize,
+        placement: &mut Placement,
+    ) -> Vec<Assignment> {
+        let (slots, excluded) = (vec![None; replicas], BTreeSet::new());
+        let assignments = (0..partitions).map_while(|_| {
+            let brokers = placement.place(GroupId::new(self.next_group), &[], &slots, &excluded)?;
+            Some(self.new_assignment(topic, brokers))
+        });
+        assignments.collect()
+    }
+
+    fn new_assignment(&mut self, topic: TopicId, brokers: Vec<BrokerId>) -> Assignment {
         let group = GroupId::new(self.next_group);
         self.next_group += 1;
         let replicas = brokers.into_iter().map(|broker| {
@@ -413,6 +463,7 @@ impl State {
         let epoch = self.update_topology(|topology| {
             topology.names.remove(name);
             topology.topics.remove(&topic.id);
+            topology.default_replicas.remove(&topic.id);
         });
         Ok(Effect::TopicDeleted {
             id: topic.id,
@@ -466,13 +517,13 @@ impl State {
     }
 
     /// Checks that a producer may continue with its id and epoch.
-    pub(crate) fn check_producer(
+    fn resume_producer(
         &self,
         principal: PrincipalKey,
         name: Option<&str>,
         producer: ProducerId,
         epoch: ProducerEpoch,
-    ) -> Result<(), MetadataError> {
+    ) -> Result<Effect, MetadataError> {
         if self.producers.owner_of(producer) != Some(principal) {
             let detail = format!("producer {producer} belongs to another principal");
             return Err(MetadataError::new(ErrorCode::AUTHORIZATION_FAILED, detail));
@@ -486,7 +537,7 @@ impl State {
             }),
         };
         if current == Some(NamedProducer { producer, epoch }) {
-            return Ok(());
+            return Ok(Effect::Producer(NamedProducer { producer, epoch }));
         }
         let detail = format!("producer {producer} with epoch {epoch} is fenced by a newer one");
         Err(MetadataError::new(ErrorCode::PRODUCER_FENCED, detail))
@@ -497,7 +548,8 @@ struct NewTopic {
     id: TopicId,
     name: TopicName,
     partitions: u32,
-    replicas: usize,
+    /// 0: the default.
+    replicas: u32,
     settings: TopicSettings,
     segment_bytes: ByteSize,
 }

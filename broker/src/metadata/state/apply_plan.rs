@@ -18,8 +18,10 @@ use crate::metadata::state::apply::DeletedGroup;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::apply::initial_replica;
 use crate::metadata::state::apply::not_member;
+use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::BROKERS_MAX;
+use crate::metadata::state::placement::Placement;
 use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topology::AssignedReplica;
 use crate::metadata::state::topology::Assignment;
@@ -31,19 +33,27 @@ type Applied = Result<Effect, MetadataError>;
 
 impl State {
     /// Applies one command. A refused command changes nothing.
-    pub(crate) fn apply_plan(&mut self, command: PlanCommand) -> Applied {
+    pub(crate) fn apply_plan(
+        &mut self,
+        command: PlanCommand,
+        conditions: Option<&BrokerConditions>,
+    ) -> Applied {
         let next_replica = self.next_replica;
-        let applied = self.apply_change(command);
+        let applied = self.apply_change(command, conditions);
         if applied.is_err() {
             self.next_replica = next_replica;
         }
         applied
     }
 
-    fn apply_change(&mut self, command: PlanCommand) -> Applied {
+    fn apply_change(
+        &mut self,
+        command: PlanCommand,
+        conditions: Option<&BrokerConditions>,
+    ) -> Applied {
         match command {
             PlanCommand::AddBroker { id, name, address } => self.add_broker(id, name, address),
-            PlanCommand::RemoveBroker { id } => self.remove_broker(id),
+            PlanCommand::RemoveBroker { id } => self.remove_broker(id, conditions),
             PlanCommand::ReplaceBroker { id } => self.replace_broker(id),
             PlanCommand::DrainBroker { id, draining } => self.drain_broker(id, draining),
             PlanCommand::MovePartition { partition, to } => self.move_partition(partition, &to),
@@ -100,20 +110,24 @@ impl State {
         Ok(Effect::Applied { epoch })
     }
 
-    fn remove_broker(&mut self, id: BrokerId) -> Applied {
+    fn remove_broker(&mut self, id: BrokerId, conditions: Option<&BrokerConditions>) -> Applied {
         let known = self.member(id)?;
         if known.leaving {
             return Ok(self.unchanged());
         }
-        let mut loads = self.brokers_for_moves();
-        loads.retain(|broker, _| *broker != id);
-        if loads.is_empty() {
+        let mut others = self.brokers_for_moves();
+        others.remove(&id);
+        if others.is_empty() {
             return Err(refused(format!(
                 "broker {id} cannot be removed: no other broker can take its partitions"
             )));
         }
-        let planned = self.each_assignment(|state, name, assignment| {
-            state.plan_without(id, &mut loads, name, assignment)
+        let mut placement = Placement::new(&self.topology, others, conditions);
+        let planned = self.each_assignment(|state, partition, assignment| {
+            if let (0, Some(topic)) = (partition.id.get(), state.topology.topic(partition.topic)) {
+                placement.begin_topic(&topic.partitions);
+            }
+            state.plan_without(id, &mut placement, partition, assignment)
         })?;
         let epoch = self.write_plans(planned, |topology| {
             if let Some(broker) = topology.get_mut(&id) {
@@ -128,30 +142,30 @@ impl State {
     fn plan_without(
         &mut self,
         id: BrokerId,
-        loads: &mut BTreeMap<BrokerId, usize>,
-        name: &str,
+        placement: &mut Placement,
+        partition: PartitionRef,
         assignment: &Assignment,
     ) -> Result<Option<PlannedMove>, MetadataError> {
         let mut to = assignment.planned().to_vec();
-        let Some(own) = to.iter_mut().find(|replica| replica.broker == id) else {
+        let stays = |held: &AssignedReplica| (held.broker != id).then_some(held.broker);
+        let slots: Vec<_> = to.iter().map(stays).collect();
+        if !slots.contains(&None) {
             return Ok(None);
-        };
+        }
         let taken = self.brokers_of(assignment);
-        let free = loads.iter().filter(|(broker, _)| !taken.contains(broker));
-        let Some(target) = free.min_by_key(|(broker, load)| (**load, **broker)) else {
+        let Some(brokers) = placement.place(assignment.group, &to, &slots, &taken) else {
             if self.feature_level > 1 && self.members_without(id) < to.len() && to.len() > 1 {
                 to.retain(|replica| replica.broker != id);
                 return Ok(Some(PlannedMove { to }));
             }
+            let name = self.topology.label(partition);
             return Err(refused(format!(
                 "{name} would lose a replica: it has {}, which need as many brokers, and no other has joined; add a \
                  broker, or delete the topic",
                 counted(assignment.replicas.len(), "replica")
             )));
         };
-        let broker = *target.0;
-        *own = self.new_replica(broker);
-        loads.entry(broker).and_modify(|load| *load += 1);
+        let to = self.replicas_on(&brokers, &to);
         Ok(Some(PlannedMove { to }))
     }
 
@@ -169,12 +183,13 @@ impl State {
                 "broker {id} is being removed, so it cannot be replaced"
             )));
         }
-        let planned = self.each_assignment(|state, name, assignment| {
+        let planned = self.each_assignment(|state, partition, assignment| {
             let mut to = assignment.planned().to_vec();
             let Some(own) = to.iter_mut().find(|replica| replica.broker == id) else {
                 return Ok(None);
             };
             if assignment.replicas.iter().all(|held| held.broker == id) {
+                let name = state.topology.label(partition);
                 return Err(refused(format!(
                     "{name} has its only replica on broker {id}: bring back its disk, or delete \
                      the topic"
@@ -231,7 +246,7 @@ impl State {
                 counted(count, "replica")
             )));
         }
-        let loads = self.brokers_for_moves();
+        let available = self.brokers_for_moves();
         let mut to = Vec::new();
         for broker in brokers {
             let held = assignment
@@ -240,7 +255,7 @@ impl State {
                 .find(|held| held.broker == *broker);
             match held {
                 Some(held) => to.push(*held),
-                None if !loads.contains_key(broker) => {
+                None if !available.contains(broker) => {
                     return Err(cannot_take_replica(*broker));
                 }
                 None if self.is_deleting(&assignment, *broker) => {
@@ -378,37 +393,37 @@ impl State {
         }
     }
 
-    /// The brokers that can take a replica of an existing partition, each with its number of
-    /// replicas, planned ones included.
-    pub(crate) fn brokers_for_moves(&self) -> BTreeMap<BrokerId, usize> {
-        let mut loads = self.brokers_for_new_replicas();
-        loads.retain(|id, _| {
+    /// The replicas on these brokers: those of `held`, and new ones on the others.
+    pub(super) fn replicas_on(
+        &mut self,
+        brokers: &[BrokerId],
+        held: &[AssignedReplica],
+    ) -> Vec<AssignedReplica> {
+        let replicas = brokers.iter().map(|broker| {
+            let kept = held.iter().find(|held| held.broker == *broker);
+            kept.copied().unwrap_or_else(|| self.new_replica(*broker))
+        });
+        replicas.collect()
+    }
+
+    /// The brokers that can take a replica of an existing partition.
+    pub(crate) fn brokers_for_moves(&self) -> BTreeSet<BrokerId> {
+        let mut brokers = self.brokers_for_new_replicas();
+        brokers.retain(|id| {
             let broker = self.topology.brokers.get(id);
             broker.is_some_and(|broker| broker.storage.is_some())
         });
-        loads
+        brokers
     }
 
-    /// The brokers that can take a replica of a new topic, each with its number of replicas,
-    /// planned ones included. A first broker that has not registered yet counts, and so does one
+    /// The brokers that can take a replica of a new topic. A first broker that has not registered yet counts, and so does one
     /// that is being replaced.
-    pub(crate) fn brokers_for_new_replicas(&self) -> BTreeMap<BrokerId, usize> {
+    pub(crate) fn brokers_for_new_replicas(&self) -> BTreeSet<BrokerId> {
         let brokers = self.topology.brokers.iter().filter(|(id, broker)| {
             let initial = broker.replica == initial_replica(**id);
             !broker.leaving && (initial || broker.has_registered())
         });
-        let mut loads: BTreeMap<_, _> = brokers.map(|(id, _)| (*id, 0)).collect();
-        for assignment in self
-            .topology
-            .topics
-            .values()
-            .flat_map(|topic| &topic.partitions)
-        {
-            for held in assignment.planned() {
-                loads.entry(held.broker).and_modify(|load| *load += 1);
-            }
-        }
-        loads
+        brokers.map(|(id, _)| *id).collect()
     }
 
     /// Every broker that has, had or will have a replica of a group.
@@ -437,16 +452,17 @@ impl State {
     /// Collects new plans for all partitions. If one is refused, none is written.
     fn each_assignment(
         &mut self,
-        mut plan: impl FnMut(&mut Self, &str, &Assignment) -> Result<Option<PlannedMove>, MetadataError>,
+        mut plan: impl FnMut(
+            &mut Self,
+            PartitionRef,
+            &Assignment,
+        ) -> Result<Option<PlannedMove>, MetadataError>,
     ) -> Result<Vec<(PartitionRef, PlannedMove)>, MetadataError> {
         let topology = Arc::clone(&self.topology);
         let mut planned = Vec::new();
-        for topic in topology.topics.values() {
-            for (partition, assignment) in topic.assignments() {
-                let name = format!("{}/{}", topic.name, partition.id);
-                if let Some(moving) = plan(self, &name, assignment)? {
-                    planned.push((partition, moving));
-                }
+        for (partition, assignment) in topology.assignments() {
+            if let Some(moving) = plan(self, partition, assignment)? {
+                planned.push((partition, moving));
             }
         }
         Ok(planned)

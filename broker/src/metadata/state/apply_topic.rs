@@ -9,14 +9,16 @@ use quorate_protocol::TopicId;
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::apply::State;
+use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::PARTITIONS_MAX;
 use crate::metadata::state::limits::PARTITIONS_TOTAL_MAX;
 use crate::metadata::state::limits::to_usize;
-use crate::metadata::state::placement::place_replicas;
+use crate::metadata::state::placement::Placement;
 use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::AssignedReplica;
 use crate::metadata::state::topology::Assignment;
+use crate::metadata::state::topology::PartitionRef;
 use crate::metadata::state::topology::PlannedMove;
 use crate::metadata::state::topology::Topic;
 
@@ -35,6 +37,7 @@ impl State {
         id: TopicId,
         change: &TopicChange,
         down: &[BrokerId],
+        conditions: Option<&BrokerConditions>,
     ) -> Result<Effect, MetadataError> {
         if self.feature_level < 2 {
             return Err(MetadataError::needs_higher_level(self.feature_level));
@@ -45,16 +48,24 @@ impl State {
         };
         let settings = change.apply_to(&topic.settings)?;
         let numbers = (self.next_group, self.next_replica);
-        let placed = self.place_change(&topic, change, down);
+        let placed = self.place_change(&topic, change, down, conditions);
         if placed.is_err() {
             (self.next_group, self.next_replica) = numbers;
         }
         let NewPlacement { added, moves } = placed?;
-        if settings == topic.settings && added.is_empty() && moves.is_empty() {
+        // A number is a choice against the default, unless it brings the topic up to the default.
+        let leaves_default = self.topology.default_replicas.contains(&id)
+            && change.replicas.map(to_usize).is_some_and(|count| {
+                count < self.topology.default_replica_count() || count < topic.replica_count()
+            });
+        if settings == topic.settings && added.is_empty() && moves.is_empty() && !leaves_default {
             return Ok(self.unchanged());
         }
         let epoch = self.update_topology(|topology| {
             let epoch = topology.epoch;
+            if leaves_default {
+                topology.default_replicas.remove(&id);
+            }
             let Some(topic) = topology.topics.get_mut(&id).map(Arc::make_mut) else {
                 return;
             };
@@ -74,65 +85,89 @@ impl State {
         topic: &Topic,
         change: &TopicChange,
         down: &[BrokerId],
+        conditions: Option<&BrokerConditions>,
     ) -> Result<NewPlacement, MetadataError> {
-        let mut placement = NewPlacement::default();
-        if let Some(replicas) = change.replicas {
-            let mut loads = self.brokers_for_moves();
+        let mut placed = NewPlacement::default();
+        if let Some(count) = change.replicas.map(to_usize) {
+            let mut placement =
+                Placement::new(&self.topology, self.brokers_for_moves(), conditions);
+            placement.begin_topic(&topic.partitions);
             for (partition, assignment) in topic.assignments() {
-                let count = to_usize(replicas);
-                if assignment.planned().len() == count {
-                    continue;
+                if assignment.planned().len() != count {
+                    let to = self.resize(partition, assignment, count, &mut placement, down)?;
+                    let number = to_usize(partition.id.get());
+                    placed.moves.insert(number, PlannedMove { to });
                 }
-                let label = format!("{}/{}", topic.name, partition.id);
-                let to = self.resize(&label, assignment, count, &mut loads, down)?;
-                let number = to_usize(partition.id.get());
-                placement.moves.insert(number, PlannedMove { to });
             }
         }
         if let Some(partitions) = change.partitions {
-            placement.added = self.add_partitions(topic, partitions, change.replicas)?;
+            placed.added = self.add_partitions(topic, partitions, change.replicas, conditions)?;
         }
-        Ok(placement)
+        Ok(placed)
     }
 
     /// The replicas of a partition when it is to have `count` of them.
     fn resize(
         &mut self,
-        label: &str,
+        partition: PartitionRef,
         assignment: &Assignment,
         count: usize,
-        loads: &mut BTreeMap<BrokerId, usize>,
+        placement: &mut Placement,
         down: &[BrokerId],
     ) -> Result<Vec<AssignedReplica>, MetadataError> {
+        let label = self.topology.label(partition);
         if assignment.moving.is_some() {
             return Err(refused(format!(
                 "{label} is moving: wait until the move is complete"
             )));
         }
-        let mut to = assignment.replicas.clone();
-        if count < to.len() {
-            // The sort is stable, so the preferred leader stays first if it is up.
-            to.sort_by_key(|held| down.contains(&held.broker));
-            to.truncate(count);
+        let now = &assignment.replicas;
+        if count < now.len() {
+            return Ok(self.shrink(assignment, count, placement, down));
+        }
+        let mut slots: Vec<_> = now.iter().map(|held| Some(held.broker)).collect();
+        slots.resize(count, None);
+        // The cluster had too few brokers to spread the preferred leaders of such a topic.
+        if self.topology.default_replicas.contains(&partition.topic)
+            && count <= self.topology.default_replica_count()
+        {
+            slots.rotate_right(1);
         }
         let taken = self.brokers_of(assignment);
-        while to.len() < count {
-            let free = loads.iter().filter(|(broker, _)| {
-                let chosen = to.iter().any(|held| held.broker == **broker);
-                !chosen && !taken.contains(broker)
-            });
-            let Some(broker) = free.min_by_key(|(broker, load)| (**load, **broker)) else {
-                return Err(refused(format!(
-                    "{label} cannot have {count} replicas: each needs a broker of its own, and the cluster has {}; a \
-                     broker that still removes an earlier replica can take one shortly",
-                    loads.len()
-                )));
-            };
-            let broker = *broker.0;
-            loads.entry(broker).and_modify(|load| *load += 1);
-            to.push(self.new_replica(broker));
+        let Some(brokers) = placement.place(assignment.group, now, &slots, &taken) else {
+            return Err(refused(format!(
+                "{label} cannot have {count} replicas: each needs a broker of its own, and the cluster has {}; a \
+                 broker that still removes an earlier replica can take one shortly",
+                placement.brokers()
+            )));
+        };
+        Ok(self.replicas_on(&brokers, now))
+    }
+
+    /// The `count` replicas that a partition keeps. The preferred leader stays if it is up.
+    fn shrink(
+        &mut self,
+        assignment: &Assignment,
+        count: usize,
+        placement: &mut Placement,
+        down: &[BrokerId],
+    ) -> Vec<AssignedReplica> {
+        let now = &assignment.replicas;
+        let leader = now.first().map(|held| held.broker);
+        let mut slots = vec![leader.filter(|broker| !down.contains(broker))];
+        slots.resize(count, None);
+        let others = self.topology.brokers.keys().copied();
+        let others = others.filter(|id| !assignment.holds(*id)).collect();
+        if placement.spreads()
+            && let Some(brokers) = placement.place(assignment.group, now, &slots, &others)
+        {
+            return self.replicas_on(&brokers, now);
         }
-        Ok(to)
+        let mut to = now.clone();
+        // The sort is stable.
+        to.sort_by_key(|held| down.contains(&held.broker));
+        to.truncate(count);
+        to
     }
 
     /// The assignments of the partitions that a topic gets to have `wanted` of them.
@@ -141,6 +176,7 @@ impl State {
         topic: &Topic,
         wanted: u32,
         replicas: Option<u32>,
+        conditions: Option<&BrokerConditions>,
     ) -> Result<Vec<Assignment>, MetadataError> {
         let (name, held) = (&topic.name, topic.partitions.len());
         let Some(added) = to_usize(wanted).checked_sub(held) else {
@@ -162,18 +198,16 @@ impl State {
             .first()
             .map_or(1, |first| first.planned().len());
         let replicas = replicas.map_or(planned, to_usize);
-        let loads = self.brokers_for_new_replicas();
-        if added > 0 && loads.len() < replicas {
+        let mut placement =
+            Placement::new(&self.topology, self.brokers_for_new_replicas(), conditions);
+        if added > 0 && placement.brokers() < replicas {
             return Err(refused(format!(
                 "a partition of topic {name} needs {replicas} brokers, but the cluster has {}",
-                loads.len()
+                placement.brokers()
             )));
         }
-        let added = u32::try_from(added).unwrap_or(u32::MAX);
-        let placed = place_replicas(loads, added, replicas).into_iter();
-        Ok(placed
-            .map(|brokers| self.new_assignment(topic.id, brokers))
-            .collect())
+        placement.begin_topic(&topic.partitions);
+        Ok(self.new_assignments(topic.id, added, replicas, &mut placement))
     }
 }
 

@@ -76,6 +76,8 @@ const HISTORY: u8 = 6;
 /// The newest time of issue, and the authors of join tokens. Feature level 3.
 const CREDENTIALS: u8 = 7;
 const QUOTAS: u8 = 8;
+/// The topics with the default number of replicas. Feature level 3.
+const DEFAULT_REPLICAS: u8 = 10;
 const GATEWAY_TOKENS: u8 = 11;
 
 pub(crate) fn encode(state: &State) -> Bytes {
@@ -153,6 +155,13 @@ fn encode_parts(writer: &mut Writer, state: &State) {
     if state.topology.quotas.version > 0 {
         writer.u8(QUOTAS);
         encode_quotas(writer, &state.topology.quotas);
+    }
+    if !state.topology.default_replicas.is_empty() {
+        writer.u8(DEFAULT_REPLICAS);
+        writer.count(state.topology.default_replicas.len());
+        for topic in &state.topology.default_replicas {
+            writer.u128(topic.get());
+        }
     }
     if state.topology.gateway_tokens.version > 0 {
         writer.u8(GATEWAY_TOKENS);
@@ -243,6 +252,15 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     }
     if part == QUOTAS {
         Arc::make_mut(&mut state.topology).quotas = Arc::new(decode_quotas(reader)?);
+        part = reader.u8()?;
+    }
+    if part == DEFAULT_REPLICAS {
+        let topics = &mut Arc::make_mut(&mut state.topology).default_replicas;
+        for _ in 0..reader.count("topics", TOPICS_MAX)? {
+            if !topics.insert(TopicId::new(reader.u128()?)) {
+                return Err(CodecError::Invalid("a topic appears twice"));
+            }
+        }
         part = reader.u8()?;
     }
     if part == GATEWAY_TOKENS {

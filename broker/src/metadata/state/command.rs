@@ -18,6 +18,9 @@ use crate::auth::PrincipalKey;
 use crate::config::PeerSeed;
 use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::access_trial::TrialCommand;
+use crate::metadata::state::conditions::BrokerConditions;
+use crate::metadata::state::conditions::decode_brokers;
+use crate::metadata::state::conditions::encode_brokers;
 use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::credentials::CredentialCommand;
 use crate::metadata::state::encoding::decode_ids;
@@ -34,7 +37,6 @@ use crate::metadata::state::encoding::encode_settings;
 use crate::metadata::state::gateway_tokens::GatewayCommand;
 use crate::metadata::state::history::HistoryEntry;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
-use crate::metadata::state::limits::BROKERS_MAX;
 use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::producers::NAME_BYTES_MAX;
 use crate::metadata::state::quotas::QuotaCommand;
@@ -65,6 +67,7 @@ const REVOCATION: u8 = 17;
 const NOTED: u8 = 18;
 const CREDENTIAL: u8 = 19;
 const QUOTA: u8 = 20;
+const PLACED: u8 = 23;
 const GATEWAY: u8 = 27;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
@@ -187,6 +190,11 @@ pub(crate) enum Command {
     Credential(CredentialCommand),
     /// Creates, changes or removes a quota. Needs feature level 3.
     Quota(QuotaCommand),
+    /// Carries out the command, and places its new replicas by the rule of feature level 3, which it needs.
+    Placed {
+        conditions: BrokerConditions,
+        command: Box<Self>,
+    },
     /// Carries out the command. If it succeeds, the history gets the entry. Needs feature level 2.
     Noted {
         entry: HistoryEntry,
@@ -228,6 +236,7 @@ impl Command {
             Self::Gateway(_) => GATEWAY,
             Self::Credential(_) => CREDENTIAL,
             Self::Quota(_) => QUOTA,
+            Self::Placed { .. } => PLACED,
             Self::Noted { .. } => NOTED,
         }
     }
@@ -263,6 +272,41 @@ impl Command {
             | Self::ReplicasRemoved { broker, replicas } => {
                 encode_report(writer, *broker, replicas)
             }
+            Self::AllocateProducerIds { .. }
+            | Self::ClaimProducerName { .. }
+            | Self::ResumeProducer { .. } => self.encode_producer_fields(writer),
+            Self::Plan(change) => change.encode(writer),
+            Self::RaiseLevel { level } => writer.u16(*level),
+            Self::Group(change) => change.encode(writer),
+            Self::Access(change) => change.encode(writer),
+            Self::JoinToken(change) => change.encode(writer),
+            Self::AccessTrial(change) => change.encode(writer),
+            Self::Revocation(change) => change.encode(writer),
+            Self::Gateway(change) => change.encode(writer),
+            Self::Credential(change) => change.encode(writer),
+            Self::Quota(change) => change.encode(writer),
+            Self::Placed {
+                conditions,
+                command,
+            } => {
+                conditions.encode(writer);
+                command.encode_fields(writer);
+            }
+            Self::Noted { entry, command } => {
+                entry.encode(writer);
+                command.encode_fields(writer);
+            }
+            Self::AlterTopic { id, change, down } => {
+                writer.u128(id.get());
+                change.encode(writer);
+                encode_brokers(writer, down);
+            }
+        }
+    }
+
+    /// The fields of the commands about producers.
+    fn encode_producer_fields(&self, writer: &mut Writer) {
+        match self {
             Self::AllocateProducerIds { principal } => writer.u64(principal.get()),
             Self::ClaimProducerName {
                 principal,
@@ -285,25 +329,7 @@ impl Command {
                 writer.u64(producer.get());
                 writer.u32(epoch.get());
             }
-            Self::Plan(change) => change.encode(writer),
-            Self::RaiseLevel { level } => writer.u16(*level),
-            Self::Group(change) => change.encode(writer),
-            Self::Access(change) => change.encode(writer),
-            Self::JoinToken(change) => change.encode(writer),
-            Self::AccessTrial(change) => change.encode(writer),
-            Self::Revocation(change) => change.encode(writer),
-            Self::Gateway(change) => change.encode(writer),
-            Self::Credential(change) => change.encode(writer),
-            Self::Quota(change) => change.encode(writer),
-            Self::Noted { entry, command } => {
-                entry.encode(writer);
-                command.encode_fields(writer);
-            }
-            Self::AlterTopic { id, change, down } => {
-                writer.u128(id.get());
-                change.encode(writer);
-                encode_brokers(writer, down);
-            }
+            _ => {}
         }
     }
 
@@ -311,10 +337,19 @@ impl Command {
         match reader.u8()? {
             NOTED => {
                 let entry = HistoryEntry::decode(reader)?;
-                let tag = reader.u8()?;
-                let command = Box::new(Self::decode_tagged(tag, reader)?);
+                let command = Box::new(Self::decode_placed(reader.u8()?, reader)?);
                 Ok(Self::Noted { entry, command })
             }
+            tag => Self::decode_placed(tag, reader),
+        }
+    }
+
+    fn decode_placed(tag: u8, reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        match tag {
+            PLACED => Ok(Self::Placed {
+                conditions: BrokerConditions::decode(reader)?,
+                command: Box::new(Self::decode_tagged(reader.u8()?, reader)?),
+            }),
             tag => Self::decode_tagged(tag, reader),
         }
     }
@@ -392,20 +427,6 @@ pub(crate) fn decode_level(reader: &mut Reader<'_>) -> Result<u16, CodecError> {
     }
 }
 
-fn encode_brokers(writer: &mut Writer, brokers: &[BrokerId]) {
-    writer.count(brokers.len());
-    for broker in brokers {
-        writer.u16(broker.get());
-    }
-}
-
-fn decode_brokers(reader: &mut Reader<'_>) -> Result<Vec<BrokerId>, CodecError> {
-    let count = reader.count("brokers", BROKERS_MAX)?;
-    (0..count)
-        .map(|_| reader.u16().map(BrokerId::new))
-        .collect()
-}
-
 fn decode_producer_name(reader: &mut Reader<'_>) -> Result<String, CodecError> {
     let name = reader.text("bytes of a producer's name", NAME_BYTES_MAX)?;
     Ok(name.to_owned())
@@ -430,7 +451,18 @@ mod tests {
     }
 
     fn each() -> Vec<Command> {
-        [ordinary(), security()].concat()
+        [ordinary(), security(), vec![placed()]].concat()
+    }
+
+    fn placed() -> Command {
+        let id = BrokerId::new(2);
+        Command::Placed {
+            conditions: BrokerConditions {
+                down: vec![BrokerId::new(3)],
+                ..BrokerConditions::default()
+            },
+            command: Box::new(Command::Plan(PlanCommand::RemoveBroker { id })),
+        }
     }
 
     fn ordinary() -> Vec<Command> {

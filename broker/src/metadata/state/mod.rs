@@ -9,6 +9,7 @@ mod apply_security;
 mod apply_topic;
 pub(super) mod checkpoint;
 pub(super) mod command;
+pub(super) mod conditions;
 pub(super) mod consumer_groups;
 pub(super) mod credentials;
 pub(super) mod effect;

@@ -1,85 +1,222 @@
-//! Chooses the brokers for the replicas of a new topic.
+//! Chooses the brokers for new replicas, and their preferred leaders.
 //!
-//! Deterministic, because every broker runs it when it applies the command.
+//! Deterministic, because every broker runs it when it applies the command. For the same reason, the result for a command that
+//! a released version may have logged must never change.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use quorate_protocol::BrokerId;
+use quorate_protocol::GroupId;
 
-/// Returns the brokers of each partition, the preferred leader first. Chooses the brokers with the
-/// fewest replicas, and spreads preferred leaders evenly. Returns fewer replicas if there are fewer
-/// brokers.
-pub(crate) fn place_replicas(
-    mut loads: BTreeMap<BrokerId, usize>,
-    partitions: u32,
-    replicas: usize,
-) -> Vec<Vec<BrokerId>> {
-    let mut leaderships: BTreeMap<BrokerId, usize> = BTreeMap::new();
-    let mut assigned = Vec::new();
-    for _ in 0..partitions {
-        let mut order: Vec<_> = loads
-            .iter()
-            .map(|(broker, load)| (*load, *broker))
-            .collect();
-        order.sort_unstable();
-        let mut chosen: Vec<_> = order
-            .into_iter()
-            .take(replicas)
-            .map(|(_, broker)| broker)
-            .collect();
-        chosen.sort_by_key(|broker| (leaderships.get(broker).copied().unwrap_or(0), *broker));
-        for broker in &chosen {
-            *loads.entry(*broker).or_default() += 1;
-        }
-        if let Some(preferred) = chosen.first() {
-            *leaderships.entry(*preferred).or_default() += 1;
-        }
-        assigned.push(chosen);
-    }
-    assigned
+use crate::metadata::state::conditions::BrokerConditions;
+use crate::metadata::state::origin::mix;
+use crate::metadata::state::topology::AssignedReplica;
+use crate::metadata::state::topology::Assignment;
+use crate::metadata::state::topology::Topology;
+
+/// The order in which brokers get replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    Fit,
+    LowDisk,
+    Down,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
+/// A number in one topic and in the cluster. The topic is compared first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Share {
+    topic: usize,
+    cluster: usize,
+}
 
-    fn loads(held: &[usize]) -> BTreeMap<BrokerId, usize> {
-        (1u16..)
-            .map(BrokerId::new)
-            .zip(held.iter().copied())
-            .collect()
+/// A broker that can take replicas.
+#[derive(Debug, Clone, Copy)]
+struct BrokerLoad {
+    fitness: Fitness,
+    may_lead: bool,
+    replicas: Share,
+    /// The partitions of which it is the preferred leader.
+    leads: Share,
+}
+
+/// Places the partitions of one command.
+#[derive(Debug)]
+pub(super) struct Placement {
+    /// Whether the rule of feature level 3 applies. The earlier rule takes the brokers with the fewest replicas, then the lowest
+    /// ids, and spreads preferred leaders over the partitions of one command only.
+    spreads: bool,
+    candidates: BTreeMap<BrokerId, BrokerLoad>,
+    /// The number of partitions by their first and their last replica. The last one is elected when the first one fails.
+    successions: BTreeMap<(BrokerId, BrokerId), usize>,
+}
+
+impl Placement {
+    /// A placement on `brokers`. Without `conditions`, the earlier rule applies.
+    pub(super) fn new(
+        topology: &Topology,
+        brokers: impl IntoIterator<Item = BrokerId>,
+        conditions: Option<&BrokerConditions>,
+    ) -> Self {
+        let none = BrokerConditions::default();
+        let known = conditions.unwrap_or(&none);
+        let candidates = brokers.into_iter().filter_map(|id| {
+            let broker = topology.brokers.get(&id)?;
+            let fitness = match (known.down.contains(&id), known.low_disk.contains(&id)) {
+                (true, _) => Fitness::Down,
+                (false, true) => Fitness::LowDisk,
+                (false, false) => Fitness::Fit,
+            };
+            let candidate = BrokerLoad {
+                fitness,
+                may_lead: !broker.draining && !known.unfit_to_lead.contains(&id),
+                replicas: Share::default(),
+                leads: Share::default(),
+            };
+            Some((id, candidate))
+        });
+        let mut placement = Self {
+            spreads: conditions.is_some(),
+            candidates: candidates.collect(),
+            successions: BTreeMap::new(),
+        };
+        for (_, assignment) in topology.assignments() {
+            placement.count(&brokers_in(assignment.planned()), 1);
+        }
+        placement.begin_topic(&[]);
+        placement
     }
 
-    #[test]
-    fn brokers_with_fewest_replicas_are_chosen() {
-        let chosen = place_replicas(loads(&[5, 0, 1]), 1, 2);
-        assert_eq!(chosen, [[BrokerId::new(2), BrokerId::new(3)]]);
+    /// Whether the rule of feature level 3 applies.
+    pub(super) const fn spreads(&self) -> bool {
+        self.spreads
     }
 
-    proptest! {
-        #[test]
-        fn replicas_are_spread_evenly_over_different_brokers(
-            brokers in 1usize..8,
-            partitions in 1u32..40,
-            replicas in 1usize..5,
-        ) {
-            let assigned = place_replicas(loads(&vec![0; brokers]), partitions, replicas);
-            let mut held: BTreeMap<BrokerId, usize> = loads(&vec![0; brokers]);
-            let mut led = held.clone();
-            for chosen in &assigned {
-                let distinct: std::collections::BTreeSet<_> = chosen.iter().collect();
-                prop_assert_eq!(distinct.len(), replicas.min(brokers));
-                *led.get_mut(&chosen[0]).unwrap() += 1;
-                for broker in chosen {
-                    *held.get_mut(broker).unwrap() += 1;
+    /// The number of brokers that can take replicas.
+    pub(super) fn brokers(&self) -> usize {
+        self.candidates.len()
+    }
+
+    /// Continues with the topic that has these partitions.
+    pub(super) fn begin_topic(&mut self, partitions: &[Assignment]) {
+        for candidate in self.candidates.values_mut() {
+            (candidate.replicas.topic, candidate.leads.topic) = (0, 0);
+        }
+        for assignment in partitions.iter().filter(|_| self.spreads) {
+            for (rank, held) in assignment.planned().iter().enumerate() {
+                if let Some(candidate) = self.candidates.get_mut(&held.broker) {
+                    candidate.replicas.topic += 1;
+                    candidate.leads.topic += usize::from(rank == 0);
                 }
             }
-            prop_assert_eq!(assigned.len(), partitions as usize);
-            let spread = held.values().max().unwrap() - held.values().min().unwrap();
-            prop_assert!(spread <= 1, "{held:?}");
-            let spread = led.values().max().unwrap() - led.values().min().unwrap();
-            prop_assert!(spread <= 2, "{led:?}");
         }
     }
+
+    /// Returns the brokers of a partition that has the replicas `now`, the preferred leader first.
+    ///
+    /// Each of `slots` has a broker that stays, or gets one that is not `excluded`. The preferred leader is chosen among all of
+    /// them if the first slot is empty. Returns `None` if there are too few brokers.
+    pub(super) fn place(
+        &mut self,
+        group: GroupId,
+        now: &[AssignedReplica],
+        slots: &[Option<BrokerId>],
+        excluded: &BTreeSet<BrokerId>,
+    ) -> Option<Vec<BrokerId>> {
+        let now = brokers_in(now);
+        self.count(&now, -1);
+        let mut placed = self.fill(group, slots, excluded);
+        if let (Some(brokers), Some(None)) = (&mut placed, slots.first()) {
+            self.order(group, brokers, now.is_empty());
+        }
+        self.count(placed.as_ref().unwrap_or(&now), 1);
+        placed
+    }
+
+    fn fill(
+        &self,
+        group: GroupId,
+        slots: &[Option<BrokerId>],
+        excluded: &BTreeSet<BrokerId>,
+    ) -> Option<Vec<BrokerId>> {
+        let mut taken: Vec<_> = slots.iter().flatten().copied().collect();
+        let can_lead = |id: &BrokerId| {
+            let candidate = self.candidates.get(id);
+            candidate.is_some_and(|one| one.may_lead && one.fitness != Fitness::Down)
+        };
+        let mut fill = |slot: &Option<BrokerId>| {
+            if slot.is_some() {
+                return *slot;
+            }
+            let needs_leader = !taken.iter().any(can_lead);
+            let free = self.candidates.iter();
+            let free = free.filter(|(id, _)| !taken.contains(id) && !excluded.contains(id));
+            let (id, _) = match self.spreads {
+                true => free.min_by_key(|(id, one)| {
+                    let down = one.fitness == Fitness::Down;
+                    let cannot_lead = needs_leader && !one.may_lead;
+                    let leads = needs_leader.then_some(one.leads);
+                    let lot = lot(group, **id, 0);
+                    (down, cannot_lead, one.fitness, one.replicas, leads, lot)
+                }),
+                false => free.min_by_key(|(id, one)| (one.replicas.cluster, **id)),
+            }?;
+            taken.push(*id);
+            Some(*id)
+        };
+        slots.iter().map(&mut fill).collect()
+    }
+
+    /// Puts the preferred leader first. In a new partition, the replica that follows it least often comes last. The replicas of
+    /// an existing one keep their positions as far as possible, because these decide their election windows.
+    fn order(&self, group: GroupId, brokers: &mut [BrokerId], is_new: bool) {
+        let candidate = |id: &BrokerId| self.candidates.get(id);
+        if !self.spreads {
+            if is_new {
+                brokers.sort_by_key(|id| (candidate(id).map(|one| one.leads.topic), *id));
+            }
+            return;
+        }
+        let leader = brokers.iter().enumerate().filter_map(|(at, id)| {
+            let one = candidate(id)?;
+            let down = one.fitness == Fitness::Down;
+            Some(((down, !one.may_lead, one.leads, lot(group, *id, 1)), at))
+        });
+        if let Some((_, at)) = leader.min() {
+            brokers.swap(0, at);
+        }
+        if let (true, [leader, followers @ ..]) = (is_new, brokers) {
+            followers.sort_by_key(|id| {
+                let followed = self.successions.get(&(*leader, *id)).copied();
+                std::cmp::Reverse((followed.unwrap_or(0), lot(group, *id, 2)))
+            });
+        }
+    }
+
+    /// Adds a partition to the counts, or subtracts it.
+    fn count(&mut self, brokers: &[BrokerId], change: isize) {
+        let add = |number: &mut usize| *number = number.saturating_add_signed(change);
+        for (rank, id) in brokers.iter().enumerate() {
+            let Some(candidate) = self.candidates.get_mut(id) else {
+                continue;
+            };
+            let leads = (rank == 0).then_some(&mut candidate.leads);
+            for share in leads.into_iter().chain([&mut candidate.replicas]) {
+                add(&mut share.topic);
+                add(&mut share.cluster);
+            }
+        }
+        if let [first, .., last] = brokers {
+            add(self.successions.entry((*first, *last)).or_default());
+        }
+    }
+}
+
+fn brokers_in(replicas: &[AssignedReplica]) -> Vec<BrokerId> {
+    replicas.iter().map(|held| held.broker).collect()
+}
+
+/// Decides between equal brokers, differently for each group and each `purpose`.
+fn lot(group: GroupId, broker: BrokerId, purpose: u8) -> u64 {
+    mix(u64::from(group.get()) << 24 | u64::from(broker.get()) << 8 | u64::from(purpose))
 }

@@ -3,6 +3,7 @@
 //! Leaders are not part of it.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -22,6 +23,8 @@ use crate::auth::AccessRules;
 use crate::auth::Revocations;
 use crate::metadata::state::consumer_groups::ConsumerGroup;
 use crate::metadata::state::gateway_tokens::GatewayTokens;
+use crate::metadata::state::limits::REPLICAS_DEFAULT;
+use crate::metadata::state::limits::to_usize;
 use crate::partition::Members;
 use crate::partition::PartitionSpec;
 use crate::quotas::QuotaTable;
@@ -33,6 +36,8 @@ pub struct Topology {
     pub(in crate::metadata) brokers: BTreeMap<BrokerId, BrokerRecord>,
     pub(in crate::metadata) topics: BTreeMap<TopicId, Arc<Topic>>,
     pub(in crate::metadata) names: BTreeMap<TopicName, TopicId>,
+    /// The topics that should have the default number of replicas, because no other was asked for. Feature level 3.
+    pub(in crate::metadata) default_replicas: BTreeSet<TopicId>,
     pub(in crate::metadata) consumer_groups: BTreeMap<String, Arc<ConsumerGroup>>,
     pub(in crate::metadata) access_rules: Arc<AccessRules>,
     pub(in crate::metadata) revocations: Arc<Revocations>,
@@ -297,6 +302,13 @@ impl Topology {
             .values()
             .map(|topic| topic.partitions.len())
             .sum()
+    }
+
+    /// The default number of replicas with the brokers that have started so far.
+    pub(in crate::metadata) fn default_replica_count(&self) -> usize {
+        let brokers = self.brokers.values();
+        let started = brokers.filter(|broker| broker.has_registered() && !broker.leaving);
+        started.count().min(to_usize(REPLICAS_DEFAULT))
     }
 
     /// The number of partition replicas on a broker.

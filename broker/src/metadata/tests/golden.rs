@@ -29,6 +29,7 @@ use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::command::CommandId;
 use crate::metadata::state::command::LoggedCommand;
+use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::credentials::CredentialCommand;
 use crate::metadata::state::gateway_tokens::GatewayCommand;
@@ -390,6 +391,36 @@ fn quotas_have_stable_bytes() {
     state.apply(command).unwrap();
     let bytes = checkpoint::encode(&state);
     assert!(stored("checkpoint.v2.quotas", &bytes) == bytes);
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+}
+
+#[test]
+fn placed_topics_have_stable_bytes_and_replicas() {
+    let command = Command::Placed {
+        conditions: BrokerConditions {
+            down: vec![BrokerId::new(3)],
+            low_disk: vec![BrokerId::new(1)],
+            unfit_to_lead: vec![BrokerId::new(2)],
+        },
+        command: Box::new(Command::CreateTopic {
+            id: TopicId::new(14 << 90),
+            name: TopicName::try_from("placed").unwrap(),
+            partitions: 8,
+            replicas: 0,
+            settings: TopicSettings::default(),
+            segment_bytes: ByteSize::new(1 << 30),
+        }),
+    };
+    let logged = logged(61, command.clone());
+    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+    assert_eq!(stored("command.placed", &bytes), bytes);
+    assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+    let mut state = state_of_level_1();
+    state.apply(command.clone()).unwrap_err();
+    state.apply(Command::RaiseLevel { level: 3 }).unwrap();
+    state.apply(command).unwrap();
+    let bytes = checkpoint::encode(&state);
+    assert!(stored("checkpoint.v2.placed", &bytes) == bytes);
     assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
 }
 

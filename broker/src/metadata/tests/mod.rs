@@ -6,5 +6,6 @@ mod credentials;
 mod fixture;
 mod golden;
 mod moves;
+mod placement;
 mod topic_changes;
 mod topics;

@@ -24,6 +24,7 @@ use crate::metadata::state::apply::State;
 use crate::metadata::state::apply::initial_replica;
 use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::Command;
+use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::PartitionRef;
@@ -152,6 +153,17 @@ impl Cluster {
 
     fn apply(&mut self, command: Command) -> bool {
         let before = self.state.clone();
+        let command = match self.state.feature_level {
+            ..3 => command,
+            _ => Command::Placed {
+                conditions: BrokerConditions {
+                    down: vec![broker(2)],
+                    low_disk: vec![broker(3)],
+                    unfit_to_lead: vec![broker(4)],
+                },
+                command: Box::new(command),
+            },
+        };
         let applied = self.state.apply(command).is_ok();
         if !applied {
             assert_eq!(self.state, before, "a refused command changes nothing");
@@ -234,7 +246,8 @@ impl Cluster {
     /// Applies one step of a leader as Raft would.
     fn step(&mut self, at: usize) -> bool {
         let partition = self.partition(at);
-        let Some(pending_move) = pending_moves(&self.state.topology).remove(&partition.group)
+        let Some(pending_move) =
+            pending_moves(&self.state.topology, |_| Some(0)).remove(&partition.group)
         else {
             return false;
         };
@@ -356,7 +369,7 @@ proptest! {
 
     #[test]
     fn interrupted_plans_complete_without_losing_a_voter(
-        level in 1u16..3,
+        level in 1u16..4,
         brokers in 1u16..6,
         topics in proptest::collection::vec((1u32..4, 1u32..4), 1..4),
         actions in proptest::collection::vec(action(), 0..120),
@@ -518,4 +531,22 @@ fn new_topic_uses_replaced_but_not_unregistered_brokers() {
     let (_, assignment) = cluster.state.topology.assignments().next().unwrap();
     let held: Vec<_> = assignment.replicas.iter().map(|held| held.broker).collect();
     assert_eq!(held, [1, 2, 3].map(broker));
+}
+
+#[test]
+fn moves_to_one_broker_are_limited_by_number_and_size() {
+    let mut cluster = Cluster::new(3, &[(40, 3)]);
+    cluster.ask(Ask::Replace(2));
+    let topology = &cluster.state.topology;
+    let at_once = |bytes: u64| pending_moves(topology, |_| Some(bytes)).len();
+    assert_eq!(at_once(0), 32);
+    assert_eq!(at_once(128 << 20), 8);
+    assert_eq!(at_once((128 << 20) + 1), 7);
+    assert_eq!(at_once(u64::MAX), 4);
+    let led = pending_moves(topology, |group| (group.get() > 35).then_some(0));
+    assert_eq!(
+        led.len(),
+        5,
+        "partitions without a leader hold up no others"
+    );
 }

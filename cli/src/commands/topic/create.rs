@@ -1,8 +1,11 @@
 //! `quorate topic create NAME`: creates a topic.
 
+use std::path::Path;
 use std::time::Duration;
 
+use quorate::BrokerState;
 use quorate::Client;
+use quorate_certs::Role;
 use quorate_json::CreatedView;
 
 use crate::commands::topic::options::ChangeOptions;
@@ -96,7 +99,12 @@ async fn create(
         if arguments.options.dry_run {
             creation = creation.dry_run();
         }
-        Ok(creation.await?)
+        let created = creation.await?;
+        if created.created && is_administrator(settings) && !output.is_quiet() {
+            let warned = warn_of_brokers_down(client, &arguments.name, output).await;
+            warned.unwrap_or_else(|failure| output.warning(&failure));
+        }
+        Ok(created)
     };
     let created = settings.with_client(work).await?;
     let line = CreatedView::from(&created);
@@ -116,4 +124,41 @@ async fn create(
         encoding::counted(line.replicas, "replica"),
     ))?;
     Ok(Exit::Done)
+}
+
+/// Others may be refused the status of the cluster, and the audit log would have that refusal.
+fn is_administrator(settings: &Settings) -> bool {
+    let file = settings.get("client.cert_file").map(Path::new);
+    let identity = file.and_then(|file| quorate_certs::inspect(file).ok()?.identity);
+    identity.is_some_and(|identity| identity.role() == Role::Admin)
+}
+
+/// A broker that is down gets replicas only if too few others are up.
+async fn warn_of_brokers_down(
+    client: &Client,
+    topic: &str,
+    output: &Output,
+) -> Result<(), Failure> {
+    let mut down = client.admin().cluster_status().await?.brokers;
+    down.retain(|broker| matches!(broker.state, BrokerState::Down | BrokerState::Suspect));
+    if down.is_empty() {
+        return Ok(());
+    }
+    let partitions = client.admin().topic(topic).await?.partitions;
+    down.retain(|broker| {
+        partitions
+            .iter()
+            .any(|one| one.replicas.contains(&broker.id))
+    });
+    let names: Vec<_> = down.iter().map(|broker| broker.name.as_str()).collect();
+    if !names.is_empty() {
+        let names = names.join(", ");
+        let message =
+            format!("too few brokers are up, so topic {topic} lacks its replicas on {names}");
+        output.remark(
+            &message,
+            "the topic can be used; a broker fills its replicas when it is up again",
+        );
+    }
+    Ok(())
 }
