@@ -25,9 +25,10 @@ const CLOCK_CHECK: Duration = Duration::from_secs(60);
 /// The longest wait after a renewal or a failure.
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 /// The share of its lifetime, in percent, after which a certificate is renewed: at least this, and up to
-/// `SPREAD_PERCENT` more, so that the brokers of a cluster do not all renew at the same time.
+/// `SPREAD_PERCENT` more, so that the brokers of a cluster do not all renew at the same time. Of 30 days, more than
+/// the 7 must be left at which `cluster status` and the alerts warn.
 const RENEWED_AFTER_PERCENT: u32 = 57;
-const SPREAD_PERCENT: u32 = 20;
+const SPREAD_PERCENT: u32 = 16;
 
 /// Why a certificate is not renewed.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +58,8 @@ pub enum RenewalError {
 }
 
 /// Opens the authorities in `authority.dir`. With them, issues this broker's certificate if there is none, and renews it
-/// if it has expired. So a cluster that was switched off for a long time can start again. `now` is the time since 1970.
+/// if it has expired or lacks a host of this broker. So a cluster that was switched off for a long time can start again, and
+/// a broker can change its address. `now` is the Unix time.
 ///
 /// # Errors
 /// The authorities or the files cannot be used.
@@ -79,10 +81,32 @@ pub fn prepare_certificate(
     }
     // `BrokerTls` says what is wrong with a certificate that cannot be read.
     let expired = present(tls).is_ok_and(|(_, certificate)| certificate.not_after() <= now);
-    if expired {
-        renew(&authority, tls, now)?;
+    let added = Vec::from_iter(host_without_certificate(config));
+    match (expired, added.is_empty()) {
+        (true, _) => renew(&authority, tls, &added, now)?,
+        (false, true) => {}
+        // The certificate may be of another CA, and clients may reach the broker under the names that it has.
+        (false, false) => {
+            if let Err(error) = renew(&authority, tls, &added, now) {
+                tracing::warn!(%error, host = added.concat(), "cannot add the host of this broker to its certificate");
+            }
+        }
     }
     Ok(Some(Arc::new(authority)))
+}
+
+/// The host at which clients reach the broker, if `tls.cert_file` can be read and does not name it. Other brokers check only
+/// the identity in a certificate.
+#[must_use]
+pub fn host_without_certificate(config: &Config) -> Option<String> {
+    let report = quorate_certs::inspect(&config.tls.cert_file).ok()?;
+    let bound = config.listeners.client.ip();
+    let host = match &config.listeners.advertise_client {
+        Some(address) => address.rsplit_once(':')?.0.to_owned(),
+        None if bound.is_unspecified() => return None,
+        None => bound.to_string(),
+    };
+    (!report.names_host(&host)).then_some(host)
 }
 
 /// The hosts at which clients and other brokers reach this one.
@@ -117,9 +141,10 @@ fn present(files: &TlsFiles) -> Result<(Vec<u8>, Certificate), RenewalError> {
 fn renew(
     authority: &CertificateAuthority,
     files: &TlsFiles,
+    added: &[String],
     now: Duration,
 ) -> Result<(), RenewalError> {
-    let renewed = authority.renew(&present(files)?.0, None, now)?;
+    let renewed = authority.renew_with_hosts(&present(files)?.0, added, None, now)?;
     replace(&files.cert_file, &renewed.certificate)?;
     let (file, until_s) = (files.cert_file.display(), renewed.not_after.as_secs());
     tracing::info!(%file, until_s, "renewed the certificate of this broker");
@@ -158,7 +183,7 @@ impl CertificateRenewal {
             let now = Duration::from_micros(self.clock.now_micros());
             let left = due(&validity, self.random).saturating_sub(now);
             let pause = if left.is_zero() {
-                match renew(authority, &self.files, now) {
+                match renew(authority, &self.files, &[], now) {
                     Ok(()) => self.reload.notify_one(),
                     Err(error) => {
                         tracing::error!(%error, "cannot renew the certificate of this broker; will retry");
@@ -196,8 +221,15 @@ mod tests {
         let validity = Duration::from_secs(1_000)..=Duration::from_secs(2_000);
         let at = |random| due(&validity, random).as_secs();
         assert_eq!(
-            [at(0), at(10), at(20), at(21)],
-            [1_570, 1_670, 1_770, 1_570]
+            [at(0), at(10), at(16), at(17)],
+            [1_570, 1_670, 1_730, 1_570]
         );
+    }
+
+    #[test]
+    fn certificate_is_renewed_before_the_warning_of_a_week() {
+        let day = Duration::from_secs(86_400);
+        let latest = due(&(Duration::ZERO..=day * 30), SPREAD_PERCENT.into());
+        assert!(day * 30 - latest > day * 8);
     }
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use quorate_protocol::BrokerId;
+use quorate_protocol::ClusterId;
 use quorate_storage::DataDirError;
 
 use crate::auth;
@@ -21,6 +22,34 @@ pub enum StartError {
     /// The folder contains no broker's data.
     #[error("{} contains no broker data; to start with an empty folder, add --init", .0.display())]
     NotInitialised(PathBuf),
+    /// The directory is empty, although the broker has been a member of a cluster.
+    #[error("{} contains no broker data, but {} says that this is broker {id} of a cluster", directory.display(), file.display())]
+    LostData {
+        /// The data directory.
+        directory: PathBuf,
+        /// The file with the members of the cluster.
+        file: PathBuf,
+        /// The broker.
+        id: BrokerId,
+    },
+    /// The data directory is of another cluster of the same name.
+    #[error("the data directory belongs to the cluster with the id {found}, but {} names the id {expected}", file.display())]
+    OtherCluster {
+        /// The file with the members of the cluster.
+        file: PathBuf,
+        /// The id in that file.
+        expected: ClusterId,
+        /// The id in the metadata.
+        found: ClusterId,
+    },
+    /// A broker with an empty data directory cannot read which cluster it belongs to.
+    #[error("cannot read the members of this broker's cluster in {}: {source}", path.display())]
+    MembershipFile {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: io::Error,
+    },
     /// The folder already contains a broker's data.
     #[error("{} already contains broker data; nothing was changed", .0.display())]
     AlreadyInitialised(PathBuf),

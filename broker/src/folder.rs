@@ -1,6 +1,6 @@
 //! Opens or creates the data folder, and determines the cluster's first members.
 //!
-//! An existing folder decides. The configuration counts only for a new one.
+//! An existing directory decides. The configuration and the membership file count only for a new one.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -17,15 +17,18 @@ use crate::config::Config;
 use crate::config::PeerSeed;
 use crate::environment::Environment;
 use crate::error::StartError;
+use crate::membership_file::MembershipFile;
 use crate::metadata;
 use crate::metadata::ClusterOrigin;
+use crate::metadata::FirstStart;
 
 /// What to do with the data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitMode {
     /// Open a folder that was initialised before.
     Open,
-    /// Initialise the folder if it is empty.
+    /// Initialise the directory if it is empty. The broker joins the cluster of its peers, and bootstraps one only if it has
+    /// never been in a cluster and none of them is in one.
     Init,
     /// Initialise the folder of a member that has lost its disk. Such a broker never starts a new
     /// cluster.
@@ -37,6 +40,9 @@ pub enum InitMode {
 /// What the data folder says about the cluster.
 pub(crate) struct StartingPoint {
     pub(crate) origin: Option<ClusterOrigin>,
+    /// Without an origin: the brokers to ask, and what this one may do.
+    pub(crate) seeds: Vec<PeerSeed>,
+    pub(crate) first_start: FirstStart,
     /// No group was ever completely created in the folder.
     pub(crate) fresh: bool,
     /// The cluster's feature level when the folder was last used, and the newest supported one.
@@ -66,7 +72,17 @@ pub(crate) fn open_data(
         return Ok((data, has_no_group(storage, root).map_err(failed)?));
     }
     if matches!(mode, InitMode::Open | InitMode::AcceptCopy) {
+        check_never_member(config, environment)?;
         return Err(StartError::NotInitialised(root.clone()));
+    }
+    // A broker without peers would only find later that it cannot join, and leave a directory that looks used.
+    let known = MembershipFile::new(config, storage).load()?;
+    let mut peers = known
+        .iter()
+        .flat_map(|known| &known.peers)
+        .chain(&config.peers);
+    if peers.all(|peer| peer.id == id) {
+        check_never_member(config, environment)?;
     }
     Ok((create_data(config, environment)?, true))
 }
@@ -93,19 +109,50 @@ pub(crate) fn starting_point(
     let (storage, root) = (&environment.storage, &config.node.data_dir);
     let feature_levels = feature_levels(config, environment)?;
     let known = ClusterOrigin::load(storage, root).map_err(metadata::MetadataStartError::from)?;
+    let mut seeds = config.peers.clone();
+    let mut first_start = match mode == InitMode::Init && is_listed(config) {
+        true => FirstStart::MayBootstrap,
+        false => FirstStart::Join,
+    };
+    let file = MembershipFile::new(config, storage);
+    if known.is_none()
+        && let Some(members) = file.load()?
+    {
+        let is_new = |member: &PeerSeed| config.peers.iter().all(|peer| peer.id != member.id);
+        seeds.extend(members.peers.into_iter().filter(is_new));
+        first_start = FirstStart::Rejoin(file.path);
+    }
+    let is_alone = seeds.iter().all(|seed| seed.id == config.node.id);
     let origin = match known {
         Some(origin) => Some(origin),
         None if !fresh || matches!(mode, InitMode::Open | InitMode::AcceptCopy) => {
             return Err(metadata::MetadataStartError::Lost(ClusterOrigin::path(root)).into());
         }
-        None if mode == InitMode::Replace || !is_listed(config) => None,
-        None => Some(create_origin(config, environment)?),
+        None if first_start == FirstStart::MayBootstrap && is_alone => {
+            Some(create_origin(config, environment)?)
+        }
+        None => None,
     };
     Ok(StartingPoint {
         origin,
+        seeds,
+        first_start,
         fresh,
         feature_levels,
     })
+}
+
+/// Fails if the broker has been a member of a cluster, although its data directory is empty.
+fn check_never_member(config: &Config, environment: &Environment) -> Result<(), StartError> {
+    let file = MembershipFile::new(config, &environment.storage);
+    match file.load()? {
+        Some(_) => Err(StartError::LostData {
+            directory: config.node.data_dir.clone(),
+            file: file.path,
+            id: config.node.id,
+        }),
+        None => Ok(()),
+    }
 }
 
 /// Reads the folder's feature level, and refuses a folder of a later version.
@@ -153,11 +200,11 @@ fn create_origin(config: &Config, environment: &Environment) -> Result<ClusterOr
     Ok(origin)
 }
 
-/// Creates the data folder of one of the cluster's first members, without starting a broker.
+/// Creates the data directory of one of the cluster's first members, without starting a broker or asking its peers.
 ///
 /// # Errors
-/// The folder was used before, this broker is not among the listed ones, or the disk returned an
-/// error.
+/// The directory was used before, this broker has been in a cluster or is not among the listed ones, or the disk
+/// returned an error.
 pub fn format(config: &Config, environment: &Environment) -> Result<(), StartError> {
     let (id, root) = (config.node.id, &config.node.data_dir);
     if !is_listed(config) {
@@ -171,6 +218,7 @@ pub fn format(config: &Config, environment: &Environment) -> Result<(), StartErr
     if used? {
         return Err(StartError::AlreadyInitialised(root.clone()));
     }
+    check_never_member(config, environment)?;
     // Keeps the folder locked until its file `founding` is written.
     let _data = create_data(config, environment)?;
     create_origin(config, environment).map(drop)

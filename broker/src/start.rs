@@ -37,6 +37,7 @@ use crate::folder::open_data;
 use crate::folder::starting_point;
 use crate::groups::Groups;
 use crate::groups::storage_failed;
+use crate::membership_file::MembershipFile;
 use crate::metadata;
 use crate::metadata::ClusterOrigin;
 use crate::metadata::LocalStatus;
@@ -100,6 +101,7 @@ async fn start(
     let began = environment.clock.monotonic();
     let metrics = Arc::<Metrics>::default();
     let mut environment = environment.timed(&metrics);
+    let membership = MembershipFile::new(&config, &environment.storage);
     let disk = Disk::new(environment.storage, &config.node.data_dir);
     environment.storage = Arc::new(disk.storage.clone());
     let (data, fresh) = open_data(&config, mode, &environment)?;
@@ -132,13 +134,11 @@ async fn start(
     };
     startup.watch_certificates(certificates);
     let peers = startup.start_peers(peer.socket, &starting_point)?;
-    let clocks = ClockWatch::new(
-        startup.config.node.id,
-        Arc::clone(&startup.clock),
-        peers.clone(),
-    );
+    let (own_id, clock) = (startup.config.node.id, Arc::clone(&startup.clock));
+    let clocks = ClockWatch::new(own_id, clock, peers.clone());
     startup.tracker.spawn(clocks.run(startup.stop.clone()));
-    let groups = startup.start_groups(&peers, !starting_point.fresh)?;
+    let used = !starting_point.fresh;
+    let groups = startup.start_groups(&peers, used)?;
     let registry = startup.registry(&groups);
     let components = (&groups, &registry, &peers);
     let metadata = tokio::select! {
@@ -148,20 +148,17 @@ async fn start(
         }
         started = startup.start_metadata(components, addresses, starting_point) => started?,
     };
+    startup.spawn_until_stopped(membership.update(metadata.watch(), used).await?);
     let took = startup.since(began);
     log_recovery(&startup.config.node, &metadata, &registry, took);
     let service = Service::new(startup.session_parts(metadata.clone(), registry));
     let listener = Arc::new(startup.listen(client.socket)?);
-    let broker = startup.accept_clients(
-        service,
-        listener,
-        LowerLayers {
-            groups,
-            peers,
-            metadata,
-        },
-        addresses,
-    );
+    let lower = LowerLayers {
+        groups,
+        peers,
+        metadata,
+    };
+    let broker = startup.accept_clients(service, listener, lower, addresses);
     log_ready(&startup, addresses, startup.since(began));
     drop(unfinished.disarm());
     Ok(broker)
@@ -363,7 +360,7 @@ impl Startup {
             storage: StorageId::new(identity.storage_id),
             starts: identity.starts.clone(),
             feature_levels: starting_point.feature_levels.clone(),
-            members: members_from_seeds(known.unwrap_or(&self.config.peers)),
+            members: members_from_seeds(known.unwrap_or(&starting_point.seeds)),
             addresses: self.config.peer_addresses(),
             timings: peers::Timings::default(),
         };
@@ -463,7 +460,8 @@ impl Startup {
             starts: self.data.identity().starts.current().number,
             feature_levels: starting_point.feature_levels,
             origin: starting_point.origin,
-            seeds: self.config.peers.clone(),
+            seeds: starting_point.seeds,
+            first_start: starting_point.first_start,
             fresh: starting_point.fresh,
             founds_closed: node.founds_closed,
             preferred_leader: self.config.raft.preferred_leader,

@@ -21,6 +21,7 @@ use crate::files;
 use crate::files::KeyFileError;
 use crate::identity::Identity;
 use crate::template::DEVELOPMENT_UNIT;
+use crate::template::Host;
 
 /// Why a certificate or key cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +77,23 @@ pub struct CertificateReport {
     pub sans: Vec<String>,
     /// Allowed usages: `server`, `client`.
     pub usages: Vec<&'static str>,
+}
+
+impl CertificateReport {
+    /// Whether clients that connect to this host name or address accept the certificate.
+    #[must_use]
+    pub fn names_host(&self, host: &str) -> bool {
+        let (wanted, parent) = (
+            Host::parse(host),
+            host.split_once('.').map(|(_, parent)| parent),
+        );
+        self.sans
+            .iter()
+            .any(|named| match named.strip_prefix("*.") {
+                Some(named) => parent.is_some_and(|parent| parent.eq_ignore_ascii_case(named)),
+                None => wanted.is_some() && Host::parse(named) == wanted,
+            })
+    }
 }
 
 /// Reads the first certificate of a PEM file.

@@ -41,6 +41,7 @@ pub use request::SigningRequest;
 pub use request::key_number;
 pub use template::CA_LIFETIME;
 pub use template::backdated_by;
+pub use template::is_host;
 pub use token::ClientFiles;
 pub use token::JoinToken;
 pub use token::TokenError;

@@ -88,6 +88,20 @@ impl Authority {
         longest: Option<Duration>,
         now: SystemTime,
     ) -> Result<Renewed, IssueError> {
+        self.renew_with_hosts(certificate, &[], longest, now)
+    }
+
+    /// As [`renew`](Self::renew); the new certificate also names the hosts in `added`.
+    ///
+    /// # Errors
+    /// As `renew`, or an added host is not valid.
+    pub fn renew_with_hosts(
+        &self,
+        certificate: &[u8],
+        added: &[String],
+        longest: Option<Duration>,
+        now: SystemTime,
+    ) -> Result<Renewed, IssueError> {
         let role = holder(certificate).map_or(Role::Client, |identity| identity.role());
         let kind = AuthorityKind::of(role);
         let authority = self.certificate(kind);
@@ -109,17 +123,21 @@ impl Authority {
             authority: kind.common_name(),
             path: authority.path.clone(),
         };
-        if authority.not_after <= validity.not_after {
+        if authority.not_after <= validity.not_after && added.is_empty() {
             return Err(expires());
+        }
+        let mut hosts: Vec<_> = report
+            .sans
+            .iter()
+            .filter_map(|host| Host::parse(host))
+            .collect();
+        for host in added {
+            hosts.push(Host::parse(host).ok_or_else(|| IssueError::Host(host.clone()))?);
         }
         let validity = validity.renewed(now, longest, authority.not_after);
         let checked = CheckedRequest {
             identity,
-            hosts: report
-                .sans
-                .iter()
-                .filter_map(|host| Host::parse(host))
-                .collect(),
+            hosts,
             validity: validity.ok_or_else(expires)?,
         };
         let key = SubjectPublicKeyInfo::from_der(earlier.public_key().raw)?;

@@ -219,6 +219,12 @@ impl Host {
     }
 }
 
+/// Whether a certificate can name this host name or address.
+#[must_use]
+pub fn is_host(text: &str) -> bool {
+    Host::parse(text).is_some()
+}
+
 impl std::fmt::Display for Host {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

@@ -14,6 +14,8 @@ use toml::Table;
 use toml::Value;
 
 use crate::failure::Failure;
+use crate::known_cluster;
+use crate::known_cluster::KnownFile;
 
 const CURRENT: &str = "current";
 const CONTEXTS: &str = "contexts";
@@ -25,6 +27,8 @@ const LINKS_MAX: u8 = 40;
 pub(crate) struct Contexts {
     /// The content of the file, with all changes.
     known: quorate::Contexts,
+    /// The contexts that were added, replaced or removed. What was learnt about their clusters does not count any more.
+    changed: Vec<String>,
 }
 
 /// A context that was replaced by another one of the same name.
@@ -34,9 +38,33 @@ pub(crate) struct Replaced(Value);
 impl Contexts {
     /// Reads `$XDG_CONFIG_HOME/quorate/contexts.toml`; a missing file has no contexts.
     pub(crate) fn load() -> Result<Self, Failure> {
-        Ok(Self {
-            known: quorate::Contexts::load()?,
-        })
+        Ok(Self::of(quorate::Contexts::load()?))
+    }
+
+    /// Reads the contexts in the default place below the home directory of another user.
+    pub(crate) fn load_in(home: &Path) -> Result<Self, Failure> {
+        let file = home.join(".config/quorate/contexts.toml");
+        let text = match fs::read_to_string(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            text => text.map_err(|error| Failure::file("read", &file, &error))?,
+        };
+        Ok(Self::of(quorate::Contexts::parse(file, &text)?))
+    }
+
+    const fn of(known: quorate::Contexts) -> Self {
+        let changed = Vec::new();
+        Self { known, changed }
+    }
+
+    /// What was learnt about the cluster of a context.
+    pub(crate) fn known_cluster(&self, name: &str) -> KnownFile {
+        KnownFile::of_context(&self.known, name)
+    }
+
+    /// Deletes what was learnt about the cluster of a context. Returns whether there was something.
+    pub(crate) fn forget(&self, name: &str) -> Result<bool, Failure> {
+        let file = self.known.known_file(name);
+        known_cluster::forget(&file).map_err(|error| Failure::file("remove", &file, &error))
     }
 
     /// The context to use: `name`, else the one in `QUORATE_CONTEXT`, else the selected one.
@@ -115,6 +143,7 @@ impl Contexts {
         selects: bool,
     ) -> Result<Option<Replaced>, Failure> {
         check_name(name)?;
+        self.changed.push(name.to_owned());
         let file = self.known.file().display().to_string();
         self.change(|table| {
             let all = table.entry(CONTEXTS).or_insert(Value::Table(Table::new()));
@@ -165,6 +194,7 @@ impl Contexts {
             // Fails with the list of contexts.
             self.settings(name)?;
         }
+        self.changed.push(name.to_owned());
         let was_current = self.current() == Some(name);
         self.change(|table| {
             let all = table.get_mut(CONTEXTS).and_then(Value::as_table_mut);
@@ -183,6 +213,9 @@ impl Contexts {
 
     /// Replaces the file atomically. A symbolic link stays one.
     pub(crate) fn save(&self) -> Result<(), Failure> {
+        for name in &self.changed {
+            self.forget(name)?;
+        }
         let file = destination(self.known.file());
         let draft = file.with_extension(format!("{}.new", std::process::id()));
         self.write(&draft)
@@ -353,9 +386,7 @@ mod tests {
 
     fn read(path: &Path) -> Contexts {
         let text = fs::read_to_string(path).unwrap_or_default();
-        Contexts {
-            known: quorate::Contexts::parse(path, &text).unwrap(),
-        }
+        Contexts::of(quorate::Contexts::parse(path, &text).unwrap())
     }
 
     #[test]

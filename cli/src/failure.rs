@@ -20,6 +20,8 @@ pub(crate) enum Exit {
     Usage,
     /// Part of the work was done.
     Partly,
+    /// The broker was removed from its cluster.
+    Removed,
     /// The network endpoint or the metadata group of the broker failed.
     EndpointDied,
     /// The storage of the broker failed.
@@ -42,6 +44,7 @@ impl Exit {
             Self::Failed => 1,
             Self::Usage => 2,
             Self::Partly => 3,
+            Self::Removed => 69,
             Self::EndpointDied => 70,
             Self::StoragePoisoned => 74,
             Self::RestartRequested => 75,

@@ -1,6 +1,7 @@
 //! The `quorate` command: parses the command line, runs one command and prints errors.
 #![forbid(unsafe_code)]
 
+mod admin_context;
 mod arguments;
 mod audit_log;
 mod clock;
@@ -9,8 +10,10 @@ mod commands;
 mod contexts;
 mod encoding;
 mod failure;
+mod first_start;
 mod gateway;
 mod invocation;
+mod known_cluster;
 mod lines;
 mod local;
 mod local_admin;

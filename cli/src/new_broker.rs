@@ -9,9 +9,11 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::path::absolute;
 
+use quorate_broker::InitMode;
 use serde::Serialize;
 
 use crate::failure::Failure;
+use crate::first_start;
 use crate::service::InstalledService;
 
 /// Folder of the configuration without `--dir`.
@@ -20,9 +22,6 @@ const CONFIG_DIR: &str = "/etc/quorate";
 const DATA_DIR: &str = "/var/lib/quorate";
 /// Folder of the certificate that the installed service issues for its broker.
 const CERTIFICATE_DIR: &str = "/var/lib/quorate-tls";
-/// A file in the data folder that permits a start with an otherwise empty one, as `--init` does. A disk that is not mounted
-/// has none.
-const FIRST_START: &str = "first-start";
 /// How far the default port of the gateway is above that for clients.
 const GATEWAY_OFFSET: u16 = 3;
 const SERVICE_IS_USED: &str = "if that broker and its data are not needed any more, stop the service quorate and delete what is in \
@@ -147,7 +146,8 @@ impl BrokerFolders {
                 service.share(&path)?;
             }
         }
-        mark_first_start(&self.data)?;
+        private_folder(&self.data).map_err(|error| Failure::file("create", &self.data, &error))?;
+        first_start::mark(&self.data, InitMode::Init)?;
         service.start()?;
         Ok(true)
     }
@@ -165,34 +165,17 @@ pub(crate) fn next_step(config: &str, runs: bool, gateway: Option<&str>) -> Stri
     }
 }
 
-fn mark_first_start(data: &Path) -> Result<(), Failure> {
-    let marker = data.join(FIRST_START);
-    // The folder belongs to the service, so root must not follow a link there.
-    match private_folder(data).and_then(|()| fs::File::create_new(&marker)) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(Failure::file("write", &marker, &error))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Whether the broker of this data folder has never been ready, and may create its data.
-pub(crate) fn is_first_start(data: &Path) -> bool {
-    data.join(FIRST_START).exists()
-}
-
-/// Makes later starts refuse an empty data folder.
-pub(crate) fn end_first_start(data: &Path) {
-    if let Err(error) = fs::remove_file(data.join(FIRST_START)) {
-        tracing::warn!(folder = %data.display(), %error, "cannot remove the file `first-start`");
-    }
+/// The configuration of the installed service.
+pub(crate) fn service_config() -> PathBuf {
+    config_file(Path::new(CONFIG_DIR))
 }
 
 fn config_file(dir: &Path) -> PathBuf {
     dir.join("quorate.toml")
 }
 
-fn private_folder(dir: &Path) -> io::Result<()> {
+/// Creates a directory that only its owner may use.
+pub(crate) fn private_folder(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -248,6 +231,14 @@ impl Machine {
         if host.contains(':') {
             let message = "--advertise takes a host name or an address without a port";
             return Err(Failure::usage(message).with_help("--port PORT names the port"));
+        }
+        if !quorate_certs::is_host(host) {
+            let message = format!(
+                "--advertise `{}` is neither a host name nor an address",
+                host.escape_debug()
+            );
+            return Err(Failure::usage(message)
+                .with_help("a name has letters, digits, `-` and dots, and no dot at its end"));
         }
         Ok(format!("{host}:{port}"))
     }
@@ -356,7 +347,9 @@ mod tests {
         assert_eq!(address("b1.example.com").unwrap(), "b1.example.com:4748");
         assert_eq!(address("2001:db8::1").unwrap(), "[2001:db8::1]:4748");
         assert_eq!(address("[2001:db8::1]").unwrap(), "[2001:db8::1]:4748");
-        assert_eq!(address("b1.example.com:4747"), None);
+        for wrong in ["b1.example.com:4747", "b1.example.com.", "a b", ""] {
+            assert_eq!(address(wrong), None, "{wrong}");
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ use quorate::ErrorCode;
 
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::known_cluster::KnownFile;
 use crate::stop::Stop;
 
 /// The sections of client settings.
@@ -63,6 +64,8 @@ pub(crate) struct PrivateKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     Context(String),
+    /// The directory with the certificate of a program.
+    Directory,
     Variable(String),
     Flag,
 }
@@ -72,6 +75,7 @@ impl fmt::Display for Source {
         match self {
             Self::Context(name) => write!(f, "from context `{name}`"),
             Self::Variable(name) => write!(f, "from the environment: {name}"),
+            Self::Directory => f.write_str("from the directory of the certificate"),
             Self::Flag => f.write_str("from the command line"),
         }
     }
@@ -82,6 +86,8 @@ impl fmt::Display for Source {
 pub(crate) struct Settings {
     values: BTreeMap<String, (String, Source)>,
     context: Option<String>,
+    /// What was learnt about the cluster of the context or the directory.
+    known: Option<KnownFile>,
 }
 
 impl Settings {
@@ -92,8 +98,9 @@ impl Settings {
         overrides: &[(String, String)],
     ) -> Result<Self, Failure> {
         let mut settings = Self::default();
-        if let Some((name, values)) = chosen_context(target)? {
+        if let Some((name, values, known)) = chosen_context(target)? {
             settings.add_context(&name, values);
+            settings.known = Some(known);
         }
         for set in quorate::environment_options(target.context.as_deref())? {
             settings.add_variable(set.name, set.option, set.value);
@@ -139,6 +146,62 @@ impl Settings {
             .insert(key.to_owned(), (value.into(), Source::Flag));
     }
 
+    /// Uses the certificate in a directory. If `quorate join` wrote it, its cluster takes the place of the context's.
+    pub(crate) fn use_directory(&mut self, directory: &Path) {
+        let known = KnownFile::in_directory(directory);
+        let servers = known.content.brokers.join(",");
+        self.known = (!servers.is_empty()).then_some(known);
+        if self.known.is_some()
+            && (self.get("client.servers").is_none() || self.is_stored("client.servers"))
+        {
+            self.values
+                .insert("client.servers".to_owned(), (servers, Source::Directory));
+        }
+        for (key, file) in identity_files(directory) {
+            self.values
+                .insert(key.to_owned(), (file, Source::Directory));
+        }
+    }
+
+    /// Whether a setting is that of the context or the directory.
+    fn is_stored(&self, key: &str) -> bool {
+        matches!(
+            self.values.get(key),
+            Some((_, Source::Context(_) | Source::Directory))
+        )
+    }
+
+    /// What was learnt about the cluster, unless the settings name the CA of another one.
+    fn known(&self) -> Option<&KnownFile> {
+        self.known
+            .as_ref()
+            .filter(|_| self.is_stored("client.ca_file"))
+    }
+
+    /// The same settings, with the id and the brokers that were learnt.
+    pub(crate) fn with_known(&self) -> Self {
+        let mut all = self.clone();
+        let Some(KnownFile { content, .. }) = self.known() else {
+            return all;
+        };
+        if let Some(id) = content
+            .id
+            .filter(|_| self.get("client.cluster_id").is_none())
+        {
+            all.flag("client.cluster_id", id.to_string());
+        }
+        if let Some((servers, _)) = all
+            .values
+            .get_mut("client.servers")
+            .filter(|_| self.is_stored("client.servers"))
+        {
+            let mut list = addresses(servers).map(str::to_owned).collect();
+            content.extend(&mut list);
+            *servers = list.join(",");
+        }
+        all
+    }
+
     /// Sets a value if it is present.
     pub(crate) fn flag_if(&mut self, key: &str, value: Option<impl Into<String>>) {
         if let Some(value) = value {
@@ -172,10 +235,18 @@ impl Settings {
     /// The same with a builder that has what is no setting.
     pub(crate) async fn connect_with(&self, mut builder: ClientBuilder) -> Result<Client, Failure> {
         self.check_target()?;
-        for (key, (value, _)) in &self.values {
+        for (key, (value, _)) in &self.with_known().values {
             builder = builder.set(key, value);
         }
-        builder.await.map_err(|error| self.with_source(error))
+        let client = builder.await.map_err(|error| self.with_source(error))?;
+        if let Some(known) = self.known()
+            // It needs no request, and would wait only if the connection has ended already.
+            && let Ok(Ok(cluster)) = tokio::time::timeout(Duration::ZERO, client.admin().cluster()).await
+            && let Err(error) = known.learn(&cluster)
+        {
+            tracing::debug!(file = %known.path.display(), %error, "cannot record the brokers of the cluster");
+        }
+        Ok(client)
     }
 
     /// Connects, runs `work` and closes the connection, so that no broker waits for this client.
@@ -260,6 +331,16 @@ pub(crate) async fn disconnect(client: &Client) {
     let _answered = tokio::time::timeout(CLOSE_TIMEOUT, client.close(CLOSE_TIMEOUT)).await;
 }
 
+/// The addresses in the setting `client.servers`.
+pub(crate) fn addresses(servers: &str) -> impl Iterator<Item = &str> {
+    let list = servers
+        .trim_start_matches("quorate://")
+        .trim_end_matches('/');
+    list.split(',')
+        .map(str::trim)
+        .filter(|server| !server.is_empty())
+}
+
 /// The settings for the files `ca.pem`, `cert.pem` and `key.pem` in a folder.
 pub(crate) fn identity_files(folder: &Path) -> [(&'static str, String); 3] {
     [
@@ -287,8 +368,8 @@ fn in_section(key: &str, section: &str) -> bool {
         .is_some_and(|rest| rest.starts_with('.'))
 }
 
-/// The name of a context and its settings.
-type Chosen = (String, Vec<(String, String)>);
+/// The name of a context, its settings, and what was learnt about its cluster.
+type Chosen = (String, Vec<(String, String)>, KnownFile);
 
 /// The selected context and its client settings.
 fn chosen_context(target: &Target) -> Result<Option<Chosen>, Failure> {
@@ -303,7 +384,8 @@ fn chosen_context(target: &Target) -> Result<Option<Chosen>, Failure> {
         return Ok(None);
     };
     let settings = contexts.options(&name)?;
-    Ok(Some((name, settings)))
+    let known = KnownFile::of_context(&contexts, &name);
+    Ok(Some((name, settings, known)))
 }
 
 fn is_context_named(flag: Option<&str>) -> bool {

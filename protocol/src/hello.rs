@@ -9,6 +9,7 @@ use crate::bounded::Bounded;
 use crate::bounded::Text;
 use crate::error_code::ErrorCode;
 use crate::ids::BrokerId;
+use crate::ids::ClusterId;
 use crate::ids::HybridTime;
 use crate::ids::InstanceId;
 use crate::ids::SessionId;
@@ -43,6 +44,9 @@ pub const FEATURE_CALLERS: u64 = 8;
 
 /// The bit in `features` of a broker or client that knows the frame `Throttled`.
 pub const FEATURE_QUOTAS: u64 = 16;
+
+/// The bit in `features` of a broker whose cluster has an id, and of a client that knows the frame [`ClusterIdentity`].
+pub const FEATURE_CLUSTER_ID: u64 = 32;
 
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";
@@ -103,6 +107,13 @@ pub struct HelloAck {
     pub now: HybridTime,
 }
 
+/// Follows [`HelloAck`] if both sides have [`FEATURE_CLUSTER_ID`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterIdentity {
+    /// The id of the broker's cluster.
+    pub id: ClusterId,
+}
+
 /// The address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerInfo {
@@ -131,6 +142,7 @@ pub struct HelloReject {
 
 messages! {
     HelloAck: HELLO_ACK v 1,
+    ClusterIdentity: CLUSTER_IDENTITY v 1,
 }
 
 impl Message for Hello {

@@ -129,6 +129,8 @@ uuid! {
     MemberId;
     /// A data folder of a broker. The id is created with the folder and never changes.
     StorageId;
+    /// A cluster. Two clusters of the same name have different ids.
+    ClusterId;
 }
 
 /// The text is not a UUID.

@@ -24,6 +24,8 @@ wire_code! {
         TOPOLOGY_UPDATE = 0x08,
         /// The broker asks the client to use another broker.
         GO_AWAY = 0x0A,
+        /// The id of the cluster, after HELLO_ACK.
+        CLUSTER_IDENTITY = 0x0B,
         /// First frame of every other stream.
         STREAM_OPEN = 0x10,
         /// The stream is accepted.

@@ -15,6 +15,7 @@ use toml::de::DeValue;
 
 use crate::error::Error;
 use crate::error::Result;
+use crate::known_cluster::KnownCluster;
 
 /// The environment variable that names the context to use instead of the selected one.
 const VARIABLE: &str = "QUORATE_CONTEXT";
@@ -154,6 +155,26 @@ impl Contexts {
         Ok(options)
     }
 
+    /// The file with what the `quorate` command has learnt about the cluster of a context.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known_file(&self, name: &str) -> PathBuf {
+        let name = format!("known/{}.toml", name.replace(['/', '\\'], "_"));
+        self.file.with_file_name(name)
+    }
+
+    /// The content of that file. It counts only for the servers and the CA with which it was learnt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known(&self, name: &str) -> KnownCluster {
+        let settings = self.all.get(name).into_iter().flatten();
+        let decisive =
+            settings.filter(|(key, _)| key == "client.servers" || key == "client.ca_file");
+        let mut values: Vec<_> = decisive.filter_map(|(_, value)| value.as_deref()).collect();
+        values.sort_unstable();
+        KnownCluster::read(&self.known_file(name), &values.join(" "))
+    }
+
     fn unknown(&self, name: &str) -> Error {
         let (shown, file) = (name.escape_default(), self.file.display());
         let error = Error::invalid(format!("there is no context `{shown}` in {file}"));
@@ -170,6 +191,7 @@ pub(crate) struct Chosen {
     /// Its name and file, in the words of errors.
     pub(crate) origin: String,
     pub(crate) options: Vec<(String, String)>,
+    pub(crate) known: KnownCluster,
 }
 
 /// The options of this context, or of the one in use. None if there is no context.
@@ -183,6 +205,7 @@ pub(crate) fn chosen(name: Option<&str>) -> Result<Option<Chosen>> {
     };
     Ok(Some(Chosen {
         options: contexts.options(&name)?,
+        known: contexts.known(&name),
         origin: format!("context `{name}` in {}", contexts.file.display()),
     }))
 }

@@ -20,6 +20,7 @@ mod get;
 mod group;
 #[cfg(feature = "json")]
 mod json;
+mod known_cluster;
 mod leadership;
 mod level;
 mod message;
@@ -114,6 +115,8 @@ pub use config::environment_options;
 pub use config::option_of_variable;
 #[doc(hidden)]
 pub use connection::Environment;
+#[doc(hidden)]
+pub use connection::renewal_help;
 pub use consumer::Position;
 pub use consumer::Subscribe;
 pub use consumer::SubscribeTopics;
@@ -138,6 +141,8 @@ pub use group::PartitionNotices;
 pub use group::RecordPlace;
 pub use group::SettleRecords;
 pub use group::SettledRecords;
+#[doc(hidden)]
+pub use known_cluster::KnownCluster;
 pub use level::AckLevel;
 pub use message::Message;
 pub use message::MessageRef;
@@ -155,6 +160,7 @@ pub use producer::ReportSink;
 pub use producer::TrySendError;
 pub use producer::Undelivered;
 pub use quorate_protocol::BrokerId;
+pub use quorate_protocol::ClusterId;
 pub use quorate_protocol::ErrorCode;
 pub use quorate_protocol::ErrorInfo;
 pub use quorate_protocol::Generation;

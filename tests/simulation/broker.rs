@@ -251,6 +251,8 @@ fn config(
         ("node.name", host.name.clone()),
         ("node.cluster", CLUSTER.to_owned()),
         ("node.data_dir", DATA.to_owned()),
+        // A lost disk takes this directory too, as on Kubernetes.
+        ("node.state_dir", DATA.to_owned()),
         ("listeners.client", listen(CLIENT_PORT)),
         ("listeners.peer", listen(PEER_PORT)),
         ("tls.peer_ca_file", path(&files.authority)),

@@ -75,8 +75,19 @@ impl CertificateAuthority {
         longest: Option<Duration>,
         now: Duration,
     ) -> Result<NewCertificate, AuthorityError> {
+        self.renew_with_hosts(certificate, &[], longest, now)
+    }
+
+    /// As [`renew`](Self::renew); the new certificate also names the hosts in `added`.
+    pub(crate) fn renew_with_hosts(
+        &self,
+        certificate: &[u8],
+        added: &[String],
+        longest: Option<Duration>,
+        now: Duration,
+    ) -> Result<NewCertificate, AuthorityError> {
         let authority = self.load()?;
-        let renewed = authority.renew(certificate, longest, UNIX_EPOCH + now);
+        let renewed = authority.renew_with_hosts(certificate, added, longest, UNIX_EPOCH + now);
         let renewed = renewed.map_err(|error| self.failed(error))?;
         Ok(NewCertificate {
             certificate: renewed.certificate,

@@ -19,9 +19,9 @@ const INTRODUCTION: &str = "\
 
 const PEERS: &str = "
 # The brokers of a new cluster, with this one: the same entries on each of them. Without entries,
-# this broker is the whole cluster. After the first start (--init) only their addresses count: they are
-# tried if a broker does not answer at the address that the cluster knows. A broker that joins later
-# lists the brokers of the cluster without itself. Maximum: 64 entries.
+# this broker is the whole cluster. A broker with an empty data directory (--init) asks all of them, and
+# joins their cluster if they have one. Afterwards only their addresses count: they are tried if a broker
+# does not answer at the address that the cluster knows. Maximum: 64 entries.
 #[[peers]]
 ";
 

@@ -104,7 +104,7 @@ const fn key(
 }
 
 /// Every key, grouped by section.
-pub(crate) static KEYS: [Key; 59] = [
+pub(crate) static KEYS: [Key; 60] = [
     key(
         ("node", "id"),
         number(Unit::One, 1, 65_535),
@@ -130,10 +130,16 @@ pub(crate) static KEYS: [Key; 59] = [
         "Folder for this broker's data. Each broker needs its own.",
     ),
     key(
+        ("node", "state_dir"),
+        Form::Path,
+        KeyDefault::Derived("the directory of tls.cert_file", "/var/lib/quorate-tls"),
+        "Directory in which this broker keeps the id and the members of its cluster, so that it finds them after the loss of its data. It should be on another disk than data_dir.",
+    ),
+    key(
         ("node", "initial_access"),
         Form::Word(&["open", "closed"]),
         KeyDefault::Value("open"),
-        "Whether a cluster that this broker founds begins with the rule that allows every client everything, or without \
+        "Whether a cluster that this broker bootstraps begins with the rule that allows every client everything, or without \
          rules. It changes nothing in a cluster that exists.",
     ),
     key(

@@ -1,6 +1,7 @@
 //! The typed settings of each section of the configuration.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ pub struct NodeConfig {
     pub cluster: String,
     /// The folder with the broker's data.
     pub data_dir: PathBuf,
+    /// The directory for what the broker keeps outside `data_dir`.
+    pub state_dir: PathBuf,
     /// Whether a cluster that this broker founds begins without access rules.
     pub founds_closed: bool,
 }
@@ -174,7 +177,10 @@ pub enum LogFormat {
 
 impl NodeConfig {
     pub(crate) fn read(settings: &Settings) -> Self {
+        let beside_certificate = || Path::new(settings.text("tls.cert_file")).with_file_name("");
+        let state_dir = settings.optional_text("node.state_dir");
         Self {
+            state_dir: state_dir.map_or_else(beside_certificate, PathBuf::from),
             id: BrokerId::new(settings.narrow("node.id")),
             name: settings.text("node.name").to_owned(),
             cluster: settings.text("node.cluster").to_owned(),

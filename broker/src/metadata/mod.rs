@@ -43,6 +43,7 @@ pub use settings::CertificateState;
 pub use settings::Config;
 pub use settings::Entropy;
 pub use settings::Environment;
+pub use settings::FirstStart;
 pub use settings::LocalStatus;
 pub use settings::MetadataStartError;
 pub use state::consumer_groups::ConsumerGroup;

@@ -49,6 +49,8 @@ pub struct Config {
     pub origin: Option<ClusterOrigin>,
     /// The brokers to ask in that case.
     pub seeds: Vec<PeerSeed>,
+    /// What this broker may do in that case.
+    pub first_start: FirstStart,
     /// Whether the log of group 0 may be created: the data folder never held a complete group.
     pub fresh: bool,
     /// Whether a cluster that this broker founds begins without access rules.
@@ -57,6 +59,17 @@ pub struct Config {
     pub preferred_leader: bool,
     /// Limits for new topics.
     pub limits: Limits,
+}
+
+/// What a broker with an empty data directory may do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FirstStart {
+    /// Join the cluster of its peers, or bootstrap one with them if none of them has one.
+    MayBootstrap,
+    /// Only join.
+    Join,
+    /// Only join, because this file says that it has been in a cluster.
+    Rejoin(PathBuf),
 }
 
 /// Whether the certificate of this broker is valid.
@@ -161,6 +174,15 @@ pub enum MetadataStartError {
      [[peers]]"
     )]
     NoPeers,
+    /// The broker has been in a cluster, and no broker that it knows has data of it.
+    #[error(
+        "this broker has been a member of a cluster, but its data directory is empty, and so are those of all other \
+         members that {} names", .0.display()
+    )]
+    AllEmpty(PathBuf),
+    /// The data directory is that of a broker that was removed or replaced.
+    #[error("this broker was removed from its cluster, or its data directory was replaced")]
+    Removed,
     /// The log of group 0 could not be opened.
     #[error(
         "metadata log: {0}. The other brokers have a copy: move this broker's data folder away, \

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use parking_lot::RwLock;
+use quorate_protocol::ClusterId;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -13,21 +14,25 @@ use crate::clock::Clock;
 use crate::metadata::access_trial::end_expired_trials;
 use crate::metadata::handle::Metadata;
 use crate::metadata::handle::MetadataInner;
-use crate::metadata::quorum::bootstrap::fetch_origin;
 use crate::metadata::quorum::bootstrap::group_spec;
 use crate::metadata::quorum::bootstrap::register_and_catch_up;
 use crate::metadata::quorum::bootstrap::start_failure;
+use crate::metadata::quorum::cluster_id::assign_cluster_id;
+use crate::metadata::quorum::cluster_id::assign_cluster_id_later;
 use crate::metadata::quorum::directory::BrokerDirectory;
 use crate::metadata::quorum::discovery::publish_members;
+use crate::metadata::quorum::first_start::join_or_bootstrap;
 use crate::metadata::quorum::level::publish_level;
 use crate::metadata::quorum::level::raise_at_start;
 use crate::metadata::quorum::level::raise_without_topics;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::quorum::voters::maintain_voters;
+use crate::metadata::quorum::voters::wait_for_voters;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::controller::Reconciler;
 use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::reconciler::local_replicas::LocalReplicas;
+use crate::metadata::reconciler::removal::removed_before_start;
 use crate::metadata::reconciler::removal::watch_removal;
 use crate::metadata::reload_slot::ReloadSlot;
 use crate::metadata::reports::leaders::Leaders;
@@ -37,6 +42,7 @@ use crate::metadata::reports::send::ReportHistory;
 use crate::metadata::reports::send::StatusReporter;
 use crate::metadata::settings::Config;
 use crate::metadata::settings::Environment;
+use crate::metadata::settings::FirstStart;
 use crate::metadata::settings::MetadataStartError;
 use crate::metadata::state::machine::AppliedMetadata;
 use crate::metadata::state::machine::MetadataMachine;
@@ -72,8 +78,11 @@ impl Metadata {
         let leaders = Leaders::new(config.id, registry.clone(), environment.peers.clone());
         let current = start_status_reports(&environment, &proposer, &leaders);
         let handler = handle_peer_requests(&environment, &proposer, &leaders);
-        register(&config, &environment, &proposer).await?;
-        raise_at_start(&proposer, newest_level).await;
+        let liveness = Liveness {
+            directory: proposer.directory().clone(),
+            leaders: leaders.clone(),
+        };
+        register(&config, &environment, &proposer, &liveness).await?;
         current.store(true, Ordering::Relaxed);
         let Environment {
             local_status,
@@ -96,10 +105,7 @@ impl Metadata {
             proposer: Arc::clone(&proposer),
             applied: Arc::clone(&applied),
             registry: registry.clone(),
-            liveness: Liveness {
-                directory: proposer.directory().clone(),
-                leaders: leaders.clone(),
-            },
+            liveness,
             local_status: local_status.clone(),
             removed: Arc::default(),
             restart: Arc::clone(&handler.restart),
@@ -151,19 +157,36 @@ fn start_group_tasks(
     ));
 }
 
-/// Registers this broker, unless that can never succeed on its data folder.
+/// Registers this broker, unless that can never succeed on its data directory. A new cluster then gets the newest feature
+/// level and its id.
 async fn register(
     config: &Config,
     environment: &Environment,
-    proposer: &Proposer,
+    proposer: &Arc<Proposer>,
+    liveness: &Liveness,
 ) -> Result<(), MetadataStartError> {
+    let candidate = ClusterId::new((environment.entropy)());
+    let registering = async {
+        register_and_catch_up(config, proposer).await?;
+        raise_at_start(proposer, *config.feature_levels.end()).await;
+        assign_cluster_id(proposer, candidate).await;
+        if config.fresh {
+            wait_for_voters(proposer).await;
+        }
+        Ok::<_, MetadataStartError>(())
+    };
     tokio::select! {
         biased;
-        failure = start_failure(environment) => Err(failure),
-        registered = register_and_catch_up(config, proposer) => {
-            registered.map_err(MetadataStartError::Register)
-        }
+        failure = start_failure(environment) => return Err(failure),
+        () = removed_before_start(liveness), if !config.fresh => return Err(MetadataStartError::Removed),
+        registered = registering => registered?,
     }
+    let later = assign_cluster_id_later(Arc::clone(proposer), candidate);
+    let stop = environment.stop.clone();
+    environment
+        .tracker
+        .spawn(stop.run_until_cancelled_owned(later));
+    Ok(())
 }
 
 /// Opens this broker's replica of group 0, and starts the tasks that pass on the members and the feature
@@ -232,10 +255,15 @@ async fn load_origin(
     }
     let others = config.seeds.iter().any(|seed| seed.id != config.id);
     let peers = environment.peers.as_ref().filter(|_| others);
-    let peers = peers.ok_or(MetadataStartError::NoPeers)?;
-    let origin = fetch_origin(config, peers).await?;
+    let origin = match (peers, &config.first_start) {
+        (Some(peers), _) => join_or_bootstrap(config, peers).await?,
+        (None, FirstStart::Rejoin(file)) => return Err(MetadataStartError::AllEmpty(file.clone())),
+        (None, _) => return Err(MetadataStartError::NoPeers),
+    };
     origin.save(&environment.storage, &config.data_dir)?;
-    tracing::info!(broker = %config.id, "received the list of members");
+    if !origin.is_initial_member {
+        tracing::info!(broker = %config.id, "received the list of members");
+    }
     Ok(origin)
 }
 

@@ -26,8 +26,10 @@ pub(crate) struct DialledConnection {
 pub(crate) enum Disconnect {
     /// The peer cannot be reached, or the connection was lost.
     Lost(String),
-    /// One of the two brokers rejects the other.
+    /// The peer rejects this broker, or its certificate is another broker's.
     Refused(Rejection),
+    /// This broker rejects the peer because of its greeting.
+    Unaccepted(Rejection),
 }
 
 impl From<ConnectionLost> for Disconnect {

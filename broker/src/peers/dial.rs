@@ -118,7 +118,7 @@ pub(crate) async fn connect(
     });
     if let Err(rejection) = fits {
         connection.close(rejection.code, &rejection.text);
-        return Err(Disconnect::Refused(rejection));
+        return Err(Disconnect::Unaccepted(rejection));
     }
     peer.health
         .lock()
@@ -222,18 +222,19 @@ async fn serve(
 }
 
 fn handle_disconnect(hub: &Hub, peer: &Peer, disconnect: Disconnect, retry: &mut Retry) {
+    let by_peer = matches!(disconnect, Disconnect::Refused(_));
     match disconnect {
         Disconnect::Lost(reason) => {
             tracing::debug!(broker = %peer.id, "no connection to broker: {reason}");
             peer.health.lock().handle_loss(reason);
         }
-        Disconnect::Refused(rejection) => {
+        Disconnect::Refused(rejection) | Disconnect::Unaccepted(rejection) => {
             let text = rejection.to_string();
             let known = peer.health.lock().state().refused.as_ref() == Some(&text);
             if !known {
                 tracing::error!(broker = %peer.id, "connection to broker {} rejected: {text}", peer.id);
             }
-            peer.health.lock().handle_rejection(&rejection);
+            peer.health.lock().handle_rejection(&rejection, by_peer);
             retry.handle_rejection();
         }
     }

@@ -131,7 +131,7 @@ fn unknown_storage(id: BrokerId) -> Rejection {
         code: ErrorCode::NOT_MEMBER,
         text: format!(
             "broker {id} is known with another data folder; if its data is lost, run `quorate \
-             cluster replace {id}` and start it with --replace"
+             cluster replace {id}`"
         ),
     }
 }

@@ -44,7 +44,9 @@ pub(crate) async fn open(
 fn disconnected(why: Disconnect) -> PeerError {
     let (code, detail) = match why {
         Disconnect::Lost(reason) => (ErrorCode::TIMEOUT, reason),
-        Disconnect::Refused(rejection) => (rejection.code, rejection.text),
+        Disconnect::Refused(rejection) | Disconnect::Unaccepted(rejection) => {
+            (rejection.code, rejection.text)
+        }
     };
     PeerError {
         code,

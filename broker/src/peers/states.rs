@@ -116,11 +116,11 @@ impl PeerHealth {
         self.state.feature_level_max = level;
     }
 
-    /// One of the two brokers rejects the other.
-    pub(crate) fn handle_rejection(&mut self, rejection: &Rejection) {
+    /// One of the two brokers rejects the other. Only a rejection `by_peer` says something about this broker.
+    pub(crate) fn handle_rejection(&mut self, rejection: &Rejection, by_peer: bool) {
         self.state.refused = Some(rejection.to_string());
-        self.state.denies_membership = rejection.code == ErrorCode::NOT_MEMBER;
-        self.state.fences = rejection.code == ErrorCode::INCARNATION_FENCED;
+        self.state.denies_membership = by_peer && rejection.code == ErrorCode::NOT_MEMBER;
+        self.state.fences = by_peer && rejection.code == ErrorCode::INCARNATION_FENCED;
     }
 
     /// A probe was answered.
@@ -207,10 +207,16 @@ mod tests {
     #[test]
     fn rejected_peer_is_down_until_a_greeting_succeeds() {
         let mut health = PeerHealth::new(at(0));
-        health.handle_rejection(&Rejection {
+        let rejection = Rejection {
             code: ErrorCode::NOT_MEMBER,
             text: "no member".to_owned(),
-        });
+        };
+        health.handle_rejection(&rejection, false);
+        assert!(
+            !health.state().denies_membership,
+            "the peer is the one that is no member"
+        );
+        health.handle_rejection(&rejection, true);
         assert!(health.state().denies_membership && !health.state().fences);
         assert_eq!(reach(&mut health, 1), Reach::Down);
         health.handle_connection(at(2), true);

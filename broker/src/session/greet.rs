@@ -4,9 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_protocol::ClusterIdentity;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::FEATURE_CALLERS;
 use quorate_protocol::FEATURE_CERTIFICATES;
+use quorate_protocol::FEATURE_CLUSTER_ID;
 use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
 use quorate_protocol::FEATURE_QUOTAS;
@@ -149,6 +151,10 @@ fn negotiate(
                 | FEATURE_FAILING_JOBS
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
+                | service
+                    .topology()
+                    .cluster_id()
+                    .map_or(0, |_| FEATURE_CLUSTER_ID)
                 | if renews { FEATURE_CERTIFICATES } else { 0 },
             batch_bytes_max,
         },
@@ -228,6 +234,10 @@ async fn accept(
         established: true,
     });
     stream.send(&ack).await.ok()?;
+    if ack.features & FEATURE_CLUSTER_ID != 0 {
+        let id = service.topology().cluster_id()?;
+        stream.send(&ClusterIdentity { id }).await.ok()?;
+    }
     Some(Session::new(service, connection, params))
 }
 

@@ -30,7 +30,7 @@ use crate::client::create;
 
 /// Whether all brokers are up and all partitions have a leader and all replicas. A full disk of the
 /// machine does no harm.
-fn is_whole(status: &ClusterStatus) -> bool {
+pub(crate) fn is_whole(status: &ClusterStatus) -> bool {
     let mut brokers = status.brokers.iter();
     let led = status.metadata_leader.is_some() && status.leaderless == 0;
     led && status.under_replicated == 0 && brokers.all(|broker| broker.state == BrokerState::UP)
@@ -206,7 +206,7 @@ async fn brokers_find_each_other_when_all_have_moved() {
     runs.into_iter().for_each(BrokerRun::kill);
 }
 
-fn change(kind: ClusterChangeKind, broker: u16, brokers: &Brokers) -> ClusterChange {
+pub(crate) fn change(kind: ClusterChangeKind, broker: u16, brokers: &Brokers) -> ClusterChange {
     ClusterChange {
         kind,
         broker: BrokerId::new(broker),

@@ -9,6 +9,7 @@
 
 mod access;
 mod admin;
+mod bootstrap;
 mod brokers;
 mod certificates;
 mod client;

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::path::absolute;
 
 use quorate::Client;
+use quorate::Cluster;
 use quorate::JoinedBroker;
 use quorate::JoinedCluster;
 use quorate_certs::AuthorityFiles;
@@ -17,15 +18,20 @@ use quorate_certs::JoinToken;
 use quorate_certs::SigningRequest;
 use serde::Serialize;
 
+use crate::admin_context;
+use crate::admin_context::AdminContext;
+use crate::contexts;
 use crate::contexts::Contexts;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::known_cluster::KnownFile;
 use crate::logging;
 use crate::new_broker;
 use crate::new_broker::KnownBroker;
 use crate::new_broker::Machine;
 use crate::new_broker::NewBroker;
+use crate::output::Output;
 use crate::runtime;
 use crate::settings;
 use crate::settings::Settings;
@@ -42,7 +48,7 @@ pub(crate) struct Arguments {
     /// Folder for the new files [default: a folder named after the cluster, beside the contexts; for a broker /etc/quorate]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Name of the new context [default: the name of the cluster; none with --out]
+    /// Name of the new context [default: the name of the cluster, none with --out; for a broker CLUSTER-admin]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     #[command(flatten)]
@@ -95,13 +101,8 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let cluster = cluster
         .ok_or_else(|| Failure::usage("the join token has no authority of a Quorate cluster"))?;
     if token.holder == "broker" {
-        return join_as_broker(
-            &token,
-            &cluster,
-            arguments.out.as_deref(),
-            &arguments.machine,
-        )
-        .and_then(|joined| joined.print(&cluster, invocation));
+        return join_as_broker(&token, &cluster, arguments, &invocation.output)
+            .and_then(|joined| joined.print(&cluster, invocation));
     }
     join_as_program(&token, cluster, arguments, invocation)
 }
@@ -131,9 +132,13 @@ fn join_as_program(
     let settings = settings::of_context(&servers, &dir);
     if let Some(name) = &context {
         contexts.add(name, &settings)?;
+        // On a broker's host, the program would otherwise run as an administrator.
+        if contexts.current() == Some(&admin_context::joined_name(&cluster)) {
+            contexts.select(name)?;
+        }
     }
     let request = SigningRequest::create().map_err(|error| Failure::local(error.to_string()))?;
-    let joined: JoinedCluster = with_token(token, &dir, async |client| {
+    let (joined, found): (JoinedCluster, _) = with_token(token, &dir, async |client| {
         Ok(client.admin().join(&request.request).await?)
     })?;
     let files = ClientFiles {
@@ -143,8 +148,14 @@ fn join_as_program(
     };
     let written = files.write(&dir);
     written.map_err(|error| Failure::local(error.to_string()))?;
-    if context.is_some() {
+    let mut known = vec![KnownFile::in_directory(&dir)];
+    if let Some(name) = &context {
         contexts.save()?;
+        known.push(contexts.known_cluster(name));
+    }
+    for file in known {
+        let learnt = file.learn(&found);
+        learnt.map_err(|error| Failure::file("write", &file.path, &error))?;
     }
     let output = &invocation.output;
     if output.is_json() {
@@ -215,12 +226,18 @@ impl PreparedBroker {
 fn join_as_broker(
     token: &JoinToken,
     cluster: &str,
-    out: Option<&Path>,
-    machine: &Machine,
+    arguments: &Arguments,
+    output: &Output,
 ) -> Result<PreparedBroker, Failure> {
-    let folders = machine.folders(out)?;
+    let machine = &arguments.machine;
+    let folders = machine.folders(arguments.out.as_deref())?;
+    let name = arguments
+        .context
+        .clone()
+        .unwrap_or_else(|| admin_context::joined_name(cluster));
+    contexts::check_name(&name)?;
     let peer_address = machine.peer_address()?;
-    let joined = with_token(token, &folders.config, async |client| {
+    let (joined, _) = with_token(token, &folders.config, async |client| {
         Ok(client.admin().join_as_broker(&peer_address).await?)
     })?;
     let authority = AuthorityFiles {
@@ -228,7 +245,7 @@ fn join_as_broker(
     };
     let written = authority.write(&new_broker::authority_folder(&folders.config));
     written.map_err(|error| Failure::local(error.to_string()))?;
-    // A broker that finds itself in the list would found a cluster with the others.
+    // A broker that is not in its own list never bootstraps a cluster.
     let others = joined
         .members
         .iter()
@@ -246,6 +263,13 @@ fn join_as_broker(
         founds_closed: false,
     };
     let config = machine.write_config(&folders, broker)?;
+    let context = AdminContext {
+        name: &name,
+        authority: &new_broker::authority_folder(&folders.config),
+        servers: &format!("{},{}", token.servers, machine.client_address()?),
+    };
+    context.add_for_own_user(&format!("admin-{}", joined.name), output);
+    context.add_for_sudo_user(output);
     let started = folders.start_service()?;
     Ok(PreparedBroker {
         joined,
@@ -255,12 +279,12 @@ fn join_as_broker(
     })
 }
 
-/// Connects with the token and runs `work`. The files of the token exist only meanwhile.
+/// Connects with the token and runs `work`. Also returns the cluster. The files of the token exist only meanwhile.
 fn with_token<T>(
     token: &JoinToken,
     dir: &Path,
     work: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
-) -> Result<T, Failure> {
+) -> Result<(T, Cluster), Failure> {
     let folder = TokenFolder(dir.join(format!(".join-{}", std::process::id())));
     let written = token.files.write(&folder.0);
     written.map_err(|error| Failure::local(error.to_string()))?;
@@ -270,7 +294,11 @@ fn with_token<T>(
     }
     let mut joined = None;
     runtime::run(async {
-        joined = Some(settings.with_client(work).await?);
+        let both = async |client: &Client| {
+            let cluster = client.admin().cluster().await?;
+            Ok((work(client).await?, cluster))
+        };
+        joined = Some(settings.with_client(both).await?);
         Ok(Exit::Done)
     })?;
     joined.ok_or_else(|| Failure::local("the broker sent no certificate"))

@@ -1,7 +1,10 @@
 //! `quorate serve`: runs a broker until it is stopped or fails.
 
 use std::env;
+use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,6 +21,8 @@ use quorate_broker::config::Config;
 use quorate_broker::config::ConfigError;
 use quorate_broker::config::ConfigSource;
 use quorate_broker::config::is_setting;
+use quorate_broker::host_without_certificate;
+use quorate_broker::metadata::MetadataStartError;
 use quorate_broker::prepare_certificate;
 use quorate_broker::transport::BindError;
 use quorate_certs::CertificateReport;
@@ -30,11 +35,11 @@ use crate::audit_log::AuditFile;
 use crate::clock;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::first_start;
 use crate::gateway;
 use crate::gateway::BrokerGateway;
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::new_broker;
 use crate::notify::SystemdNotifier;
 use crate::open_files;
 use crate::output::Output;
@@ -48,8 +53,12 @@ use crate::values;
 const SHUTDOWN_SHARE: u32 = 5;
 /// How long the end of the process waits until the audit log is written.
 const AUDIT_END_MAX: Duration = Duration::from_secs(1);
+const GROUP_WRITE: u32 = 0o020;
+const OTHERS: u32 = 0o007;
 const IDENTITY_HELP: &str =
     "check the files in [tls]; `quorate cert show FILE` shows their content";
+const REMOVED_HELP: &str = "leave it off; to use it again, empty its data directory, run `quorate cluster add` for it (`quorate \
+     cluster replace` if `quorate cluster status` lists it), then `quorate cluster rejoin` on this host";
 
 /// Arguments of `serve`.
 #[derive(Debug, clap::Args)]
@@ -57,15 +66,14 @@ pub(crate) struct Arguments {
     /// Configuration file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Create a new broker in an empty data folder
+    /// Allow an empty data directory: join the cluster of the peers, or bootstrap a new one if all of them are new too
     #[arg(long)]
     init: bool,
-    /// Start with an empty data folder after `quorate cluster replace`
+    /// Allow an empty data directory, and only join: after `quorate cluster replace`
     #[arg(long, conflicts_with = "init")]
     replace: bool,
-    /// Create a new broker in an empty data folder: until this time as a founder of the cluster, later only as a member that
-    /// the others expect
-    #[arg(long, value_name = "TIME", value_parser = values::time, conflicts_with_all = ["init", "replace"])]
+    /// As --init until this time, later as --replace. The manifests of version 0.2 have it
+    #[arg(long, hide = true, value_name = "TIME", value_parser = values::time, conflicts_with_all = ["init", "replace"])]
     found_until: Option<SystemTime>,
     /// Start on a copy of the data folder that was made before the broker had shut down, if the original is lost and nothing
     /// was acknowledged after the copy
@@ -126,11 +134,14 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         return print(&config, output);
     }
     let pending = certificate_is_pending(&config)?;
-    if pending && !arguments.check {
-        issue_certificate(&config, output)?;
+    if !arguments.check {
+        prepare_files(&config, pending, output)?;
     }
     check_files(&config)?;
     gateway::check(&config)?;
+    if let Some((problem, help)) = unnamed_host(&config) {
+        output.note(format_args!("warning: {problem}; {help}"));
+    }
     if arguments.check {
         gateway::check_for_service(&config, output)?;
         return checked(output);
@@ -138,7 +149,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     logging::start_broker(config.logging);
     open_files::raise_limit();
     let mode = match arguments.mode() {
-        InitMode::Open if new_broker::is_first_start(&config.node.data_dir) => InitMode::Init,
+        InitMode::Open => first_start::marked(&config.node.data_dir).unwrap_or(InitMode::Open),
         mode => mode,
     };
     let source = Arc::new(ServedConfig {
@@ -241,18 +252,76 @@ fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
     CertificateAuthority::open(folder, &config.node.cluster, (&peer_cas, &client_cas))
         .map_err(|error| unusable(error.to_string()))?;
     let file = &config.tls.cert_file;
+    let host = host_without_certificate(config).or_else(|| {
+        let advertised = config
+            .listeners
+            .advertise_client
+            .as_deref()
+            .filter(|_| !file.exists());
+        Some(advertised?.rsplit_once(':')?.0.to_owned())
+    });
+    if let Some(host) = host.filter(|host| !quorate_certs::is_host(host)) {
+        let message = format!("no certificate can name the host `{}`", host.escape_debug());
+        return Err(Failure::usage(message)
+            .with_help("correct listeners.advertise_client; a name has no dot at its end"));
+    }
     let expired =
         quorate_certs::inspect(file).is_ok_and(|report| report.not_after <= clock::wall());
     Ok(expired || !file.exists())
 }
 
+/// What is wrong if clients would refuse the certificate at this broker's address, and the remedy.
+pub(crate) fn unnamed_host(config: &Config) -> Option<(String, String)> {
+    let host = host_without_certificate(config)?;
+    let (file, name) = (config.tls.cert_file.display(), &config.node.name);
+    let help = match config.authority_dir {
+        Some(_) => "the next start of the broker adds it".to_owned(),
+        None => {
+            format!("issue another one: quorate cert issue broker {name} --ca DIR --san {host}")
+        }
+    };
+    Some((
+        format!("{file} does not name {host}, so clients refuse this broker there"),
+        help,
+    ))
+}
+
+/// Does what a broker that issues its own certificate does to its files before it starts.
+fn prepare_files(config: &Config, pending: bool, output: &Output) -> Result<(), Failure> {
+    if config.authority_dir.is_none() {
+        return Ok(());
+    }
+    restore_key_mode(&config.tls.key_file)?;
+    let moved = host_without_certificate(config).is_some();
+    match pending || moved {
+        true => issue_certificate(config, output),
+        false => Ok(()),
+    }
+}
+
+/// Takes the group's access away from a key of this user. Kubernetes adds it to every file of a volume with `fsGroup`.
+fn restore_key_mode(file: &Path) -> Result<(), Failure> {
+    let own = |key: &fs::Metadata| key.uid() == rustix::process::geteuid().as_raw();
+    let Some(mode) = fs::metadata(file).ok().filter(own).map(|key| key.mode()) else {
+        return Ok(());
+    };
+    // A key that all users could read may be known, and stays refused.
+    if mode & GROUP_WRITE == 0 || mode & OTHERS != 0 {
+        return Ok(());
+    }
+    fs::set_permissions(file, fs::Permissions::from_mode(0o600))
+        .map_err(|error| Failure::file("change the mode of", file, &error))
+}
+
 fn issue_certificate(config: &Config, output: &Output) -> Result<(), Failure> {
     let now = clock::wall().duration_since(UNIX_EPOCH).unwrap_or_default();
     prepare_certificate(config, now).map_err(|error| start_failed(&error.into()))?;
-    let file = config.tls.cert_file.display();
-    output.note(format_args!(
-        "issued a new certificate for this broker: {file}"
-    ));
+    if host_without_certificate(config).is_none() {
+        let file = config.tls.cert_file.display();
+        output.note(format_args!(
+            "issued a new certificate for this broker: {file}"
+        ));
+    }
     Ok(())
 }
 
@@ -387,9 +456,7 @@ async fn serve(
         () = stop.requested() => return stop_all(broker, None, stop, within).await,
     };
     let http = gateway.as_ref().map(BrokerGateway::address);
-    if new_broker::is_first_start(&config.node.data_dir) {
-        new_broker::end_first_start(&config.node.data_dir);
-    }
+    first_start::end(&config.node.data_dir);
     notifier.ready(format_args!("{name} is ready"));
     announce((&broker, http), id, &name, output)?;
     let failed = loop {
@@ -478,6 +545,25 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
             "for a new broker add --init; for a member that lost its disk use `quorate cluster replace`, \
              then `quorate serve --replace`",
         ),
+        StartError::LostData { id, file, .. } => Failure::usage(message).with_help(format!(
+            "mount its disk; if the data is lost, run `quorate cluster replace {id}`, then `quorate cluster rejoin` on this \
+             host; only if the whole cluster is given up, delete {} to start a new one",
+            file.display()
+        )),
+        StartError::Metadata(MetadataStartError::AllEmpty(file)) => Failure::usage(message).with_help(format!(
+            "mount the disks of the brokers; to give up the cluster and start a new one, delete {} and the same file of \
+             every other broker",
+            file.display()
+        )),
+        StartError::OtherCluster { file, .. } => Failure::usage(message).with_help(format!(
+            "mount the right disk; if this directory is the right one, delete {}",
+            file.display()
+        )),
+        StartError::MembershipFile { .. } => Failure::usage(message)
+            .with_help("repair it; or delete it, list the other brokers in [[peers]], and start with --replace"),
+        StartError::Metadata(MetadataStartError::Removed) => {
+            Failure::new(quorate::ErrorCode::NOT_MEMBER, Exit::Removed, message).with_help(REMOVED_HELP)
+        }
         StartError::Cluster(_) => Failure::usage(message),
         StartError::NotListed(_) => Failure::usage(message)
             .with_help("list every initial broker in [[peers]]; start a broker that joins later with --init"),
@@ -523,11 +609,9 @@ fn broker_failed(exit: quorate_broker::Exit) -> Failure {
             "an administrator asked this broker to restart",
             "start the broker again",
         ),
-        quorate_broker::Exit::Removed => (
-            Exit::Failed,
-            "this broker was removed from its cluster",
-            "delete its data folder; to use this machine again, run `quorate cluster add` and start with --init",
-        ),
+        quorate_broker::Exit::Removed => {
+            return start_failed(&MetadataStartError::Removed.into());
+        }
     };
     Failure::new(quorate::ErrorCode::INTERNAL, exit, message).with_help(help)
 }

@@ -20,6 +20,7 @@ mod dashboard;
 mod development;
 mod expiry;
 mod gateway_tokens;
+mod hosts;
 mod http;
 mod https;
 mod javascript;

@@ -133,8 +133,8 @@ const TABLE: &[ErrorInfo] = table! {
         cause "The request was conditional on an offset or state, and the actual one differs.",
         fix "The message names the actual state. Decide whether to retry with a new condition.";
     WRONG_CLUSTER: "the broker belongs to another cluster",
-        cause "The client or the data folder names a different cluster than that of the broker it reached.",
-        fix "Check the addresses and the cluster name in the configuration.";
+        cause "The client or the data directory belongs to a cluster with another name or id than that of the broker it reached.",
+        fix "Check the addresses and the cluster name in the configuration. If the cluster was created again on purpose, run `quorate ctx forget` and restart its clients.";
     UNKNOWN_GROUP: "the consumer group does not exist",
         cause "The name is misspelt, or the group was deleted.",
         fix "List the groups with `quorate group list`. The first member that joins a group creates it.";

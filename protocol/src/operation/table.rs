@@ -193,6 +193,8 @@ operations! {
         PEER_DELAYED = 77;
         /// Between brokers: the receiver checks that it could start again.
         PEER_CHECK_START = 78;
+        /// Between brokers: the sender has an empty data directory, and asks whether the receiver is in a cluster.
+        PEER_BOOTSTRAP = 92;
     }
 }
 

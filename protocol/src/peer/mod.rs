@@ -22,6 +22,7 @@ pub use request::FollowerState;
 pub use request::LedPartition;
 pub use request::LedRange;
 pub use request::PeerAlarms;
+pub use request::PeerBootstrap;
 pub use request::PeerClock;
 pub use request::PeerClockReply;
 pub use request::PeerConsumers;

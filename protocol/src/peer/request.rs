@@ -197,6 +197,15 @@ pub struct PeerDelayed {
     pub principal: u64,
 }
 
+/// The reply to `PEER_BOOTSTRAP`: whether the receiver has metadata of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerBootstrap {
+    /// Whether its log of the metadata has entries.
+    pub has_cluster: bool,
+    /// The brokers with which it bootstraps a new cluster, in order. Empty if it does not.
+    pub brokers: Bounded<BrokerId, 64>,
+}
+
 /// Asks a leader which consumer groups have a position in its partitions. It refuses unless it leads all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerConsumers {
@@ -227,6 +236,7 @@ bodies! {
     PeerStatus,
     PeerAlarms,
     PeerJoined,
+    PeerBootstrap,
     PeerClock,
     PeerClockReply,
     PeerTransfer,

@@ -117,7 +117,7 @@ numbers! {
     ErrorCode: u16, Kind: u8, Op: u16, StreamType: u16, SlowPolicy: u16, GapReason: u16,
     GoAwayReason: u16, StorageMode: u16, AckLevel: u8,
     ConsumerGroupId: u32,
-    LogIndex: u64, GroupTag: u64, ReplicaId: u64, StorageId: u128, PeerPurpose: u16,
+    LogIndex: u64, GroupTag: u64, ReplicaId: u64, StorageId: u128, ClusterId: u128, PeerPurpose: u16,
     Generation: u32, MemberId: u128, GroupChangeKind: u16,
     SnapshotFileKind: u16, ClusterHealth: u16, BrokerState: u16, ClusterChangeKind: u16,
 }
@@ -269,6 +269,7 @@ structs! {
     WithdrawGatewayToken { id }
     FindGateway { epoch }
     GatewayFound { port }
+    ClusterIdentity { id }
     ListHistory { about }
     HistoryEntryText { time_us principal action on detail }
     HistoryList { entries }
@@ -344,6 +345,7 @@ structs! {
     PeerHelloAck { version features kinds broker storage incarnation feature_level_min
         feature_level_max now }
     PeerStarts { last ids }
+    PeerBootstrap { has_cluster brokers }
     LaneOpen { lane }
     PeerForward { command }
     PeerForwarded { code detail effect }
@@ -469,6 +471,7 @@ wire_types! {
         PeerHello: "peer_hello",
         PeerHelloAck: "peer_hello_ack",
         PeerStarts: "peer_starts",
+        ClusterIdentity: "cluster_identity",
         LaneOpen: "lane_open",
         SnapshotOpen: "snapshot_open",
         SnapshotManifest: "snapshot_manifest",
@@ -582,6 +585,7 @@ wire_types! {
         PeerRanges: "peer_ranges",
         PeerRangesReply: "peer_ranges_reply",
         PeerConsumers: "peer_consumers",
+        PeerBootstrap: "peer_bootstrap",
         PeerDelayed: "peer_delayed",
         PeerConsumersReply: "peer_consumers_reply",
         PeerFigures: "peer_figures",

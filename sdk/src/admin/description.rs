@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_protocol::AckLevel as WireLevel;
 use quorate_protocol::BrokerId;
+use quorate_protocol::ClusterId;
 use quorate_protocol::Offset;
 use quorate_protocol::PartitionDescription as PartitionBody;
 use quorate_protocol::PartitionId;
@@ -119,6 +120,8 @@ pub struct PartitionDescription {
 pub struct Cluster {
     /// The cluster's name.
     pub name: String,
+    /// Its id, which tells it from other clusters of that name. `None` until an upgrade to 0.3 is finalized.
+    pub id: Option<ClusterId>,
     /// The identity of this client in the cluster.
     pub principal: String,
     /// The broker that this client is connected with.

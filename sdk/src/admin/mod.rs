@@ -240,6 +240,7 @@ impl Admin {
         });
         Ok(Cluster {
             name: link.cluster.to_string(),
+            id: pool.cluster_id(),
             principal: link.principal.to_string(),
             broker: link.broker,
             brokers: brokers.collect(),

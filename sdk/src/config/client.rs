@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net::without_secrets;
+use quorate_protocol::ClusterId;
 
 use crate::config::identity_text::IdentityText;
 use crate::config::identity_text::IdentityTexts;
@@ -26,6 +27,10 @@ pub(crate) struct ClientOptions {
     pub(crate) identity_text: Option<IdentityText>,
     /// The context that the three files come from, in the words of errors.
     pub(crate) identity_origin: Option<Arc<str>>,
+    /// The only cluster to use.
+    pub(crate) cluster_id: Option<ClusterId>,
+    /// The id that the context of the three files has learnt.
+    pub(crate) known_cluster_id: Option<ClusterId>,
     pub(crate) client_id: String,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
@@ -45,6 +50,8 @@ impl Default for ClientOptions {
             key_file: None,
             identity_text: None,
             identity_origin: None,
+            cluster_id: None,
+            known_cluster_id: None,
             client_id: String::new(),
             connect_timeout: Duration::from_millis(5000),
             request_timeout: Duration::from_millis(5000),
@@ -70,6 +77,11 @@ impl ClientOptions {
         ),
         OptionKey::new("cert_file", "", "this client's certificate"),
         OptionKey::new("key_file", "", "its private key"),
+        OptionKey::new(
+            "cluster_id",
+            "",
+            "brokers of a cluster with another id are refused; by default the id that the context has learnt, or that of the first broker",
+        ),
         OptionKey::new(
             "client_id",
             "",
@@ -112,6 +124,12 @@ impl ClientOptions {
         match key {
             "servers" => self.servers = servers(text)?,
             "ca_file" | "cert_file" | "key_file" => self.set_file(key, PathBuf::from(text))?,
+            "cluster_id" => {
+                let id = Some(text).filter(|text| !text.is_empty()).map(str::parse);
+                self.cluster_id = id
+                    .transpose()
+                    .map_err(|_| "it takes the UUID that `quorate doctor` shows".to_owned())?;
+            }
             "client_id" => self.client_id = text.to_owned(),
             "connect_timeout_ms" => self.connect_timeout = wait(1)?,
             "request_timeout_ms" => self.request_timeout = wait(1)?,
@@ -144,7 +162,7 @@ impl ClientOptions {
             _ => self.key_file = Some(path),
         }
         self.identity_text = None;
-        self.identity_origin = None;
+        (self.identity_origin, self.known_cluster_id) = (None, None);
         Ok(())
     }
 
@@ -152,7 +170,7 @@ impl ClientOptions {
     pub(crate) fn set_identity(&mut self, texts: IdentityTexts) {
         (self.ca_file, self.cert_file, self.key_file) = (None, None, None);
         self.identity_text = Some(IdentityText::new(texts));
-        self.identity_origin = None;
+        (self.identity_origin, self.known_cluster_id) = (None, None);
     }
 }
 

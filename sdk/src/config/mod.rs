@@ -96,7 +96,9 @@ impl Options {
                 .any(|(option, _)| is_identity_file(option))
             {
                 self.client.identity_origin = Some(context.origin.into());
+                self.client.known_cluster_id = context.known.id;
             }
+            context.known.extend(&mut self.client.servers);
             all = context.options;
         }
         all.extend(self.set_variables(environment_options(context)?)?);
@@ -124,10 +126,15 @@ impl Options {
             // The three files belong together, so a single missing one is not taken from the context.
             if needs_servers && option == "client.servers" {
                 self.set(option, value)?;
+                context.known.extend(&mut self.client.servers);
+            }
+            if needs_identity && option == "client.cluster_id" && self.client.cluster_id.is_none() {
+                self.set(option, value)?;
             }
             if needs_identity && is_identity_file(option) {
                 self.set(option, value)?;
                 self.client.identity_origin = Some(context.origin.as_str().into());
+                self.client.known_cluster_id = context.known.id;
             }
         }
         Ok(self)

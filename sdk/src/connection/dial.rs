@@ -11,10 +11,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate_protocol::Bounded;
+use quorate_protocol::ClusterId;
 use quorate_protocol::ErrorClass;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::FEATURE_CALLERS;
 use quorate_protocol::FEATURE_CERTIFICATES;
+use quorate_protocol::FEATURE_CLUSTER_ID;
 use quorate_protocol::FEATURE_FAILING_JOBS;
 use quorate_protocol::FEATURE_PATTERNS;
 use quorate_protocol::FEATURE_QUOTAS;
@@ -31,6 +33,7 @@ use tokio::sync::mpsc;
 
 use crate::clock::Clock;
 use crate::config::ClientOptions;
+use crate::connection::cluster_pin::ClusterPin;
 use crate::connection::control::Control;
 use crate::connection::endpoint::Endpoints;
 use crate::connection::environment::Environment;
@@ -45,6 +48,7 @@ use crate::connection::link::Link;
 use crate::connection::link::RECEIVED;
 use crate::connection::link::REQUESTS_MAX;
 use crate::connection::renewal::CertificateFile;
+use crate::connection::validity::renewal_help;
 use crate::error::Error;
 use crate::error::Result;
 use crate::event::EventBus;
@@ -96,6 +100,7 @@ pub(crate) struct Dialer {
     clock: Clock,
     endpoints: Endpoints,
     instance: InstanceId,
+    cluster: ClusterPin,
     topology: Arc<Topology>,
     events: EventBus,
 }
@@ -123,6 +128,7 @@ impl Dialer {
         events: EventBus,
     ) -> Self {
         Self {
+            cluster: ClusterPin::new(&options),
             options,
             crypto: Arc::clone(&environment.crypto),
             clock: Clock::start(environment.wall),
@@ -131,6 +137,11 @@ impl Dialer {
             topology,
             events,
         }
+    }
+
+    /// The id of this client's cluster, if it is known.
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster.get()
     }
 
     /// Reads the identity files.
@@ -170,7 +181,8 @@ impl Dialer {
         }
         let now = i64::try_from(self.clock.wall_micros() / 1_000_000).unwrap_or(i64::MAX);
         let (cause, help) = identity.validity.explain_refusal(now);
-        refused_connection(server, code, &cause).with_help(help)
+        let renewal = || renewal_help(&identity.role, self.options.cert_file.as_deref());
+        refused_connection(server, code, &cause).with_help(help.map_or_else(renewal, str::to_owned))
     }
 
     /// Adds the context that the certificates come from, if the error may be about them: the servers may
@@ -178,12 +190,8 @@ impl Dialer {
     fn with_origin(&self, error: Error) -> Error {
         let code = error.code();
         let concerns_identity = code.class() == ErrorClass::Auth
-            || [
-                ErrorCode::TLS,
-                ErrorCode::IDENTITY_FILES,
-                ErrorCode::WRONG_CLUSTER,
-            ]
-            .contains(&code);
+            && code != ErrorCode::CERTIFICATE_EXPIRED
+            || [ErrorCode::TLS, ErrorCode::IDENTITY_FILES].contains(&code);
         let Some(origin) = self.options.identity_origin.as_ref() else {
             return error;
         };
@@ -302,6 +310,7 @@ impl Dialer {
                 return Err(Error::new(ErrorCode::PROTOCOL_VIOLATION, message));
             }
         };
+        self.cluster.check(server, &ack, &mut receiver).await?;
         receiver.set_limits(RECEIVED);
         let (calls, waiting_calls) = mpsc::channel(REQUESTS_MAX);
         let link = Link::new(
@@ -334,7 +343,8 @@ impl Dialer {
                 | FEATURE_PATTERNS
                 | FEATURE_FAILING_JOBS
                 | FEATURE_CALLERS
-                | FEATURE_QUOTAS,
+                | FEATURE_QUOTAS
+                | FEATURE_CLUSTER_ID,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),
             instance_id: self.instance,

@@ -91,8 +91,9 @@ fn by_broker(address: &str, code: u64, reason: &[u8]) -> Error {
         return match busy {
             true => Error::new(
                 ErrorCode::TOO_MANY_CONNECTIONS,
-                format!("{address} accepts no more connections now"),
-            ),
+                format!("{address} accepts no connections now: it is shutting down, or has too many"),
+            )
+            .with_help("name several brokers in client.servers; if the broker is not restarting, raise limits.connections_max"),
             false => lost(address, &format!("transport error {code:#x} {why}")),
         };
     }
@@ -100,7 +101,7 @@ fn by_broker(address: &str, code: u64, reason: &[u8]) -> Error {
         ALERT_CERTIFICATE_EXPIRED => (
             ErrorCode::CERTIFICATE_EXPIRED,
             "this client's certificate has expired or is not valid yet",
-            "issue a new one: quorate cert issue client NAME --ca DIR",
+            "`quorate doctor` names the command that renews it",
         ),
         ALERT_CERTIFICATE_REVOKED => (
             ErrorCode::REVOKED,

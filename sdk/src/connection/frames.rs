@@ -246,6 +246,7 @@ fn is_known(kind: Kind) -> bool {
 /// The kinds of frames that a broker may send to a client.
 const KNOWN: &[Kind] = &[
     Kind::HELLO_ACK,
+    Kind::CLUSTER_IDENTITY,
     Kind::HELLO_REJECT,
     Kind::REPLY,
     Kind::PING,

@@ -42,6 +42,8 @@ pub(crate) struct Identity {
     /// The certificate chain, and the private key that belongs to it.
     pub(super) certified_key: CertifiedKey,
     pub(super) trust_domain: String,
+    /// Such as `client` or `admin`.
+    pub(super) role: String,
     /// When this client's certificate is valid.
     pub(super) validity: Validity,
     /// A hash of the three files.
@@ -117,6 +119,7 @@ impl Identity {
             roots,
             certified_key,
             trust_domain: name.trust_domain,
+            role: name.role,
             validity,
             fingerprint: hasher.finish(),
         }))

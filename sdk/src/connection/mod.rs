@@ -2,6 +2,7 @@
 //!
 //! Invariant: no other module names quinn or rustls, and their errors are converted here.
 
+mod cluster_pin;
 mod control;
 mod dial;
 mod endpoint;
@@ -28,6 +29,7 @@ pub(crate) use link::Rejected;
 pub(crate) use link::Stream;
 pub(crate) use link::milliseconds;
 pub(crate) use renewal::CertificateFile;
+pub use validity::renewal_help;
 
 /// Priorities of streams: higher ones are sent first.
 pub(crate) const PRIORITY_CONTROL: i32 = 7;

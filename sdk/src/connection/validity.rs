@@ -5,6 +5,7 @@
 //! an argument.
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::time::Duration;
 
 use der::Decode as _;
@@ -52,8 +53,8 @@ impl Validity {
     }
 
     /// Explains why a broker does not accept this client's certificate at this time. `now` is the time of
-    /// this machine, in seconds since 1970.
-    pub(super) fn explain_refusal(self, now: i64) -> Explanation {
+    /// this machine, as Unix time in seconds. Without a remedy, the certificate has to be renewed.
+    pub(super) fn explain_refusal(self, now: i64) -> (String, Option<&'static str>) {
         let (begins_in, expired_since) = (self.not_before - now, now - self.not_after);
         if begins_in > 0 {
             let cause = format!(
@@ -63,8 +64,9 @@ impl Validity {
             );
             return (
                 cause,
-                "set the clock that is wrong, and issue the certificate again: quorate cert issue \
-                 client NAME --ca DIR",
+                Some(
+                    "set the clock that is wrong; then wait for that time, or get a new certificate",
+                ),
             );
         }
         if expired_since > 0 {
@@ -72,10 +74,7 @@ impl Validity {
                 "this client's certificate has expired {} ago",
                 span(expired_since)
             );
-            return (
-                cause,
-                "issue a new one: quorate cert issue client NAME --ca DIR",
-            );
+            return (cause, None);
         }
         // The broker is more likely to be wrong by the shorter time.
         let (problem, difference) = if begins_in.abs() < expired_since.abs() {
@@ -89,9 +88,37 @@ impl Validity {
         );
         (
             cause,
-            "compare the clocks of both machines; if they agree, the authority that issued the \
-             certificate has expired",
+            Some(
+                "compare the clocks of both machines; if they agree, the CA that issued the certificate has expired",
+            ),
         )
+    }
+}
+
+/// How the holder of an expired certificate with this role gets a valid one. Brokers do not renew it, because it cannot connect.
+#[doc(hidden)]
+#[must_use]
+pub fn renewal_help(role: &str, cert_file: Option<&Path>) -> String {
+    if role == "join" {
+        return "the join token has expired: ask an administrator for a new one (quorate cert token)".to_owned();
+    }
+    // Certificates that a CA directory has issued are in its subdirectories, such as `admins/NAME`.
+    let issuer = cert_file.and_then(|file| file.ancestors().nth(3));
+    let issuer = issuer.filter(|directory| directory.join("client-ca.pem").exists());
+    let command = format!(
+        "quorate cert renew --cert-file {} --ca-dir {}",
+        cert_file.unwrap_or_else(|| Path::new("FILE")).display(),
+        issuer
+            .unwrap_or_else(|| Path::new("/etc/quorate/authority"))
+            .display()
+    );
+    match role {
+        "admin" => format!(
+            "as a user that may read the keys of the CAs, such as root on a broker's host, run: {command}"
+        ),
+        _ => format!(
+            "ask an administrator for a new join token (quorate cert token); or, with the keys of the CAs, run: {command}"
+        ),
     }
 }
 

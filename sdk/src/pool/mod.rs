@@ -21,6 +21,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_protocol::BrokerId;
 use quorate_protocol::BrokerInfo;
+use quorate_protocol::ClusterId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::StreamOpen;
 use tokio::runtime::Handle;
@@ -343,6 +344,11 @@ impl Pool {
     /// Prepares the replacement of this client's certificate.
     pub(crate) async fn certificate_file(&self) -> Result<CertificateFile> {
         self.dialer.certificate_file().await
+    }
+
+    /// The id of this client's cluster, if it is known.
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        self.dialer.cluster_id()
     }
 
     /// How long a request may take.

@@ -65,7 +65,7 @@ pub fn run(input: &[u8]) {
         SnapshotManifest, SnapshotResume, SnapshotDone,
         Audience, MarkTimes, TimeMark, GroupJoin, GroupJoined, Assign, Recall, Unassign, Settle,
         Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm, Inherited,
-        AssignDetails, Suspects, Announce, Demand, Throttled,
+        AssignDetails, Suspects, Announce, Demand, Throttled, ClusterIdentity,
     } bodies {
         0x80: ProduceParams,
         0x81: SubscribeParams,
@@ -125,6 +125,7 @@ pub fn run(input: &[u8]) {
         0xF0: QuotaText,
         0xF1: ChangeQuota,
         0xF2: ListQuotas,
+        0xFF: PeerBootstrap,
         0xF3: QuotaList,
         0xF4: PeerDelayed,
         0xE3: CreateGatewayToken,

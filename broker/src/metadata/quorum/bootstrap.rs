@@ -1,4 +1,4 @@
-//! Joins the cluster, opens group 0 and registers this broker.
+//! Opens group 0 and registers this broker.
 //!
 //! Waits as long as necessary for the other brokers, and logs which of them are missing.
 
@@ -8,27 +8,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
 use quorate_protocol::ByteSize;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::GroupId;
-use quorate_protocol::PeerJoined;
 use quorate_storage::LogConfig;
 use quorate_storage::Storage;
 use quorate_storage::log_exists;
 use tokio::time::timeout;
 
 use crate::auth::AccessRules;
-use crate::config::PeerSeed;
 use crate::metadata::error::MetadataError;
-use crate::metadata::quorum::directory::request_members;
+use crate::metadata::quorum::directory::BrokerDirectory;
+use crate::metadata::quorum::discovery::request_members_from_any;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::settings::Config;
 use crate::metadata::settings::Environment;
 use crate::metadata::settings::MetadataStartError;
 use crate::metadata::state::access_rules::AccessCommand;
-use crate::metadata::state::apply::not_member;
 use crate::metadata::state::command::Command;
+use crate::metadata::state::effect::Effect;
 use crate::metadata::state::origin::ClusterOrigin;
 use crate::partition::group_dir;
 use crate::peers::Peers;
@@ -51,56 +49,6 @@ const ROUNDS_FENCED: u32 = 5;
 const FIRST_WAIT_LOG: Duration = Duration::from_secs(1);
 /// Time between later log messages about the same wait.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Asks the configured brokers for the members of the cluster, until one of them answers. Cancel
-/// safe.
-pub(crate) async fn fetch_origin(
-    config: &Config,
-    peers: &Peers,
-) -> Result<ClusterOrigin, MetadataStartError> {
-    let no_seeds = "no other broker is configured: list the brokers of the cluster in [[peers]]";
-    let reason = Mutex::new(no_seeds.to_owned());
-    let attempts = async {
-        loop {
-            for seed in config.seeds.iter().filter(|seed| seed.id != config.id) {
-                match request_members(peers, seed.id).await {
-                    Ok(joined) => return origin_from(config.id, &joined),
-                    Err(error) => {
-                        let obstacle = obstacle_to(peers, seed.id).unwrap_or(error.detail);
-                        *reason.lock() =
-                            format!("broker {} ({}): {obstacle}", seed.id, seed.address);
-                    }
-                }
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
-    };
-    let what = "for the list of members";
-    log_while_waiting(what, || reason.lock().clone(), attempts).await
-}
-
-fn obstacle_to(peers: &Peers, broker: BrokerId) -> Option<String> {
-    let states = peers.states();
-    let states = states.borrow();
-    states.get(&broker)?.obstacle().map(str::to_owned)
-}
-
-fn origin_from(own_id: BrokerId, joined: &PeerJoined) -> Result<ClusterOrigin, MetadataStartError> {
-    let own = joined.members.iter().find(|member| member.id == own_id);
-    let replica = own.map(|member| member.replica);
-    let seeds = joined.members.iter().map(|member| PeerSeed {
-        id: member.id,
-        name: member.name.as_str().to_owned(),
-        address: member.peer_address.as_str().to_owned(),
-    });
-    Ok(ClusterOrigin {
-        is_initial_member: false,
-        voters: joined.birth.iter().copied().collect(),
-        replica: replica.ok_or_else(|| MetadataStartError::Register(not_member(own_id)))?,
-        seeds: seeds.collect(),
-        replicas: joined.members.iter().map(|member| member.replica).collect(),
-    })
-}
 
 /// How this broker opens group 0. Its log is created only if the data folder never held a group and
 /// this broker's replica has never voted (`has_voted`).
@@ -140,25 +88,34 @@ pub(crate) fn group_spec(
 pub(crate) async fn register_and_catch_up(
     config: &Config,
     proposer: &Proposer,
-) -> Result<(), MetadataError> {
+) -> Result<(), MetadataStartError> {
     let directory = proposer.directory();
     let reason = Mutex::new(String::new());
     let registering = async {
-        while let Err(error) = register(config, proposer).await {
+        loop {
+            let error = match register(config, proposer).await {
+                Ok(effect) => return Ok(effect),
+                Err(error) => error,
+            };
             if proposer.has_ended() || !is_retryable(error.code) {
-                return Err(error);
+                return Err(MetadataStartError::Register(error));
             }
             *reason.lock() = error.detail;
             tokio::time::sleep(PAUSE).await;
         }
-        Ok(())
     };
     let reasons = || {
         let reasons = [directory.unreachable(), reason.lock().clone()];
         let known = reasons.into_iter().filter(|reason| !reason.is_empty());
         known.collect::<Vec<_>>().join("; ")
     };
-    log_while_waiting("for the metadata group", reasons, registering).await?;
+    let effect = log_while_waiting("for the metadata group", reasons, registering).await?;
+    if let Effect::Applied { epoch } = effect
+        && !config.fresh
+        && is_superseded(directory, epoch).await
+    {
+        return Err(MetadataStartError::Removed);
+    }
     let mut topology = directory.applied.topology.subscribe();
     let applied = topology.wait_for(|topology| {
         let own = topology.brokers().get(&config.id);
@@ -172,6 +129,27 @@ pub(crate) async fn register_and_catch_up(
     );
     drop(arrived.await);
     Ok(())
+}
+
+/// Whether this broker's number was given to a new member, so that its replica of group 0 never reaches `epoch`.
+async fn is_superseded(directory: &BrokerDirectory, epoch: u64) -> bool {
+    let Some(peers) = &directory.peers else {
+        return false;
+    };
+    let mut topology = directory.applied.topology.subscribe();
+    while timeout(
+        PAUSE,
+        topology.wait_for(|topology| topology.epoch() >= epoch),
+    )
+    .await
+    .is_err()
+    {
+        if let Some(joined) = request_members_from_any(directory, peers).await {
+            let mut members = joined.members.iter();
+            return members.all(|member| member.replica != directory.origin.replica);
+        }
+    }
+    false
 }
 
 /// Resolves when this broker cannot get ready on its data folder, however long it waits. Cancel safe.
@@ -212,7 +190,7 @@ async fn fenced(peers: Option<&Peers>) -> String {
     }
 }
 
-async fn register(config: &Config, proposer: &Proposer) -> Result<(), MetadataError> {
+async fn register(config: &Config, proposer: &Proposer) -> Result<Effect, MetadataError> {
     let directory = proposer.directory();
     let begun = !directory.applied.topology.borrow().brokers().is_empty();
     if directory.origin.is_initial_member && !begun {
@@ -229,7 +207,7 @@ async fn register(config: &Config, proposer: &Proposer) -> Result<(), MetadataEr
         id: config.id,
         registration: config.registration.clone(),
     };
-    proposer.propose(&register).await.map(drop)
+    proposer.propose(&register).await
 }
 
 /// Removes the default access rule if the cluster has no brokers yet. No broker accepts clients before it is registered, so
@@ -263,7 +241,7 @@ fn is_retryable(code: ErrorCode) -> bool {
 }
 
 /// Waits for `work`, and logs at intervals what it is waiting for.
-async fn log_while_waiting<T>(
+pub(super) async fn log_while_waiting<T>(
     what: &str,
     reason: impl Fn() -> String,
     work: impl Future<Output = T>,

@@ -70,7 +70,8 @@ async fn members_from_peers(
     }
 }
 
-async fn request_members_from_any(
+/// The members, from the first other broker that returns them. Cancel safe.
+pub(crate) async fn request_members_from_any(
     directory: &BrokerDirectory,
     peers: &Peers,
 ) -> Option<PeerJoined> {

@@ -2,8 +2,10 @@
 //! into its log.
 
 pub(super) mod bootstrap;
+pub(super) mod cluster_id;
 pub(super) mod directory;
 pub(super) mod discovery;
+pub(super) mod first_start;
 pub(super) mod level;
 pub(super) mod propose;
 pub(super) mod voters;

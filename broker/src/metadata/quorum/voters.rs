@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::ReplicaId;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::metadata::quorum::propose::Proposer;
@@ -19,6 +20,11 @@ use crate::replication::RaftRole;
 
 /// Time between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The same after the brokers have changed, and for how many checks.
+const QUICK_INTERVAL: Duration = Duration::from_millis(50);
+const QUICK_CHECKS: u32 = 20;
+/// How long the first start of a broker waits for the voters.
+const VOTERS_TIME_MAX: Duration = Duration::from_secs(5);
 /// The lag in entries up to which a replica counts as current.
 const LAG_MAX: u64 = 64;
 
@@ -86,15 +92,48 @@ fn change(changes: Vec<Change>) -> VoterStep {
     VoterStep::Change(changes)
 }
 
-/// Checks the members of group 0 until the broker stops.
+/// Checks the members of group 0 until the broker stops: often after the brokers have changed, because a new member takes
+/// several steps to vote.
 pub(crate) async fn maintain_voters(proposer: Arc<Proposer>, stop: CancellationToken) {
-    let pause = || stop.run_until_cancelled(tokio::time::sleep(INTERVAL));
-    while pause().await.is_some() {
-        let step = stop.run_until_cancelled(check_membership(&proposer)).await;
-        if step.is_none() {
-            return;
+    let mut topology = proposer.directory().applied.topology.subscribe();
+    let checks = async {
+        let (mut known, mut quick_checks) = (topology.borrow().brokers().clone(), 0u32);
+        loop {
+            let pause = if quick_checks > 0 {
+                QUICK_INTERVAL
+            } else {
+                INTERVAL
+            };
+            quick_checks = quick_checks.saturating_sub(1);
+            let changed = topology.wait_for(|topology| *topology.brokers() != known);
+            if let Ok(Ok(topology)) = timeout(pause, changed).await {
+                (known, quick_checks) = (topology.brokers().clone(), QUICK_CHECKS);
+            }
+            check_membership(&proposer).await;
         }
-    }
+    };
+    stop.run_until_cancelled(checks).await;
+}
+
+/// Waits a short time until the brokers that have started are voters as far as they should be. So the metadata is on several
+/// disks when a broker that has joined is ready. Cancel safe.
+pub(crate) async fn wait_for_voters(proposer: &Proposer) {
+    let complete = async {
+        while let Some(now) = proposer.group().inspect().await {
+            let topology = Arc::clone(&proposer.directory().applied.topology.borrow());
+            let started = topology
+                .brokers()
+                .values()
+                .filter(|broker| broker.has_registered());
+            if !now.membership.joint()
+                && now.membership.voters.len() >= voters_wanted(started.count())
+            {
+                return;
+            }
+            tokio::time::sleep(QUICK_INTERVAL).await;
+        }
+    };
+    drop(timeout(VOTERS_TIME_MAX, complete).await);
 }
 
 async fn check_membership(proposer: &Proposer) {

@@ -168,7 +168,7 @@ fn add_command(change: &ClusterChange) -> Result<PlanCommand, MetadataError> {
     let port = address
         .rsplit_once(':')
         .map(|(host, port)| (host, port.parse::<u16>()));
-    if !matches!(port, Some((host, Ok(1..))) if !host.is_empty()) {
+    if !matches!(port, Some((host, Ok(1..))) if quorate_certs::is_host(host)) {
         return Err(MetadataError::invalid(format!(
             "{address:?} is not an address for brokers: use HOST:PORT"
         )));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::metadata::reconciler::context::ReconcilerContext;
+use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::reconciler::liveness::MembershipDenial;
 
 /// Time between two checks.
@@ -20,11 +21,7 @@ pub(crate) async fn watch_removal(context: ReconcilerContext, stop: Cancellation
     loop {
         let topology = context.topology();
         let own = topology.brokers.get(&context.own_id());
-        rejected = match context.liveness.denial() {
-            MembershipDenial::Most => rejected + 5,
-            MembershipDenial::Some => rejected + 1,
-            MembershipDenial::None => 0,
-        };
+        rejected = count_rejection(rejected, &context.liveness);
         // The remaining brokers may close the connection before this broker learns of its removal.
         let gone = match own {
             Some(own) if own.leaving => rejected > 0,
@@ -40,5 +37,22 @@ pub(crate) async fn watch_removal(context: ReconcilerContext, stop: Cancellation
         if stop.run_until_cancelled(pause).await.is_none() {
             return;
         }
+    }
+}
+
+/// Resolves if the other brokers refuse a starting broker as no member. Cancel safe.
+pub(crate) async fn removed_before_start(liveness: &Liveness) {
+    let mut rejected = 0;
+    while rejected <= REJECTED_MAX {
+        tokio::time::sleep(INTERVAL).await;
+        rejected = count_rejection(rejected, liveness);
+    }
+}
+
+fn count_rejection(rejected: u32, liveness: &Liveness) -> u32 {
+    match liveness.denial() {
+        MembershipDenial::Most => rejected + 5,
+        MembershipDenial::Some => rejected + 1,
+        MembershipDenial::None => 0,
     }
 }

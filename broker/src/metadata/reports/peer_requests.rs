@@ -30,6 +30,7 @@ use tokio::sync::watch;
 use crate::auth::PrincipalKey;
 use crate::clock::Clock;
 use crate::metadata::error::MetadataError;
+use crate::metadata::quorum::first_start::bootstrap_reply;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reload_slot::ReloadSlot;
 use crate::metadata::reports::leaders::Leaders;
@@ -84,6 +85,7 @@ impl RequestHandler for WeakPeerRequestHandler {
             match op {
                 Op::PEER_FORWARD => handler.handle_forwarded_command(from, &body).await,
                 Op::PEER_JOIN => handler.handle_join(body).await,
+                Op::PEER_BOOTSTRAP => Ok(bootstrap_reply(&handler.proposer).await.to_bytes()),
                 Op::PEER_STATUS => handler.handle_status(from, &body),
                 Op::PEER_ALARMS => handler.handle_alarms(from, &body),
                 Op::PEER_CHECK_START => handler.check_start().await,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use quorate_protocol::BrokerId;
 use quorate_protocol::ByteSize;
+use quorate_protocol::ClusterId;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::FEATURE_LEVELS;
 use quorate_protocol::GroupId;
@@ -173,6 +174,7 @@ impl State {
                 command,
             } => self.apply_with(*command, Some(&conditions)),
             Command::InitCluster { voters, seeds } => Ok(self.init_cluster(voters, seeds)),
+            Command::SetClusterId(id) => Ok(self.set_cluster_id(id)),
             Command::RegisterBroker { id, registration } => self.register_broker(id, registration),
             Command::CreateTopic {
                 id,
@@ -310,6 +312,13 @@ impl State {
             }
         });
         Effect::Applied { epoch }
+    }
+
+    fn set_cluster_id(&mut self, id: ClusterId) -> Effect {
+        if self.topology.cluster_id.is_none() {
+            self.update_topology(|topology| topology.cluster_id = Some(id));
+        }
+        self.unchanged()
     }
 
     fn register_broker(

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ByteSize;
+use quorate_protocol::ClusterId;
 use quorate_protocol::GroupId;
 use quorate_protocol::GroupTag;
 use quorate_protocol::ReplicaId;
@@ -76,6 +77,7 @@ const HISTORY: u8 = 6;
 /// The newest time of issue, and the authors of join tokens. Feature level 3.
 const CREDENTIALS: u8 = 7;
 const QUOTAS: u8 = 8;
+const CLUSTER_ID: u8 = 9;
 /// The topics with the default number of replicas. Feature level 3.
 const DEFAULT_REPLICAS: u8 = 10;
 const GATEWAY_TOKENS: u8 = 11;
@@ -155,6 +157,10 @@ fn encode_parts(writer: &mut Writer, state: &State) {
     if state.topology.quotas.version > 0 {
         writer.u8(QUOTAS);
         encode_quotas(writer, &state.topology.quotas);
+    }
+    if let Some(id) = state.topology.cluster_id {
+        writer.u8(CLUSTER_ID);
+        writer.u128(id.get());
     }
     if !state.topology.default_replicas.is_empty() {
         writer.u8(DEFAULT_REPLICAS);
@@ -252,6 +258,10 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     }
     if part == QUOTAS {
         Arc::make_mut(&mut state.topology).quotas = Arc::new(decode_quotas(reader)?);
+        part = reader.u8()?;
+    }
+    if part == CLUSTER_ID {
+        Arc::make_mut(&mut state.topology).cluster_id = Some(ClusterId::new(reader.u128()?));
         part = reader.u8()?;
     }
     if part == DEFAULT_REPLICAS {

@@ -5,6 +5,7 @@
 
 use quorate_protocol::BrokerId;
 use quorate_protocol::ByteSize;
+use quorate_protocol::ClusterId;
 use quorate_protocol::FEATURE_LEVELS;
 use quorate_protocol::GroupId;
 use quorate_protocol::ProducerEpoch;
@@ -67,6 +68,7 @@ const REVOCATION: u8 = 17;
 const NOTED: u8 = 18;
 const CREDENTIAL: u8 = 19;
 const QUOTA: u8 = 20;
+const SET_CLUSTER_ID: u8 = 21;
 const PLACED: u8 = 23;
 const GATEWAY: u8 = 27;
 
@@ -122,6 +124,8 @@ pub(crate) enum Command {
         voters: Vec<ReplicaId>,
         seeds: Vec<PeerSeed>,
     },
+    /// Gives the cluster its id. Does nothing if it has one. Needs feature level 3.
+    SetClusterId(ClusterId),
     /// Records the name, addresses and data folder of a member.
     RegisterBroker {
         id: BrokerId,
@@ -217,6 +221,7 @@ impl Command {
     const fn tag(&self) -> u8 {
         match self {
             Self::InitCluster { .. } => INIT_CLUSTER,
+            Self::SetClusterId(_) => SET_CLUSTER_ID,
             Self::RegisterBroker { .. } => REGISTER_BROKER,
             Self::CreateTopic { .. } => CREATE_TOPIC,
             Self::DeleteTopic { .. } => DELETE_TOPIC,
@@ -248,6 +253,7 @@ impl Command {
                 encode_ids(writer, voters);
                 encode_seeds(writer, seeds);
             }
+            Self::SetClusterId(id) => writer.u128(id.get()),
             Self::RegisterBroker { id, registration } => {
                 writer.u16(id.get());
                 encode_registration(writer, registration);
@@ -360,6 +366,7 @@ impl Command {
                 voters: decode_ids(reader)?,
                 seeds: decode_seeds(reader)?,
             },
+            SET_CLUSTER_ID => Self::SetClusterId(ClusterId::new(reader.u128()?)),
             REGISTER_BROKER => Self::RegisterBroker {
                 id: BrokerId::new(reader.u16()?),
                 registration: decode_registration(reader)?,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use quorate_protocol::BrokerId;
 use quorate_protocol::ByteSize;
+use quorate_protocol::ClusterId;
 use quorate_protocol::ConsumerGroupId;
 use quorate_protocol::GroupId;
 use quorate_protocol::GroupTag;
@@ -33,6 +34,7 @@ use crate::quotas::QuotaTable;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Topology {
     pub(in crate::metadata) epoch: u64,
+    pub(in crate::metadata) cluster_id: Option<ClusterId>,
     pub(in crate::metadata) brokers: BTreeMap<BrokerId, BrokerRecord>,
     pub(in crate::metadata) topics: BTreeMap<TopicId, Arc<Topic>>,
     pub(in crate::metadata) names: BTreeMap<TopicName, TopicId>,
@@ -216,6 +218,12 @@ impl Assignment {
 }
 
 impl Topology {
+    /// The id of the cluster. It has one from feature level 3 on, and it never changes.
+    #[must_use]
+    pub const fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster_id
+    }
+
     /// The rules about which principals may do what.
     #[must_use]
     pub fn access_rules(&self) -> &Arc<AccessRules> {

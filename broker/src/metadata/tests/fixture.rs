@@ -228,6 +228,7 @@ impl TestMachine {
             origin: Some(ClusterOrigin::new_cluster(BROKER, seeds)),
             seeds: Vec::new(),
             fresh,
+            first_start: crate::metadata::FirstStart::Join,
             founds_closed: false,
             preferred_leader: true,
             limits: Limits {

@@ -1,17 +1,22 @@
-//! `quorate cert renew`: replaces a client's certificate by a new one from a broker.
+//! `quorate cert renew`: replaces a client's certificate by a new one from a broker, or from the CAs on this machine.
 
+use std::fs;
+use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::time::SystemTime;
 
+use quorate_certs::Authority;
+use quorate_pem::Replacement;
 use serde::Serialize;
 
+use crate::clock;
 use crate::commands::cert::issued;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::runtime;
-use crate::settings;
 use crate::settings::PrivateKey;
 use crate::settings::Settings;
 use crate::settings::Target;
@@ -33,6 +38,9 @@ pub(crate) struct Arguments {
     /// Repeat it after this time until stopped, for programs that do not renew their certificate themselves
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     every: Option<Duration>,
+    /// Renew it with the CAs in this directory and without a broker, also if it has expired
+    #[arg(long, value_name = "DIR", conflicts_with = "every")]
+    ca_dir: Option<PathBuf>,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
@@ -48,9 +56,10 @@ struct RenewedOutput {
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let mut settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
     if let Some(dir) = &arguments.dir {
-        for (key, file) in settings::identity_files(dir) {
-            settings.flag(key, file);
-        }
+        settings.use_directory(dir);
+    }
+    if let Some(ca_dir) = &arguments.ca_dir {
+        return renew_here(&settings, ca_dir, arguments.ttl, &invocation.output);
     }
     let (ttl, output) = (arguments.ttl.unwrap_or_default(), &invocation.output);
     match arguments.every {
@@ -66,14 +75,46 @@ async fn renew(settings: &Settings, ttl: Duration, output: &Output) -> Result<Ex
     let renewed = settings
         .with_client(async |client| Ok(client.renew_certificate().lifetime(ttl).await?))
         .await?;
+    print(&renewed.file, renewed.not_after, output)
+}
+
+fn renew_here(
+    settings: &Settings,
+    ca_dir: &Path,
+    ttl: Option<Duration>,
+    output: &Output,
+) -> Result<Exit, Failure> {
+    let file = settings
+        .get("client.cert_file")
+        .map(Path::new)
+        .ok_or_else(|| {
+            Failure::usage("no certificate to renew, because no context is selected")
+                .with_help("name it with --cert-file FILE")
+        })?;
+    let text = fs::read(file).map_err(|error| Failure::file("read", file, &error))?;
+    let certificate = quorate_pem::certificate(&text)
+        .map_err(|error| Failure::identity(error.explained(file.display())))?;
+    let unusable = |error: String| {
+        Failure::identity(error).with_help("--ca-dir names the directory with the CAs of the cluster and their keys, which only root may read on a broker's host")
+    };
+    let authority = Authority::load(ca_dir).map_err(|error| unusable(error.to_string()))?;
+    let renewed = authority.renew(&certificate, ttl, clock::wall());
+    let renewed = renewed.map_err(|error| unusable(error.to_string()))?;
+    Replacement::begin(file)
+        .and_then(|replacement| replacement.finish(&renewed.certificate))
+        .map_err(|error| Failure::file("replace", file, &error))?;
+    print(file, renewed.not_after, output)
+}
+
+fn print(file: &Path, not_after: SystemTime, output: &Output) -> Result<Exit, Failure> {
     if output.is_json() {
         output.object(&RenewedOutput {
-            cert_file: issued::text(&renewed.file),
-            not_after: quorate_json::timestamp(renewed.not_after),
+            cert_file: issued::text(file),
+            not_after: quorate_json::timestamp(not_after),
         })?;
     } else {
-        let until = quorate_json::seconds(renewed.not_after);
-        output.line(format_args!("{}  until {until}", renewed.file.display()))?;
+        let until = quorate_json::seconds(not_after);
+        output.line(format_args!("{}  until {until}", file.display()))?;
     }
     output.flush()?;
     Ok(Exit::Done)

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use quorate_certs::InitRequest;
 use serde::Serialize;
 
+use crate::admin_context::AdminContext;
+use crate::admin_context::SudoUser;
 use crate::clock;
 use crate::contexts::Contexts;
 use crate::failure::Exit;
@@ -55,7 +57,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     contexts.add(name, &settings)?;
     let made = quorate_certs::init(&InitRequest {
         cluster: name.to_owned(),
-        out: authority,
+        out: authority.clone(),
         brokers: Vec::new(),
         development: false,
         now: clock::wall(),
@@ -70,7 +72,15 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     };
     let config = machine.write_config(&folders, broker)?;
     let config = config.display().to_string();
-    contexts.save()?;
+    if !SudoUser::find().is_some_and(|user| user.owns(&contexts)) {
+        contexts.save()?;
+    }
+    let context = AdminContext {
+        name,
+        authority: &authority,
+        servers: &servers,
+    };
+    context.add_for_sudo_user(&invocation.output);
     let started = folders.start_service()?;
     let output = &invocation.output;
     if output.is_json() {

@@ -4,6 +4,7 @@ mod change;
 mod create;
 mod history;
 mod init;
+mod rejoin;
 mod reload;
 mod restart;
 mod status;
@@ -35,8 +36,10 @@ pub(crate) enum Command {
     Add(change::Add),
     /// Move all replicas away from a broker and remove it from the cluster
     Remove(change::BrokerArguments),
-    /// Discard the data of a broker that lost its disk; then start it with `serve --replace`
+    /// Discard the data of a broker that lost its disk; then run `cluster rejoin` on its host
     Replace(change::BrokerArguments),
+    /// Let the broker of this machine start with an empty data directory, after `cluster replace`
+    Rejoin(rejoin::Arguments),
     /// Transfer the leadership of a partition to another broker
     Transfer(change::Transfer),
     /// Move a partition to other brokers
@@ -57,6 +60,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
     let change = match command {
         Command::Create(arguments) => return create::run(&arguments, invocation),
         Command::Init(arguments) => return init::run(&arguments, invocation),
+        Command::Rejoin(arguments) => return rejoin::run(&arguments, invocation),
         Command::Status(arguments) => return status::run(arguments, invocation),
         Command::History(arguments) => return history::run(arguments, invocation),
         Command::Restart(arguments) => return restart::run(arguments, invocation),

@@ -28,6 +28,11 @@ pub(crate) enum Command {
         /// Name of the context [default: the selected one]
         name: Option<String>,
     },
+    /// Forget the id and the brokers that a context has learnt, after its cluster was created again
+    Forget {
+        /// Name of the context [default: the selected one]
+        name: Option<String>,
+    },
     /// Remove a context
     Rm {
         /// Name of the context
@@ -53,6 +58,15 @@ struct Shown<'a> {
     name: &'a str,
     current: bool,
     settings: BTreeMap<String, String>,
+    /// What the context has learnt from its cluster.
+    cluster_id: Option<String>,
+    brokers: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Forgotten<'a> {
+    name: &'a str,
+    forgotten: bool,
 }
 
 #[derive(Serialize)]
@@ -75,6 +89,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::List => list(&contexts, invocation)?,
         Command::Use { name } => select(contexts, &name, invocation)?,
         Command::Show { name } => show(&contexts, name, invocation)?,
+        Command::Forget { name } => forget(&contexts, name, invocation)?,
         Command::Rm { name } => remove(contexts, &name, invocation)?,
     }
     Ok(Exit::Done)
@@ -134,10 +149,34 @@ fn select(mut contexts: Contexts, name: &str, invocation: &Invocation) -> Result
         .line(format_args!("selected context `{name}`"))
 }
 
+/// The named context, or the one in use.
+fn chosen(contexts: &Contexts, name: Option<&str>) -> Result<String, Failure> {
+    let none = || Failure::usage("no context is selected").with_help("quorate ctx use NAME");
+    contexts.chosen(name).ok_or_else(none)
+}
+
+fn forget(
+    contexts: &Contexts,
+    name: Option<String>,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let name = &chosen(
+        contexts,
+        name.as_deref().or(invocation.target.context.as_deref()),
+    )?;
+    contexts.settings(name)?;
+    let forgotten = contexts.forget(name)?;
+    if invocation.output.is_json() {
+        return invocation.output.object(&Forgotten { name, forgotten });
+    }
+    invocation.output.line(format_args!(
+        "context `{name}` will learn its cluster from the next broker that it reaches"
+    ))
+}
+
 fn show(contexts: &Contexts, name: Option<String>, invocation: &Invocation) -> Result<(), Failure> {
-    let name = contexts.chosen(name.as_deref()).ok_or_else(|| {
-        Failure::usage("no context is selected").with_help("quorate ctx use NAME")
-    })?;
+    let name = chosen(contexts, name.as_deref())?;
+    let known = contexts.known_cluster(&name).content;
     let settings: BTreeMap<_, _> = contexts.settings(&name)?.into_iter().collect();
     let current = contexts.current() == Some(name.as_str());
     if invocation.output.is_json() {
@@ -145,10 +184,19 @@ fn show(contexts: &Contexts, name: Option<String>, invocation: &Invocation) -> R
             name: &name,
             current,
             settings,
+            cluster_id: known.id.map(|id| id.to_string()),
+            brokers: known.brokers,
         });
     }
     for (key, value) in settings {
         invocation.output.line(format_args!("{key} = {value}"))?;
+    }
+    if let Some(id) = known.id {
+        let brokers = known.brokers.join(", ");
+        invocation.output.flush()?;
+        invocation.output.note(format_args!(
+            "its cluster has the id {id} and the brokers {brokers}"
+        ));
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use quorate::BrokerStatus;
 use quorate::Cluster;
 use quorate::ClusterHealth;
 use quorate::ClusterStatus;
+use quorate::ErrorCode;
 use quorate_certs::Identity;
 
 use crate::commands::acl::OpenCluster;
@@ -15,6 +16,7 @@ use crate::commands::doctor::check::Check;
 use crate::encoding;
 use crate::failure::Failure;
 use crate::settings::Settings;
+use crate::settings::addresses;
 
 /// The connect timeout per server.
 const CONNECT_TIMEOUT: &str = "3s";
@@ -44,6 +46,16 @@ pub(super) async fn examine(
             }
             Err(failure) => checks.push(Check::from_failure(name, &failure)),
         }
+    }
+    // The context may know other brokers than those that have just failed.
+    if usable
+        && reached.is_empty()
+        && settings.with_known().get("client.servers") != Some(servers)
+        && let Ok(answer) = ask_any(settings).await
+    {
+        let name = format!("broker {}", answer.cluster.broker);
+        checks.push(Check::ok(name, accepted(&answer.cluster)));
+        reached.insert(answer.cluster.broker, answer);
     }
     checks.extend(others(settings, servers, &mut reached).await);
     checks.extend(between_brokers(&reached));
@@ -124,11 +136,16 @@ async fn access(settings: &Settings) -> Option<Check> {
 /// Checks the health that the cluster reports.
 async fn health(settings: &Settings) -> Vec<Check> {
     let name = "health";
-    let status = settings
-        .with_client(async |client| Ok(client.admin().cluster_status().await?))
-        .await;
-    let status = match status {
-        Ok(status) => status,
+    let status = settings.with_client(async |client| Ok(client.admin().cluster_status().await));
+    let status = match status.await {
+        Ok(Ok(status)) => status,
+        Ok(Err(error)) if error.code() == ErrorCode::AUTHORIZATION_FAILED => {
+            return vec![Check::skip(
+                name,
+                "this client does not have the permission `monitor`",
+            )];
+        }
+        Ok(Err(error)) => return vec![Check::from_failure(name, &error.into())],
         Err(failure) => return vec![Check::from_failure(name, &failure)],
     };
     let quorate::PartitionCounts {
@@ -156,15 +173,6 @@ async fn health(settings: &Settings) -> Vec<Check> {
     [check].into_iter().chain(alarms).collect()
 }
 
-/// The addresses in the setting `client.servers`.
-pub(super) fn addresses(servers: &str) -> impl Iterator<Item = &str> {
-    servers
-        .trim_start_matches("quorate://")
-        .split(',')
-        .map(str::trim)
-        .filter(|server| !server.is_empty())
-}
-
 /// What one broker says.
 struct ReachedBroker {
     cluster: Cluster,
@@ -175,6 +183,11 @@ struct ReachedBroker {
 async fn ask(settings: &Settings, server: &str) -> Result<ReachedBroker, Failure> {
     let mut settings = settings.clone();
     settings.flag("client.servers", server);
+    ask_any(&settings).await
+}
+
+async fn ask_any(settings: &Settings) -> Result<ReachedBroker, Failure> {
+    let mut settings = settings.clone();
     settings.flag("client.connect_timeout_ms", CONNECT_TIMEOUT);
     settings
         .with_client(async |client| {
@@ -200,7 +213,10 @@ fn same_cluster(cluster: Option<&Cluster>, identity: Option<&Identity>) -> Check
     if theirs == ours {
         return Check::ok(
             "cluster",
-            format!("`{ours}`, the same as in the certificate"),
+            match cluster.id {
+                Some(id) => format!("`{ours}`, the same as in the certificate; id {id}"),
+                None => format!("`{ours}`, the same as in the certificate"),
+            },
         );
     }
     Check::fail(

@@ -16,6 +16,7 @@ use crate::settings::Settings;
 /// A certificate that expires within this time gives a warning.
 const RENEW_BEFORE: Duration = Duration::from_secs(24 * 3600);
 const ISSUE: &str = "quorate cert issue client NAME --ca DIR";
+const NEW_CA: &str = "replace the CAs of the cluster: quorate cert init";
 
 /// Checks the CA, the certificate and the key; returns the identity if the certificate is usable.
 pub(super) fn examine(settings: &Settings) -> (Vec<Check>, Option<Identity>) {
@@ -90,8 +91,14 @@ fn validity(name: &str, path: &Path, report: &CertificateReport) -> Check {
     let now = clock::wall();
     let shown = path.display();
     let until = quorate_json::seconds(report.not_after);
+    let role = report.identity.as_ref().filter(|_| !report.authority);
+    let role = role.map(|identity| identity.role().to_string());
     if report.not_after <= now {
-        return Check::fail(name, format!("{shown} expired {until}")).with_help(ISSUE);
+        let help = role.map_or_else(
+            || NEW_CA.to_owned(),
+            |role| quorate::renewal_help(&role, Some(path)),
+        );
+        return Check::fail(name, format!("{shown} expired {until}")).with_help(help);
     }
     if report.not_before > now {
         let from = quorate_json::seconds(report.not_before);
@@ -100,7 +107,7 @@ fn validity(name: &str, path: &Path, report: &CertificateReport) -> Check {
     }
     let detail = format!("{shown}, valid until {until}");
     if report.not_after < now + RENEW_BEFORE {
-        return Check::warn(name, detail).with_help(ISSUE);
+        return Check::warn(name, detail).with_help(role.map_or(NEW_CA, |_| "quorate cert renew"));
     }
     Check::ok(name, detail)
 }

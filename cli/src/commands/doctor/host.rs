@@ -43,7 +43,11 @@ pub(super) fn examine(file: Option<&Path>, invocation: &Invocation) -> Vec<Check
         Err(problems) => return vec![Check::fail(name, problems)],
     };
     let found = format!("{} of broker {}", path.display(), config.node.name);
-    let mut checks = vec![Check::ok(name, found), certificates(&config)];
+    let mut checks = vec![
+        Check::ok(name, found),
+        certificates(&config),
+        membership(&config),
+    ];
     let listeners = &config.listeners;
     let addresses = [
         ("client", listeners.client, &listeners.advertise_client),
@@ -62,9 +66,30 @@ pub(super) fn examine(file: Option<&Path>, invocation: &Invocation) -> Vec<Check
 
 fn certificates(config: &Config) -> Check {
     let name = "broker certificate";
-    match serve::check_files(config) {
-        Ok(()) => Check::ok(name, "valid, and belongs to this broker"),
-        Err(failure) => Check::from_failure(name, &failure),
+    if let Err(failure) = serve::check_files(config) {
+        return Check::from_failure(name, &failure);
+    }
+    match serve::unnamed_host(config) {
+        Some((problem, help)) => Check::fail(name, problem).with_help(help),
+        None => Check::ok(name, "valid, and belongs to this broker"),
+    }
+}
+
+/// Without the file, the broker cannot tell a lost disk from its first start.
+fn membership(config: &Config) -> Check {
+    let (name, file) = ("membership", quorate_broker::membership_file(config));
+    let shown = file.display();
+    if file.starts_with(&config.node.data_dir) {
+        return Check::warn(
+            name,
+            format!("{shown} would be lost together with the data"),
+        )
+        .with_help("set node.state_dir to a directory on another disk");
+    }
+    match file.exists() {
+        true => Check::ok(name, format!("recorded in {shown}")),
+        false => Check::warn(name, format!("{shown} does not exist"))
+            .with_help("a running broker writes it; it must be able to write node.state_dir"),
     }
 }
 

@@ -18,6 +18,7 @@ use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
 use crate::runtime;
+use crate::settings;
 use crate::settings::NO_SERVERS_HELP;
 use crate::settings::PrivateKey;
 use crate::settings::Settings;
@@ -48,6 +49,11 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     runtime::run(async {
         let mut checks = host::examine(arguments.config.as_deref(), invocation);
         match settings {
+            Ok(settings) if !checks.is_empty() && settings.pairs().is_empty() => {
+                let detail =
+                    "this user has no context, so only the broker of this machine was checked";
+                checks.push(Check::skip("settings", detail));
+            }
             Ok(settings) => checks.extend(examine(&settings).await),
             Err(failure) => checks.push(Check::from_failure("settings", &failure)),
         }
@@ -70,7 +76,7 @@ fn target(settings: &Settings) -> Check {
     let from = settings.context().map(|name| format!("context `{name}`"));
     let from = from.unwrap_or_else(|| "no context".to_owned());
     let servers = settings.get("client.servers");
-    match servers.filter(|servers| connection::addresses(servers).next().is_some()) {
+    match servers.filter(|servers| settings::addresses(servers).next().is_some()) {
         Some(servers) => Check::ok("settings", format!("{from}, servers {servers}")),
         None => Check::fail("settings", format!("{from}, no servers configured"))
             .with_help(NO_SERVERS_HELP),

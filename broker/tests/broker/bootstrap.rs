@@ -1,0 +1,143 @@
+//! Brokers with empty data directories: they bootstrap one cluster, and never a second one.
+
+use std::fs;
+use std::time::Duration;
+
+use quorate_broker::InitMode;
+use quorate_broker::membership_file;
+use quorate_protocol::ClusterChangeKind;
+use quorate_protocol::ClusterChanged;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::Op;
+
+use crate::brokers::BrokerRun;
+use crate::brokers::Brokers;
+use crate::brokers::status_when;
+use crate::cluster::change;
+use crate::cluster::is_whole;
+use crate::world::within;
+
+const ALL: [u16; 3] = [1, 2, 3];
+
+/// Removes the data directory and the membership file, as the loss of a pod's volume does.
+fn lose_volume(brokers: &Brokers, id: u16) {
+    fs::remove_dir_all(brokers.data_dir(id)).unwrap();
+    fs::remove_file(membership_file(&brokers.config(id, &[]))).unwrap();
+}
+
+/// Checks that the broker neither gets ready nor ends within this time.
+async fn assert_waits(run: &mut BrokerRun, seconds: u64) {
+    let started = tokio::time::timeout(Duration::from_secs(seconds), run.ready.as_mut().unwrap());
+    let started = started.await.map(|started| started.unwrap().map(drop));
+    assert!(started.is_err(), "{started:?}");
+}
+
+async fn cluster_id(brokers: &Brokers, runs: &[BrokerRun]) -> Option<quorate::ClusterId> {
+    let client = brokers.application(runs).await;
+    within(client.admin().cluster()).await.unwrap().id
+}
+
+#[tokio::test]
+async fn cluster_is_bootstrapped_when_all_listed_brokers_run() {
+    let brokers = Brokers::new(3);
+    let mut runs: Vec<_> = [1, 2]
+        .map(|id| brokers.begin(id, InitMode::Init, &ALL))
+        .into();
+    assert_waits(&mut runs[0], 2).await;
+    runs.push(brokers.begin(3, InitMode::Init, &ALL));
+    for run in &mut runs {
+        run.ready().await.unwrap();
+    }
+    let id = cluster_id(&brokers, &runs[..1]).await;
+    assert!(id.is_some());
+    assert_eq!(cluster_id(&brokers, &runs[2..]).await, id);
+    runs.into_iter().for_each(BrokerRun::kill);
+}
+
+#[tokio::test]
+async fn two_lost_volumes_start_no_cluster_and_end_no_survivor() {
+    let brokers = Brokers::new(3);
+    let runs = brokers.start_cluster(3).await;
+    status_when(&mut brokers.client(&runs[0]).await, is_whole).await;
+    runs.into_iter().for_each(BrokerRun::kill);
+    let mut empty = [2, 3].map(|id| {
+        lose_volume(&brokers, id);
+        brokers.begin(id, InitMode::Init, &ALL)
+    });
+    assert_waits(&mut empty[0], 2).await;
+    // It refuses the two, which does not mean that it was removed.
+    let mut survivor = brokers.begin(1, InitMode::Init, &ALL);
+    assert_waits(&mut survivor, 5).await;
+    for run in &mut empty {
+        assert_waits(run, 0).await;
+    }
+    survivor.kill();
+    empty.into_iter().for_each(BrokerRun::kill);
+}
+
+#[tokio::test]
+async fn brokers_that_all_lost_their_data_say_so() {
+    let brokers = Brokers::new(3);
+    let runs = brokers.start_cluster(3).await;
+    runs.into_iter().for_each(BrokerRun::kill);
+    let mut runs = ALL.map(|id| {
+        fs::remove_dir_all(brokers.data_dir(id)).unwrap();
+        brokers.begin(id, InitMode::Init, &ALL)
+    });
+    for run in &mut runs {
+        let error = run.ready().await.unwrap_err();
+        assert!(error.contains("membership.toml"), "{error}");
+    }
+    runs.into_iter().for_each(BrokerRun::kill);
+}
+
+#[tokio::test]
+async fn running_client_refuses_a_new_cluster_of_the_same_name() {
+    let brokers = Brokers::new(1);
+    let mut runs = brokers.start_cluster(1).await;
+    let client = brokers.application(&runs).await;
+    runs.pop().unwrap().drain();
+    let (data, kept) = (brokers.data_dir(1), brokers.data_dir(9));
+    fs::rename(&data, &kept).unwrap();
+    fs::remove_file(membership_file(&brokers.config(1, &[]))).unwrap();
+    let mut runs = brokers.start_cluster(1).await;
+    let refused = within(async {
+        loop {
+            let error = client.admin().topics().await.unwrap_err();
+            if error.code() == ErrorCode::WRONG_CLUSTER {
+                return error;
+            }
+        }
+    });
+    assert!(refused.await.help().unwrap().contains("second cluster"));
+
+    // The directory of the first cluster does not belong to this machine any more.
+    runs.pop().unwrap().drain();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&kept, &data).unwrap();
+    let mut run = brokers.begin(1, InitMode::Open, &[]);
+    let error = run.ready().await.unwrap_err();
+    assert!(
+        error.contains("belongs to the cluster with the id"),
+        "{error}"
+    );
+    run.kill();
+}
+
+#[tokio::test]
+async fn upgraded_cluster_gets_its_id_with_the_feature_level() {
+    let mut brokers = Brokers::new(1);
+    brokers.set_newest_level(1, 2);
+    let mut runs = brokers.start_cluster(1).await;
+    brokers.client(&runs[0]).await.create_topic("orders").await;
+    runs.pop().unwrap().drain();
+    brokers.set_newest_level(1, 3);
+    runs.push(brokers.begin(1, InitMode::Open, &[]));
+    runs[0].ready().await.unwrap();
+    assert_eq!(cluster_id(&brokers, &runs).await, None);
+    let finalize = change(ClusterChangeKind::FINALIZE, 1, &brokers);
+    let mut client = brokers.client(&runs[0]).await;
+    let _: ClusterChanged = client.ask(Op::CLUSTER_CHANGE, &finalize).await;
+    within(async { while cluster_id(&brokers, &runs).await.is_none() {} }).await;
+    runs.into_iter().for_each(BrokerRun::kill);
+}

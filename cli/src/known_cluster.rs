@@ -1,0 +1,88 @@
+//! Keeps the id and the brokers of a cluster for later commands and programs, so that they need no single host and refuse
+//! another cluster of the same name.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+use quorate::Cluster;
+use quorate::KnownCluster;
+use toml::Table;
+use toml::Value;
+
+/// The file in a directory that `quorate join` wrote.
+const FILE_IN_DIRECTORY: &str = "cluster.toml";
+const HEADER: &str = "# Written by the quorate command, which learns it again if it is deleted.\n";
+
+/// A file with what is known about a cluster, and its content.
+#[derive(Clone, Debug)]
+pub(crate) struct KnownFile {
+    pub(crate) path: PathBuf,
+    pub(crate) content: KnownCluster,
+}
+
+impl KnownFile {
+    /// That of a context.
+    pub(crate) fn of_context(contexts: &quorate::Contexts, name: &str) -> Self {
+        Self {
+            path: contexts.known_file(name),
+            content: contexts.known(name),
+        }
+    }
+
+    /// That of a directory with the certificate of a program.
+    pub(crate) fn in_directory(directory: &Path) -> Self {
+        let path = directory.join(FILE_IN_DIRECTORY);
+        let content = KnownCluster::read(&path, "");
+        Self { path, content }
+    }
+
+    /// Records what a broker has said about its cluster, if that is new.
+    pub(crate) fn learn(&self, cluster: &Cluster) -> io::Result<()> {
+        let addresses = cluster
+            .brokers
+            .iter()
+            .map(|broker| broker.client_address.clone());
+        let learnt = KnownCluster {
+            learnt_with: self.content.learnt_with.clone(),
+            id: cluster.id,
+            brokers: addresses.filter(|address| !address.is_empty()).collect(),
+        };
+        // Only an explicit client.cluster_id leads to another cluster than the known one.
+        let is_other = self.content.id.is_some_and(|id| learnt.id != Some(id));
+        if learnt == self.content || is_other {
+            return Ok(());
+        }
+        let entries = learnt
+            .entries()
+            .map(|(key, value)| (key.to_owned(), Value::String(value)));
+        write(
+            &self.path,
+            &format!("{HEADER}{}", Table::from_iter(entries)),
+        )
+    }
+}
+
+/// Removes such a file. Returns whether there was one.
+pub(crate) fn forget(path: &Path) -> io::Result<bool> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        removed => removed.map(|()| true),
+    }
+}
+
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    let directory = path.parent().unwrap_or_else(|| Path::new("."));
+    // With `sudo -E`, root would leave files in a user's directory that the user cannot replace.
+    let owner = directory
+        .ancestors()
+        .find_map(|above| fs::metadata(above).ok());
+    if owner.is_some_and(|owner| owner.uid() != rustix::process::geteuid().as_raw()) {
+        return Ok(());
+    }
+    fs::create_dir_all(directory)?;
+    let draft = path.with_extension(format!("{}.new", std::process::id()));
+    fs::write(&draft, text).and_then(|()| fs::rename(&draft, path))
+}
