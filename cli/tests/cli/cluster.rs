@@ -283,7 +283,7 @@ fn restart_and_new_topic_name_the_broker_that_is_down() {
     until(&home, &["cluster", "status"], |status| {
         status["brokers"][2]["state"] == "down"
     });
-    let ran = home.run(&["cluster", "restart", "1", "--timeout", "4s"]);
+    let ran = home.run(&["cluster", "restart", "1", "--timeout", "6s"]);
     assert_eq!(ran.code, 124, "{}", ran.stderr);
     assert!(
         ran.stderr.contains("waiting: broker-3 is down"),

@@ -21,7 +21,8 @@ use crate::settings::PrivateKey;
 use crate::settings::Target;
 use crate::values;
 
-/// A broker that has run for less cannot be told from its next process: uptimes are whole seconds, and reported once a second.
+/// Brokers report once a second, and uptimes in whole seconds. So until a broker has run this long, the status of its replicas may
+/// be that of its previous process, and its uptime does not tell it from its next one.
 const UPTIME_MIN: Duration = Duration::from_secs(2);
 const UNCHECKED: &str = "it, or the broker that passed on the request, runs an earlier version";
 
@@ -164,12 +165,11 @@ async fn dry_run(
 }
 
 async fn restart(wait: SyncWait<'_>, brokers: &[&BrokerStatus]) -> Result<Exit, Failure> {
-    let just_started = |broker: &BrokerStatus| {
-        let is_meant = brokers.iter().any(|one| one.id == broker.id);
-        (is_meant && broker.uptime < UPTIME_MIN)
-            .then(|| format!("{} has just started", broker.name))
-    };
-    wait.until("the cluster", just_started).await?;
+    let is_meant = |broker: &BrokerStatus| brokers.iter().any(|one| one.id == broker.id);
+    wait.until("the cluster", |broker| {
+        just_started(broker).filter(|_| is_meant(broker))
+    })
+    .await?;
     let mut refused = false;
     for broker in brokers {
         if let Err(error) = wait.client.admin().check_broker_start(broker.id).await {
@@ -193,6 +193,10 @@ async fn restart(wait: SyncWait<'_>, brokers: &[&BrokerStatus]) -> Result<Exit, 
         }
     }
     Ok(Exit::Done)
+}
+
+fn just_started(broker: &BrokerStatus) -> Option<String> {
+    (broker.uptime < UPTIME_MIN).then(|| format!("{} has just started", broker.name))
 }
 
 /// The error of a check, or of a request to restart.
@@ -220,12 +224,13 @@ async fn restart_one(wait: SyncWait<'_>, broker: &BrokerStatus) -> Result<(), Fa
     }
     let began = clock::now();
     admin.restart_broker(broker.id).await.map_err(with_advice)?;
-    let still_old = |now: &BrokerStatus| {
-        (now.id == broker.id && now.uptime >= clock::since(began))
-            .then(|| format!("{name} has not stopped yet"))
+    let not_back = |now: &BrokerStatus| match now.id == broker.id {
+        true if now.uptime >= clock::since(began) => Some(format!("{name} has not stopped yet")),
+        true => just_started(now),
+        false => None,
     };
     let status = wait
-        .until(&format!("broker {}", broker.id), still_old)
+        .until(&format!("broker {}", broker.id), not_back)
         .await?;
     let back = status.brokers.iter().find(|now| now.id == broker.id);
     let version = &back.unwrap_or(broker).version;

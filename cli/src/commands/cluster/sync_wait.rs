@@ -17,7 +17,7 @@ use crate::output::Output;
 /// Time between two looks at the cluster.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Time until the first line about what is missing, and between two different ones.
-const NOTE_INTERVAL: Duration = Duration::from_secs(2);
+const NOTE_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which the same line is printed again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 const STATUS_HELP: &str =
