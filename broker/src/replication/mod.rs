@@ -52,6 +52,7 @@ pub use outbox::PeerSender;
 pub use poison::Poison;
 pub use recovered::Recovered;
 pub use recovered::ReplicaFiles;
+pub(crate) use recovery::FIRST_CHECKPOINT;
 pub use recovery::recover;
 pub use service::Environment;
 pub use service::Replication;

@@ -110,11 +110,14 @@ pub(super) fn restore<M: StateMachine>(
     Ok((replay.run()?, files))
 }
 
+/// The last index of a log that has never had an entry.
+pub(crate) const FIRST_CHECKPOINT: LogIndex = LogIndex::new(1);
+
 /// The checkpoint with which every replica of a new group begins, at index 1 and term 1. It holds the first
 /// members, which are in no entry.
 pub(super) fn first_checkpoint(spec: &GroupSpec) -> Checkpoint {
     Checkpoint {
-        index: LogIndex::new(1),
+        index: FIRST_CHECKPOINT,
         term: Term::new(1),
         membership: Membership::of(&spec.voters).encode(),
         next_offset: Offset::ZERO,

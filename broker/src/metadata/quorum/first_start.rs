@@ -30,6 +30,7 @@ use crate::peers::BoxFuture;
 use crate::peers::PeerError;
 use crate::peers::Peers;
 use crate::peers::RequestHandler;
+use crate::replication::FIRST_CHECKPOINT;
 
 /// Pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -204,7 +205,7 @@ pub(crate) async fn bootstrap_reply(proposer: &Proposer) -> PeerBootstrap {
     let origin = &proposer.directory().origin;
     let inspected = proposer.group().inspect().await;
     let has_cluster =
-        !(origin.is_initial_member && inspected.is_some_and(|log| log.last.get() == 0));
+        !(origin.is_initial_member && inspected.is_some_and(|log| log.last <= FIRST_CHECKPOINT));
     let brokers = sorted_ids(&origin.seeds).into_iter();
     PeerBootstrap {
         has_cluster,
