@@ -15,6 +15,7 @@ use tokio::sync::watch::Sender;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::config::Config;
 use crate::config::ReloadReport;
 use crate::environment::Environment;
 use crate::groups::Groups;
@@ -24,6 +25,7 @@ use crate::metadata::Reload;
 use crate::monitor::Monitor;
 use crate::peers::Peers;
 use crate::reload::Reloader;
+use crate::session::Diagnostics;
 use crate::session::Service;
 use crate::transport::Listener;
 use crate::watch::Exit;
@@ -79,6 +81,17 @@ impl Broker {
     #[must_use]
     pub fn monitor(&self) -> Monitor {
         self.monitor.clone()
+    }
+
+    /// Sets what writes the reports of this broker for debug bundles. Only the first call counts.
+    pub fn set_diagnostics(&self, diagnostics: impl Diagnostics + 'static) {
+        self.service.set_diagnostics(Box::new(diagnostics));
+    }
+
+    /// A function that returns the configuration in use, with what reloads have changed; `None` after the shutdown.
+    pub fn configuration(&self) -> impl Fn() -> Option<Config> + Send + Sync + use<> {
+        let reloader = Arc::downgrade(&self.reloader);
+        move || Some(reloader.upgrade()?.config.lock().clone())
     }
 
     /// Sets the TCP port of the HTTP gateway beside this broker, which login links name. Only the first call counts.

@@ -12,6 +12,7 @@ use crate::commands::cert;
 use crate::commands::cluster;
 use crate::commands::completions;
 use crate::commands::ctx;
+use crate::commands::debug;
 use crate::commands::demo;
 use crate::commands::dev;
 use crate::commands::doctor;
@@ -136,6 +137,9 @@ pub(crate) enum Command {
     Audit(audit::Arguments),
     /// Check settings, certificates and connections, and say how to repair them
     Doctor(doctor::Arguments),
+    /// Collect what is needed to find the cause of a problem
+    #[command(subcommand)]
+    Debug(debug::Command),
     /// Create credentials for the HTTP gateway and the dashboard
     #[command(subcommand)]
     Gateway(gateway::Command),

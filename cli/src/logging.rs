@@ -13,16 +13,19 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::log_queue::LogQueue;
+use crate::recent_log::RecentLog;
 
 /// How long the end of the process waits until the last lines are written.
 const FINISH_TIME_MAX: Duration = Duration::from_secs(1);
 
 static QUEUE: LogQueue = LogQueue::new();
+static RECENT: RecentLog = RecentLog::new();
 /// Changes the level while the process runs.
 static LEVEL: OnceLock<reload::Handle<LevelFilter, Registry>> = OnceLock::new();
 
@@ -39,6 +42,11 @@ impl Drop for LogEnd {
     fn drop(&mut self) {
         QUEUE.finish(FINISH_TIME_MAX);
     }
+}
+
+/// The newest lines of the log.
+pub(crate) fn recent() -> String {
+    RECENT.text()
 }
 
 /// Changes the level of a broker's log.
@@ -91,7 +99,7 @@ fn start(level: LevelFilter, json: bool) {
     let (filter, handle) = reload::Layer::new(level);
     let registry = tracing_subscriber::registry().with(filter);
     let logs = fmt::layer()
-        .with_writer(writer())
+        .with_writer(writer().and(|| &RECENT))
         // They would be written to standard error, where a failure panics.
         .log_internal_errors(false)
         .with_ansi(!json && io::stderr().is_terminal());

@@ -8,6 +8,7 @@ mod clock;
 mod command_line;
 mod commands;
 mod contexts;
+mod diagnostics;
 mod encoding;
 mod failure;
 mod first_start;
@@ -27,6 +28,7 @@ mod otlp;
 mod output;
 mod quota_notes;
 mod random;
+mod recent_log;
 mod record_line;
 mod runtime;
 mod service;
@@ -124,6 +126,7 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         Command::Cluster(command) => commands::cluster::run(command, invocation),
         Command::Manifests(command) => commands::manifests::run(&command, invocation),
         Command::Audit(arguments) => commands::audit::run(&arguments, invocation),
+        Command::Debug(command) => commands::debug::run(&command, invocation),
         Command::Doctor(arguments) => commands::doctor::run(arguments, invocation),
         Command::Gateway(command) => commands::gateway::run(command, invocation),
         Command::Explain(arguments) => commands::explain::run(&arguments, invocation),

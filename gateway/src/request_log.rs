@@ -101,7 +101,7 @@ pub(crate) async fn log_request(
         tracing::warn!(
             request = id.to_str().unwrap_or_default(),
             %method,
-            path = %uri.path().escape_debug(),
+            path = %without_key(uri.path()).escape_debug(),
             status = problem.status().as_u16(),
             code = %problem.code(),
             detail = %problem.detail().escape_debug(),
@@ -112,6 +112,17 @@ pub(crate) async fn log_request(
     }
     response.headers_mut().insert(ID, id);
     response
+}
+
+/// The key of a record is data of the application, and logs are passed on in debug bundles.
+fn without_key(path: &str) -> String {
+    let route = path
+        .strip_prefix("/v1/topics/")
+        .and_then(|rest| rest.split_once('/'));
+    match route {
+        Some((topic, rest)) if rest.starts_with("keys/") => format!("/v1/topics/{topic}/keys/KEY"),
+        _ => path.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -130,6 +141,18 @@ mod tests {
             assert_ne!(id(strange), strange);
         }
         assert_ne!(id(""), id(""), "each request gets its own id");
+    }
+
+    #[test]
+    fn key_of_a_record_is_not_logged() {
+        assert_eq!(
+            without_key("/v1/topics/keys/keys/a/keys/b"),
+            "/v1/topics/keys/keys/KEY"
+        );
+        assert_eq!(
+            without_key("/v1/topics/keys/records"),
+            "/v1/topics/keys/records"
+        );
     }
 
     #[test]

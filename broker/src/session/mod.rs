@@ -12,6 +12,7 @@ mod control;
 mod credit;
 mod cursor;
 mod deadline;
+mod diagnostics;
 mod dispatch;
 mod filter;
 mod greet;
@@ -38,3 +39,5 @@ mod trace;
 
 pub use crate::session::service::Service;
 pub use crate::session::service::ServiceParts;
+pub use diagnostics::DebugFuture;
+pub use diagnostics::Diagnostics;

@@ -35,6 +35,7 @@ use crate::partition::Registry;
 use crate::quotas::Fairness;
 use crate::quotas::Quotas;
 use crate::session::credit::CreditBudget;
+use crate::session::diagnostics::Diagnostics;
 use crate::session::leader_changes::LeaderChanges;
 use crate::session::leader_changes::PartitionLeader;
 use crate::session::log_limits::LogLimits;
@@ -90,6 +91,7 @@ pub struct Service {
     metrics: Arc<SessionMetrics>,
     log_limits: LogLimits,
     gateway_port: OnceLock<u16>,
+    diagnostics: OnceLock<Box<dyn Diagnostics>>,
 }
 
 impl fmt::Debug for Service {
@@ -117,6 +119,7 @@ impl Service {
             metrics: SessionMetrics::new(Arc::clone(&parts.metrics)),
             log_limits: LogLimits::default(),
             gateway_port: OnceLock::new(),
+            diagnostics: OnceLock::new(),
             limits: RwLock::new(Arc::new(parts.limits.clone())),
             parts,
             sessions: AtomicU64::new(0),
@@ -165,6 +168,14 @@ impl Service {
     /// Decides what clients may do.
     pub(crate) const fn authorizer(&self) -> &Arc<Authorizer> {
         &self.authorizer
+    }
+
+    pub(crate) fn set_diagnostics(&self, diagnostics: Box<dyn Diagnostics>) {
+        self.diagnostics.get_or_init(|| diagnostics);
+    }
+
+    pub(super) fn diagnostics(&self) -> Option<&dyn Diagnostics> {
+        self.diagnostics.get().map(Box::as_ref)
     }
 
     pub(crate) fn set_gateway_port(&self, port: u16) {

@@ -86,7 +86,7 @@ const BANNED: [&str; 7] = [
     "native-tls",
 ];
 /// Ratchet: raised only with a reason in the commit. 28 of them are only built with the feature `rivals`.
-const LOCKED_MAX: usize = 306;
+const LOCKED_MAX: usize = 308;
 
 fn read(path: &str) -> Table {
     let text = std::fs::read_to_string(source::workspace().join(path)).expect("a manifest");

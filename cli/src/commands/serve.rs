@@ -33,6 +33,7 @@ use tokio::sync::Notify;
 
 use crate::audit_log::AuditFile;
 use crate::clock;
+use crate::diagnostics;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::first_start;
@@ -451,6 +452,10 @@ async fn serve(
         never = notifier.report_long_start() => match never {},
     };
     let broker = started.map_err(|error| start_failed(&error))?;
+    let served = Arc::clone(&source);
+    diagnostics::attach(&broker, move || {
+        read_config(served.file.as_deref(), &served.flags).map(drop)
+    });
     let gateway = tokio::select! {
         gateway = BrokerGateway::start(&config, &broker) => gateway?,
         () = stop.requested() => return stop_all(broker, None, stop, within).await,

@@ -17,6 +17,7 @@ mod cluster;
 mod conditions;
 mod contexts;
 mod dashboard;
+mod debug_bundle;
 mod development;
 mod expiry;
 mod gateway_tokens;

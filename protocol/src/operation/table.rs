@@ -7,6 +7,7 @@ use crate::bounded::Text;
 use crate::certificate;
 use crate::cluster;
 use crate::control;
+use crate::debug;
 use crate::gateway;
 use crate::group_admin;
 use crate::history;
@@ -161,6 +162,9 @@ operations! {
         /// The port of the broker's HTTP gateway.
         FIND_GATEWAY = 87: FindGateway(gateway::FindGateway) -> gateway::GatewayFound,
             Read, DescribeCluster, "find_gateway", |_r| Resource::NONE;
+        /// A part of what the broker reports about itself for a debug bundle.
+        DEBUG_REPORT = 88: DebugReport(debug::GetDebugReport) -> debug::DebugText,
+            Read, ManageCluster, "debug.report", |_r| Resource::NONE;
     }
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its callers.

@@ -16,7 +16,7 @@ use quorate_protocol::Outcome;
 use quorate_protocol::rpc;
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 22] = [
+const MESSAGES: [&str; 23] = [
     "hello",
     "control",
     "certificate",
@@ -36,6 +36,7 @@ const MESSAGES: [&str; 22] = [
     "history",
     "join",
     "gateway",
+    "debug",
     "peer/hello",
     "peer/request",
     "peer/snapshot",

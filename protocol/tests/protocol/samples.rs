@@ -119,6 +119,7 @@ numbers! {
     ConsumerGroupId: u32,
     LogIndex: u64, GroupTag: u64, ReplicaId: u64, StorageId: u128, ClusterId: u128, PeerPurpose: u16,
     Generation: u32, MemberId: u128, GroupChangeKind: u16,
+    DebugPart: u16,
     SnapshotFileKind: u16, ClusterHealth: u16, BrokerState: u16, ClusterChangeKind: u16,
 }
 
@@ -270,6 +271,8 @@ structs! {
     FindGateway { epoch }
     GatewayFound { port }
     ClusterIdentity { id }
+    GetDebugReport { part }
+    DebugText { text left_out }
     ListHistory { about }
     HistoryEntryText { time_us principal action on detail }
     HistoryList { entries }
@@ -536,6 +539,8 @@ wire_types! {
         WithdrawGatewayToken: "withdraw_gateway_token",
         FindGateway: "find_gateway",
         GatewayFound: "gateway_found",
+        GetDebugReport: "get_debug_report",
+        DebugText: "debug_text",
         ListHistory: "list_history",
         HistoryList: "history_list",
         CreateJoinToken: "create_join_token",

@@ -5,6 +5,7 @@ mod alter_topic;
 mod aside;
 mod cluster;
 mod dead_letters;
+mod debug_report;
 mod delete_records;
 mod description;
 mod earlier_survey;
@@ -41,6 +42,7 @@ pub use cluster::MetadataStatus;
 pub use cluster::PartitionCounts;
 pub use cluster::PartitionHealth;
 pub use dead_letters::RedriveDeadLetters;
+pub use debug_report::DebugReport;
 pub use delete_records::DeleteRecords;
 pub use delete_records::DeletedRecords;
 pub use description::Broker;
@@ -345,16 +347,21 @@ impl Admin {
         op: Rpc<Question, Answer>,
         question: &Question,
     ) -> Result<Answer> {
+        self.ask_broker_within(answer_limit(op.spec), broker, op, question)
+            .await
+    }
+
+    async fn ask_broker_within<Question: Body, Answer: Body>(
+        &self,
+        limit: Duration,
+        broker: BrokerId,
+        op: Rpc<Question, Answer>,
+        question: &Question,
+    ) -> Result<Answer> {
         let (mut asked, mut sent) = (None, SendState::default());
         let question = question.to_bytes();
         let exchange = self.exchange(op.spec, question, Some(broker), &mut asked, &mut sent);
-        let Ok(body) = self
-            .handle
-            .core
-            .executor
-            .timeout(answer_limit(op.spec), exchange)
-            .await
-        else {
+        let Ok(body) = self.handle.core.executor.timeout(limit, exchange).await else {
             let message = format!("broker {broker} did not answer in time");
             return Err(Error::new(ErrorCode::TIMEOUT, message));
         };

@@ -136,6 +136,8 @@ pub fn run(input: &[u8]) {
         0xE9: WithdrawGatewayToken,
         0xEA: FindGateway,
         0xEB: GatewayFound,
+        0xEC: GetDebugReport,
+        0xED: DebugText,
         0xB6: ListHistory,
         0xB7: HistoryList,
         0xB8: CreateJoinToken,

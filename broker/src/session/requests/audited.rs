@@ -14,7 +14,11 @@ use crate::metadata::GATEWAY_TOKEN_ID_DIGITS;
 use crate::session::requests::quotas;
 
 /// Whether the audit log names a request also if it is allowed.
-pub(super) fn is_change(request: &ClientRequest) -> bool {
+pub(super) fn is_audited(request: &ClientRequest) -> bool {
+    is_change(request) || matches!(request, ClientRequest::DebugReport(..))
+}
+
+fn is_change(request: &ClientRequest) -> bool {
     let is_dry_run = match request {
         ClientRequest::CreateTopic(wanted, _) => wanted.dry_run,
         ClientRequest::AlterTopic(wanted, _) => wanted.dry_run,
@@ -77,6 +81,9 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
         ClientRequest::ClusterChange(wanted, _) => {
             *name = format!("cluster.{:?}", wanted.kind).to_ascii_lowercase();
             (*on, *detail) = cluster_change(wanted);
+        }
+        ClientRequest::DebugReport(wanted, _) => {
+            *detail = format!("{:?}", wanted.part).to_ascii_lowercase()
         }
         ClientRequest::JoinAsBroker(wanted, _) => *detail = wanted.peer_address.to_string(),
         ClientRequest::ChangeAccessRules(wanted, _) => *detail = rules(wanted),

@@ -1,9 +1,11 @@
-//! Executes requests about the cluster: its status, its history, its brokers, and producer ids.
+//! Executes requests about the cluster: its status, its history, its brokers, their debug reports, and producer ids.
 
 use quorate_protocol::ClusterChange;
 use quorate_protocol::ClusterChanged;
 use quorate_protocol::ClusterStatus;
 use quorate_protocol::ClusterStatusRequest;
+use quorate_protocol::DebugText;
+use quorate_protocol::GetDebugReport;
 use quorate_protocol::HistoryList;
 use quorate_protocol::InitProducer;
 use quorate_protocol::ListHistory;
@@ -11,6 +13,7 @@ use quorate_protocol::ProducerGranted;
 
 use crate::session::connection::Session;
 use crate::session::requests::running::Running;
+use crate::session::requests::running::invalid;
 use crate::session::requests::topics::refresh;
 use crate::session::stream::Refusal;
 
@@ -38,6 +41,19 @@ pub(super) async fn change(
         tracing::info!(session = %session.id(), request, ?kind, detail, "cluster changed");
     }
     Ok(changed)
+}
+
+/// Needs no other broker, so it works without a metadata leader.
+pub(super) async fn debug_report(
+    session: &Session,
+    wanted: GetDebugReport,
+) -> Result<DebugText, Refusal> {
+    let diagnostics = session.service().diagnostics();
+    let diagnostics = diagnostics.ok_or_else(|| {
+        invalid("this broker is still starting, or its program writes no debug reports")
+    })?;
+    let text = diagnostics.report(wanted.part).await.map_err(invalid)?;
+    Ok(DebugText::of(&text))
 }
 
 pub(super) async fn init_producer(

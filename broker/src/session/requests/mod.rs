@@ -91,7 +91,7 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: ClientRequest) -
         topic: resource.topic.or_else(by_id),
         group: resource.group,
     };
-    let change = audited::is_change(&wanted).then(|| {
+    let change = audited::is_audited(&wanted).then(|| {
         let mut change = audited::action(&wanted, access);
         if matches!(wanted, ClientRequest::JoinCluster(..)) {
             change.on = join::holder_of_token(session).unwrap_or_default();
@@ -171,6 +171,7 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::InitProducer(r, rpc) => rpc.reply(&cluster::init_producer(session, r).await?),
         R::ClusterStatus(r, rpc) => rpc.reply(&cluster::status(session, r).await),
         R::ClusterChange(r, rpc) => rpc.reply(&cluster::change(at, r).await?),
+        R::DebugReport(r, rpc) => rpc.reply(&cluster::debug_report(session, *r).await?),
         R::ClusterHistory(r, rpc) => rpc.reply(&cluster::history(session, r)),
         R::ListAccessRules(r, rpc) => rpc.reply(&access::list(session, r)),
         R::ChangeAccessRules(r, rpc) => rpc.reply(&access::change(at, r).await?),

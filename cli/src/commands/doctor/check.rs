@@ -16,7 +16,7 @@ pub(super) enum Status {
 
 /// A check with its result.
 #[derive(Debug, Serialize)]
-pub(super) struct Check {
+pub(crate) struct Check {
     pub(super) name: String,
     pub(super) status: Status,
     pub(super) detail: String,
@@ -33,7 +33,7 @@ impl Check {
         }
     }
 
-    pub(super) fn ok(name: impl Into<String>, detail: impl Into<String>) -> Self {
+    pub(crate) fn ok(name: impl Into<String>, detail: impl Into<String>) -> Self {
         Self::new(name, Status::Ok, detail)
     }
 
@@ -41,11 +41,11 @@ impl Check {
         Self::new(name, Status::Warn, detail)
     }
 
-    pub(super) fn fail(name: impl Into<String>, detail: impl Into<String>) -> Self {
+    pub(crate) fn fail(name: impl Into<String>, detail: impl Into<String>) -> Self {
         Self::new(name, Status::Fail, detail)
     }
 
-    pub(super) fn skip(name: impl Into<String>, detail: impl Into<String>) -> Self {
+    pub(crate) fn skip(name: impl Into<String>, detail: impl Into<String>) -> Self {
         Self::new(name, Status::Skip, detail)
     }
 

@@ -64,7 +64,7 @@ pub(super) fn examine(file: Option<&Path>, invocation: &Invocation) -> Vec<Check
     checks
 }
 
-fn certificates(config: &Config) -> Check {
+pub(crate) fn certificates(config: &Config) -> Check {
     let name = "broker certificate";
     if let Err(failure) = serve::check_files(config) {
         return Check::from_failure(name, &failure);
@@ -76,7 +76,7 @@ fn certificates(config: &Config) -> Check {
 }
 
 /// Without the file, the broker cannot tell a lost disk from its first start.
-fn membership(config: &Config) -> Check {
+pub(crate) fn membership(config: &Config) -> Check {
     let (name, file) = ("membership", quorate_broker::membership_file(config));
     let shown = file.display();
     if file.starts_with(&config.node.data_dir) {
@@ -94,7 +94,7 @@ fn membership(config: &Config) -> Check {
 }
 
 /// Other machines connect to this address, so it must lead to the listener.
-fn advertised_address(plane: &str, bound: SocketAddr, advertised: &str) -> Check {
+pub(crate) fn advertised_address(plane: &str, bound: SocketAddr, advertised: &str) -> Check {
     let name = format!("{plane} address");
     let found: Vec<_> = match advertised.to_socket_addrs() {
         Ok(found) => found.map(|address| address.ip()).collect(),
@@ -121,7 +121,7 @@ fn advertised_address(plane: &str, bound: SocketAddr, advertised: &str) -> Check
 }
 
 /// Whether a process listens, and whether it is fast enough for what arrives.
-fn listener(plane: &str, bound: SocketAddr) -> Check {
+pub(crate) fn listener(plane: &str, bound: SocketAddr) -> Check {
     let name = format!("{plane} listener");
     match dropped_packets(bound) {
         None => Check::warn(name, format!("no process listens on UDP {bound}"))
@@ -132,7 +132,7 @@ fn listener(plane: &str, bound: SocketAddr) -> Check {
     }
 }
 
-fn socket_buffers() -> Check {
+pub(crate) fn socket_buffers() -> Check {
     let name = "UDP buffers";
     let small = |setting: &&str| {
         let text = fs::read_to_string(format!("/proc/sys/net/core/{setting}"));

@@ -1,10 +1,10 @@
 //! `quorate doctor`: checks a broker's machine, then settings, certificates and connections of a client, in the order in which
 //! to repair them.
 
-mod check;
+pub(crate) mod check;
 mod connection;
 mod files;
-mod host;
+pub(crate) mod host;
 
 use std::path::PathBuf;
 

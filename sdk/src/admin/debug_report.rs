@@ -1,0 +1,73 @@
+//! What one broker reports about itself, for a debug bundle.
+
+use quorate_protocol::BrokerId;
+use quorate_protocol::ClusterStatusRequest;
+use quorate_protocol::DebugPart;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::GetDebugReport;
+use quorate_protocol::rpc;
+
+use crate::admin::Admin;
+use crate::admin::cluster::ClusterStatus;
+use crate::error::Error;
+use crate::error::Result;
+
+/// A part of what a broker reports about itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DebugReport {
+    /// Whole lines, at most 960,000 bytes.
+    pub text: String,
+    /// How many bytes at the end did not fit.
+    pub left_out: u64,
+}
+
+impl Admin {
+    /// Returns a part of what a broker reports about itself. It has no records, private keys or tokens. The broker needs no other
+    /// one for it, and writes the request to its audit log.
+    ///
+    /// If this future is dropped, the request ends.
+    ///
+    /// # Errors
+    /// The broker does not answer within `client.request_timeout_ms` or runs a version before 0.3, or this client is no
+    /// administrator.
+    pub async fn debug_report(&self, broker: BrokerId, part: DebugPart) -> Result<DebugReport> {
+        let limit = self.handle.core.options.client.request_timeout;
+        let asked = self
+            .ask_broker_within(limit, broker, rpc::DEBUG_REPORT, &GetDebugReport { part })
+            .await;
+        let report = asked.map_err(|error| {
+            match error.code() == ErrorCode::INVALID_ARGUMENT
+                && error.to_string().contains("unknown request")
+            {
+                true => Error::new(
+                    ErrorCode::UNSUPPORTED_VERSION,
+                    format!(
+                        "broker {broker} runs a version before 0.3, which writes no debug reports"
+                    ),
+                ),
+                false => error,
+            }
+        })?;
+        Ok(DebugReport {
+            text: report.text.into_string(),
+            left_out: report.left_out,
+        })
+    }
+
+    /// Returns the status of the cluster as this broker sees it. Brokers that cannot reach each other see it differently.
+    ///
+    /// If this future is dropped, the request ends.
+    ///
+    /// # Errors
+    /// The broker does not answer within `client.request_timeout_ms`, or this client is not authorized.
+    pub async fn cluster_status_at(&self, broker: BrokerId) -> Result<ClusterStatus> {
+        let limit = self.handle.core.options.client.request_timeout;
+        let question = ClusterStatusRequest {
+            partitions: false,
+            after: None,
+        };
+        let status = self.ask_broker_within(limit, broker, rpc::CLUSTER_STATUS, &question);
+        Ok(ClusterStatus::from(&status.await?))
+    }
+}
