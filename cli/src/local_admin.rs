@@ -3,6 +3,7 @@
 //! A container has no context and no writable directory. A user that can read the private keys of the CAs can issue any
 //! certificate, so a short-lived one in memory grants nothing new.
 
+use std::env;
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -62,13 +63,35 @@ impl AdminOptions {
         if let Some(file) = &self.config {
             return connect_locally(file, builder).await;
         }
-        let settings = invocation.settings(self.target.clone(), Some(self.private_key.clone()))?;
-        let has_target = settings.context().is_some() || settings.get("client.servers").is_some();
+        let settings = invocation.settings(self.target.clone(), Some(self.private_key.clone()));
+        let has_target = match &settings {
+            Ok(settings) => {
+                settings.context().is_some() || settings.get("client.servers").is_some()
+            }
+            // Without a directory for contexts, the settings cannot be read.
+            Err(_) => {
+                let target = self.target.clone().or(&invocation.target);
+                let is_named = target.context.is_some() || target.servers.is_some();
+                is_named
+                    || has_context_directory()
+                    || is_set("QUORATE_CONTEXT")
+                    || is_set("QUORATE_CLIENT__SERVERS")
+            }
+        };
         match !has_target && Path::new(CONFIG).exists() {
             true => connect_locally(Path::new(CONFIG), builder).await,
-            false => settings.connect_with(builder).await,
+            false => settings?.connect_with(builder).await,
         }
     }
+}
+
+/// Whether the user can have contexts. A process in a container may have no home directory.
+pub(crate) fn has_context_directory() -> bool {
+    is_set("XDG_CONFIG_HOME") || is_set("HOME")
+}
+
+fn is_set(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 
 async fn connect_locally(file: &Path, builder: ClientBuilder) -> Result<Client, Failure> {

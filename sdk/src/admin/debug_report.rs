@@ -3,13 +3,12 @@
 use quorate_protocol::BrokerId;
 use quorate_protocol::ClusterStatusRequest;
 use quorate_protocol::DebugPart;
-use quorate_protocol::ErrorCode;
 use quorate_protocol::GetDebugReport;
 use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::cluster::ClusterStatus;
-use crate::error::Error;
+use crate::admin::if_unknown;
 use crate::error::Result;
 
 /// A part of what a broker reports about itself.
@@ -36,19 +35,7 @@ impl Admin {
         let asked = self
             .ask_broker_within(limit, broker, rpc::DEBUG_REPORT, &GetDebugReport { part })
             .await;
-        let report = asked.map_err(|error| {
-            match error.code() == ErrorCode::INVALID_ARGUMENT
-                && error.to_string().contains("unknown request")
-            {
-                true => Error::new(
-                    ErrorCode::UNSUPPORTED_VERSION,
-                    format!(
-                        "broker {broker} runs a version before 0.3, which writes no debug reports"
-                    ),
-                ),
-                false => error,
-            }
-        })?;
+        let report = asked.map_err(|error| if_unknown(error, "debug reports"))?;
         Ok(DebugReport {
             text: report.text.into_string(),
             left_out: report.left_out,

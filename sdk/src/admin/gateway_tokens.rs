@@ -15,6 +15,7 @@ use quorate_protocol::rpc;
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
 use crate::admin::Repeat;
+use crate::admin::if_unknown;
 use crate::clock::time_of;
 use crate::error::Error;
 use crate::error::Result;
@@ -104,7 +105,7 @@ impl Admin {
             Repeat::Forbidden,
             &lost_answer,
         );
-        let created = created.await?;
+        let created = created.await.map_err(if_too_old)?;
         let question = FindGateway {
             epoch: created.epoch,
         };
@@ -132,7 +133,10 @@ impl Admin {
     pub async fn gateway_tokens(&self, principal: &str) -> Result<Vec<GatewayTokenSummary>> {
         let principal = text("the principal of a token", principal)?;
         let question = ListGatewayTokens { principal };
-        let list = self.ask(rpc::LIST_GATEWAY_TOKENS, &question).await?;
+        let list = self
+            .ask(rpc::LIST_GATEWAY_TOKENS, &question)
+            .await
+            .map_err(if_too_old)?;
         Ok(list.tokens.iter().map(GatewayTokenSummary::from).collect())
     }
 
@@ -154,7 +158,9 @@ impl Admin {
             Repeat::Forbidden,
             &lost_answer,
         );
-        Ok(GatewayTokenSummary::from(&withdrawn.await?))
+        Ok(GatewayTokenSummary::from(
+            &withdrawn.await.map_err(if_too_old)?,
+        ))
     }
 }
 
@@ -162,6 +168,10 @@ impl Admin {
 fn text<const N: usize>(what: &str, value: &str) -> Result<Text<N>> {
     Text::try_from(value.to_owned())
         .map_err(|_| Error::invalid(format!("{what} has at most {N} characters")))
+}
+
+fn if_too_old(error: Error) -> Error {
+    if_unknown(error, "stored gateway tokens")
 }
 
 fn lost_answer(done: &str) -> LostAnswer {

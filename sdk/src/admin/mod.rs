@@ -430,6 +430,16 @@ const fn answer_limit(op: OpSpec) -> Duration {
     }
 }
 
+/// Says that a broker is too old for a feature of version 0.3, if it has refused the request as unknown.
+fn if_unknown(error: Error, feature: &str) -> Error {
+    if error.code() != ErrorCode::INVALID_ARGUMENT || !error.to_string().contains("unknown request")
+    {
+        return error;
+    }
+    let message = format!("the broker runs a version before 0.3, which has no {feature}");
+    Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
+}
+
 fn valid(name: &str) -> Result<TopicName> {
     TopicName::try_from(name).map_err(|error| Error::invalid(error.to_string()))
 }

@@ -6,13 +6,14 @@ use crate::contexts::Contexts;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::local_admin::AdminOptions;
+use crate::local_admin::has_context_directory;
 
 /// The settings of the chosen context, by key; empty without a context.
 pub(super) fn of_context(
     options: &AdminOptions,
     invocation: &Invocation,
 ) -> Result<BTreeMap<String, String>, Failure> {
-    if options.names_broker() {
+    if options.names_broker() || !has_context_directory() {
         return Ok(BTreeMap::new());
     }
     let contexts = Contexts::load()?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate::Admin;
 use quorate::Client;
+use quorate::ErrorCode;
 use quorate::GatewayTokenKind;
 use quorate::NewGatewayToken;
 
@@ -42,6 +43,20 @@ pub(super) async fn create(
     let (secret, hash) = made.map_err(|error| Failure::system("cannot create a token", &error))?;
     let created = admin
         .create_gateway_token(kind, principal, &hash, ttl)
-        .await?;
+        .await;
+    let created = created.map_err(|error| match is_too_old(&error) {
+        true => Failure::from(error).with_help(
+            "upgrade all brokers and run `quorate cluster finalize`; until then use --tokens-file, or --login-dir and --url",
+        ),
+        false => Failure::from(error),
+    })?;
     Ok((secret, created))
+}
+
+fn is_too_old(error: &quorate::Error) -> bool {
+    [
+        ErrorCode::FEATURE_NOT_FINALIZED,
+        ErrorCode::UNSUPPORTED_VERSION,
+    ]
+    .contains(&error.code())
 }
