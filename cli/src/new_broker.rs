@@ -208,7 +208,9 @@ impl Machine {
         if self.no_gateway {
             return Ok(None);
         }
-        let port = self.gateway_port.or(self.port.checked_add(GATEWAY_OFFSET));
+        let port = self
+            .gateway_port
+            .or_else(|| self.port.checked_add(GATEWAY_OFFSET));
         port.map(Some).ok_or_else(|| {
             Failure::usage(format!(
                 "--port {} leaves no port for the gateway",

@@ -66,7 +66,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), 
     stored::with_admin(&arguments.admin, invocation, async |admin| {
         let (token, created) =
             stored::create(admin, GatewayTokenKind::Login, principal, Some(ttl)).await?;
-        let Some(url) = url.as_ref().or(created.gateways.first()) else {
+        let Some(url) = url.as_ref().or_else(|| created.gateways.first()) else {
             admin.withdraw_gateway_token(&created.token.id).await?;
             return Err(Failure::usage("no broker that answers runs a gateway")
                 .with_help("set gateway.listen in their configurations, such as \"0.0.0.0:4750\", and restart them"));
