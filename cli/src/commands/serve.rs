@@ -212,7 +212,7 @@ fn variables() -> Result<Vec<(String, String)>, Failure> {
     Ok(found)
 }
 
-fn refused(error: &ConfigError) -> Failure {
+pub(crate) fn refused(error: &ConfigError) -> Failure {
     let failure = Failure::usage(error.to_string());
     match error.help() {
         Some(help) => failure.with_help(help),

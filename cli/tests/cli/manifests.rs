@@ -1,32 +1,28 @@
-//! `quorate manifests kubernetes`: brokers found a cluster with the printed configuration, as pods do.
+//! `quorate manifests kubernetes`: the printed configuration starts brokers. `tests/kubernetes/run` runs whole pods.
 
 use std::fs;
 use std::path::Path;
 
 use crate::ports::free_port;
+use crate::process::CommandOutput;
 use crate::process::Home;
 use crate::process::JsonProcess;
 
-/// The file in the printed ConfigMap, with these folders instead of those of a pod.
-fn configuration(manifests: &str, root: &Path) -> String {
+/// The file in the printed ConfigMap, with these directories instead of those of a pod.
+fn configuration(manifests: &str, authority: &Path, volume: &Path) -> String {
     let (_, rest) = manifests.split_once("  quorate.toml: |\n").unwrap();
     let (file, _) = rest.split_once("\n---").unwrap();
     let lines = file
         .lines()
         .map(|line| line.strip_prefix("    ").unwrap_or(line));
     let text = lines.collect::<Vec<_>>().join("\n");
-    text.replace(
-        "/etc/quorate/authority",
-        root.join("authority").to_str().unwrap(),
-    )
-    .replace("/var/lib/quorate", root.join("volume").to_str().unwrap())
-    .replace("0.0.0.0:4750", "127.0.0.1:0")
+    text.replace("/etc/quorate/authority", authority.to_str().unwrap())
+        .replace("/var/lib/quorate", volume.to_str().unwrap())
+        .replace("0.0.0.0:4750", "127.0.0.1:0")
 }
 
-/// What a pod is started with behind `args:`, without the path of its configuration.
-fn found_until(manifests: &str) -> &str {
-    let (_, rest) = manifests.split_once("--found-until, \"").unwrap();
-    rest.split_once('"').unwrap().0
+fn print(home: &Home, options: &[&str]) -> CommandOutput {
+    home.run(&[&["manifests", "kubernetes", "--storage", "10Gi"], options].concat())
 }
 
 /// Asks the broker at the port `client` for its access rules.
@@ -41,26 +37,16 @@ fn assert_closed(home: &Home, authority: &Path, client: u16) {
         list.arg(flag)
             .arg(authority.join("admins/admin").join(file));
     }
-    let listed = crate::process::CommandOutput::of(&mut list).objects();
+    let listed = CommandOutput::of(&mut list).objects();
     assert_eq!(listed, [serde_json::json!({ "rules": [] })]);
 }
 
 #[test]
-fn pods_found_a_cluster_until_its_time_is_over() {
+fn pods_start_twice_with_the_same_arguments() {
     let home = Home::new();
     let root = home.path("pod");
-    let printed = [
-        "manifests",
-        "kubernetes",
-        "--name",
-        "prod",
-        "--brokers",
-        "1",
-        "--storage",
-        "10Gi",
-        "--closed",
-    ];
-    let printed = home.run(&printed).stdout;
+    let printed = print(&home, &["--name", "prod", "--closed"]).stdout;
+    assert!(printed.contains("args: [serve, --config, /etc/quorate/quorate.toml, --init]"));
     let authority = root.join("authority");
     let made = [
         "cert",
@@ -72,42 +58,83 @@ fn pods_found_a_cluster_until_its_time_is_over() {
     ];
     let made = home.run(&made);
     assert_eq!(made.code, 0, "{}", made.stderr);
-    let [client, peer] = [free_port(), free_port()];
-    let file = home.path("quorate.toml");
-    let text = configuration(&printed, &root)
-        .replace("prod-1.prod.default.svc:4748", &format!("127.0.0.1:{peer}"));
-    fs::write(&file, text).unwrap();
-    fs::create_dir(root.join("volume")).unwrap();
-    let serve = |until: &str| {
-        let mut command = home.command(&["serve", "--json", "--config", file.to_str().unwrap()]);
-        command.args(["--found-until", until]);
+    let pods = [1, 2, 3].map(|id| (id, free_port(), free_port()));
+    let serve = |(id, client, peer): (u16, u16, u16)| {
+        let mut text = configuration(&printed, &authority, &root.join(format!("volume-{id}")));
+        for (id, _, peer) in pods {
+            let address = format!("prod-{id}.prod.default.svc:4748");
+            text = text.replace(&address, &format!("localhost:{peer}"));
+        }
+        let file = home.path(&format!("prod-{id}.toml"));
+        fs::write(&file, text).unwrap();
+        let file = file.to_str().unwrap();
+        let mut command = home.command(&["serve", "--json", "--init", "--config", file]);
         let variables = [
-            ("NODE__ID", "1".to_owned()),
-            ("NODE__NAME", "prod-1".to_owned()),
+            ("NODE__ID", id.to_string()),
+            ("NODE__NAME", format!("prod-{id}")),
             ("LISTENERS__CLIENT", format!("127.0.0.1:{client}")),
             ("LISTENERS__PEER", format!("127.0.0.1:{peer}")),
             ("LISTENERS__ADVERTISE_CLIENT", format!("localhost:{client}")),
             ("LISTENERS__ADVERTISE_PEER", format!("localhost:{peer}")),
         ];
         command.envs(variables.map(|(name, value)| (format!("QUORATE_{name}"), value)));
-        command
+        JsonProcess::start(&mut command)
     };
-    let mut broker = JsonProcess::start(&mut serve(found_until(&printed)));
-    broker.event("ready");
-    assert_closed(&home, &authority, client);
-    drop(broker);
-    // The volume is still there, so the time does not matter.
-    let over = "2026-01-01T00:00:00Z";
-    let mut broker = JsonProcess::start(&mut serve(over));
-    broker.event("ready");
-    drop(broker);
-    // An empty volume founds no second cluster: the broker looks for the members of the first.
-    fs::remove_dir_all(root.join("volume/data")).unwrap();
-    let refused = crate::process::CommandOutput::of(&mut serve(over));
-    assert_eq!(refused.code, 1, "{}", refused.stderr);
-    assert!(
-        refused.stderr.contains("none of its brokers"),
-        "{}",
-        refused.stderr
-    );
+    for _ in 0..2 {
+        let mut brokers = pods.map(serve);
+        for broker in &mut brokers {
+            broker.event("ready");
+        }
+        assert_closed(&home, &authority, pods[0].1);
+    }
+}
+
+#[test]
+fn set_goes_into_the_config_map() {
+    let home = Home::new();
+    let options = [
+        ["--name", "prod"],
+        ["--set", "limits.shutdown_ms_max=2m"],
+        ["--set", "logging.audit_file=/logs/a \"b\" @NAME@"],
+    ];
+    let printed = print(&home, options.as_flattened());
+    assert_eq!(printed.code, 0, "{}", printed.stderr);
+    let file = configuration(&printed.stdout, &home.path("ca"), &home.path("volume"));
+    let file: toml::Table = file.parse().unwrap();
+    assert_eq!(file["limits"]["shutdown_ms_max"].as_str(), Some("2m"));
+    let audit_file = file["logging"]["audit_file"].as_str();
+    assert_eq!(audit_file, Some("/logs/a \"b\" @NAME@"));
+    assert!(printed.stdout.contains("GracePeriodSeconds: 155\n"));
+}
+
+#[test]
+fn set_is_refused_when_pods_cannot_use_it() {
+    let home = Home::new();
+    for (setting, reason) in [
+        ("limits.topic_max=5", "limits.topics_max"),
+        ("producer.linger_us=5", "producer.linger_us"),
+        ("raft.tick_ms=0", "raft.tick_ms"),
+        ("raft.tick_ms=30", "multiple of raft.tick_ms"),
+        ("node.id=7", "the manifests set it"),
+        ("listeners.client=0.0.0.0:1", "the manifests set it"),
+        ("node.initial_access=open", "the manifests set it"),
+        ("logging.audit_file=a\nb", "line break"),
+    ] {
+        let refused = print(&home, &["--name", "prod", "--closed", "--set", setting]);
+        assert_eq!(
+            (refused.code, refused.stdout.as_str()),
+            (2, ""),
+            "{setting}"
+        );
+        assert!(refused.stderr.contains(reason), "{}", refused.stderr);
+    }
+}
+
+#[test]
+fn names_are_quoted_so_that_yaml_reads_text() {
+    let printed = print(&Home::new(), &["--name", "no", "--namespace", "2024"]).stdout;
+    assert!(printed.contains("namespace: \"2024\""), "{printed}");
+    for bare in [": no\n", ": no}", ": 2024\n"] {
+        assert!(!printed.contains(bare), "{printed}");
+    }
 }

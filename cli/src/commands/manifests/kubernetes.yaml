@@ -1,48 +1,32 @@
-# Quorate on Kubernetes 1.28 or later. First create the cluster's authorities, and give them to the brokers:
+# Quorate on Kubernetes 1.28 or later. First create the cluster's CAs, and give them to the brokers:
 #
 #   quorate cert init --cluster @NAME@ --out authority
 #   kubectl -n @NAMESPACE@ create secret generic @NAME@-authority --from-file=authority/peer-ca.pem \
 #     --from-file=authority/peer-ca.key --from-file=authority/client-ca.pem --from-file=authority/client-ca.key
 #
-# `authority/admins/admin` has the certificate of an administrator. Keep the folder secret.
+# `authority/admins/admin` has the certificate of an administrator. Keep the directory secret.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: @NAME@
-  namespace: @NAMESPACE@
+  name: "@NAME@"
+  namespace: "@NAMESPACE@"
 data:
   quorate.toml: |
-    [node]
-    cluster = "@NAME@"
-    data_dir = "/var/lib/quorate/data"@ACCESS@
-
-    [tls]
-    peer_ca_file = "/etc/quorate/authority/peer-ca.pem"
-    client_ca_file = "/etc/quorate/authority/client-ca.pem"
-    cert_file = "/var/lib/quorate/tls/cert.pem"
-    key_file = "/var/lib/quorate/tls/key.pem"
-
-    [authority]
-    dir = "/etc/quorate/authority"
-
-    [gateway]
-    listen = "0.0.0.0:4750"
-
-@PEERS@
+@CONFIGURATION@
 ---
 # Clients connect with each broker: @NAME@-1.@NAME@.@NAMESPACE@.svc:4747 and so on.
 apiVersion: v1
 kind: Service
 metadata:
-  name: @NAME@
-  namespace: @NAMESPACE@
+  name: "@NAME@"
+  namespace: "@NAMESPACE@"
 spec:
   clusterIP: None
   # Brokers find each other before they are ready.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: quorate
-    app.kubernetes.io/instance: @NAME@
+    app.kubernetes.io/instance: "@NAME@"
   ports:
     - {name: client, port: 4747, protocol: UDP}
     - {name: peer, port: 4748, protocol: UDP}
@@ -51,45 +35,56 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: @NAME@
-  namespace: @NAMESPACE@
+  name: "@NAME@"
+  namespace: "@NAMESPACE@"
 spec:
+  # A broker that is not ready may still be needed for a majority, so the default policy for unhealthy pods stays.
   maxUnavailable: 1
   selector:
     matchLabels:
       app.kubernetes.io/name: quorate
-      app.kubernetes.io/instance: @NAME@
+      app.kubernetes.io/instance: "@NAME@"
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: @NAME@
-  namespace: @NAMESPACE@
+  name: "@NAME@"
+  namespace: "@NAMESPACE@"
 spec:
-  serviceName: @NAME@
+  serviceName: "@NAME@"
   replicas: @BROKERS@
   ordinals: {start: 1}
-  # A new cluster needs a majority of its brokers at the same time.
+  # A new cluster needs all of its brokers at the same time.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
       app.kubernetes.io/name: quorate
-      app.kubernetes.io/instance: @NAME@
+      app.kubernetes.io/instance: "@NAME@"
   template:
     metadata:
       labels:
         app.kubernetes.io/name: quorate
-        app.kubernetes.io/instance: @NAME@
+        app.kubernetes.io/instance: "@NAME@"
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: @GRACE_SECONDS@
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        # Otherwise each mount visits every file, and opens the broker's private key to the group.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: quorate
+              app.kubernetes.io/instance: "@NAME@"
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -99,12 +94,12 @@ spec:
                 labelSelector:
                   matchLabels:
                     app.kubernetes.io/name: quorate
-                    app.kubernetes.io/instance: @NAME@
+                    app.kubernetes.io/instance: "@NAME@"
       containers:
         - name: broker
-          image: @IMAGE@
-          # After this time an empty volume joins the cluster again and never founds another one.
-          args: [serve, --config, /etc/quorate/quorate.toml, --found-until, "@FOUND_UNTIL@"]
+          image: "@IMAGE@"
+          # A broker with an empty volume bootstraps a cluster only if all brokers answer that they are in none.
+          args: [serve, --config, /etc/quorate/quorate.toml, --init]
           env:
             - name: QUORATE_NODE__ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
@@ -114,10 +109,17 @@ spec:
               value: $(QUORATE_NODE__NAME).@NAME@.@NAMESPACE@.svc:4747
             - name: QUORATE_LISTENERS__ADVERTISE_PEER
               value: $(QUORATE_NODE__NAME).@NAME@.@NAMESPACE@.svc:4748
+            # For commands under `kubectl exec`, after this one:
+            # quorate cert issue admin NAME --ca /etc/quorate/authority --out /tmp/admin
+            - {name: QUORATE_CLIENT__SERVERS, value: $(QUORATE_LISTENERS__ADVERTISE_CLIENT)}
+            - {name: QUORATE_CLIENT__CA_FILE, value: /tmp/admin/ca.pem}
+            - {name: QUORATE_CLIENT__CERT_FILE, value: /tmp/admin/cert.pem}
+            - {name: QUORATE_CLIENT__KEY_FILE, value: /tmp/admin/key.pem}
           ports:
             - {name: client, containerPort: 4747, protocol: UDP}
             - {name: peer, containerPort: 4748, protocol: UDP}
             - {name: https, containerPort: 4750, protocol: TCP}
+          # A broker answers when it has recovered its data and found the others.
           startupProbe:
             httpGet: {path: /livez, port: https, scheme: HTTPS}
             periodSeconds: 5
@@ -138,13 +140,25 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
-            - {name: config, mountPath: /etc/quorate/quorate.toml, subPath: quorate.toml, readOnly: true}
-            - {name: authority, mountPath: /etc/quorate/authority, readOnly: true}
+            - {name: config, mountPath: /etc/quorate, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        # Mounted as a directory, so that changes reach a running broker.
         - name: config
-          configMap: {name: @NAME@}
-        - name: authority
-          secret: {secretName: @NAME@-authority, defaultMode: 0440}
+          projected:
+            defaultMode: 0440
+            sources:
+              - configMap: {name: "@NAME@"}
+              - secret:
+                  name: "@NAME@-authority"
+                  items:
+                    - {key: peer-ca.pem, path: authority/peer-ca.pem}
+                    - {key: peer-ca.key, path: authority/peer-ca.key}
+                    - {key: client-ca.pem, path: authority/client-ca.pem}
+                    - {key: client-ca.key, path: authority/client-ca.key}
+        - name: tmp
+          emptyDir: {medium: Memory, sizeLimit: 64Mi}
+  # A claim outlives its pod, so a wrong number of replicas loses no data. Delete the claim of a removed broker by hand.
   volumeClaimTemplates:
     - metadata:
         name: data

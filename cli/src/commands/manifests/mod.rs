@@ -1,22 +1,41 @@
 //! `quorate manifests kubernetes`: prints what a cluster on Kubernetes needs.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::clock;
+use quorate_broker::config::Config;
+
+use crate::commands::serve;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 
 const TEMPLATE: &str = include_str!("kubernetes.yaml");
-/// How long after the printing empty volumes found a new cluster.
-const FOUNDING_TIME: Duration = Duration::from_secs(24 * 3_600);
+/// How much longer than `limits.shutdown_ms_max` the kubelet waits before it kills a broker.
+const GRACE_MARGIN: Duration = Duration::from_secs(35);
+/// The names of a pod and of its revision are the name of the cluster and a suffix, and must fit into a label.
+const NAME_CHARACTERS_MAX: usize = 50;
+/// The limit of Kubernetes.
+const NAMESPACE_CHARACTERS_MAX: usize = 63;
+/// Settings that differ between pods, or that ports and volumes of the manifests depend on.
+const RESERVED: [&str; 9] = [
+    "node.id",
+    "node.name",
+    "node.cluster",
+    "node.data_dir",
+    "node.state_dir",
+    "listeners.",
+    "tls.",
+    "authority.",
+    "gateway.listen",
+];
 /// Like the metadata of a cluster.
 const BROKERS_MAX: u16 = 64;
 
 /// The subcommands of `manifests`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Print the manifests of a cluster for `kubectl apply -f -`
+    /// Print the manifests of a cluster for `kubectl apply -f -`; `--set` adds settings of the brokers
     Kubernetes(Arguments),
 }
 
@@ -24,10 +43,10 @@ pub(crate) enum Command {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// Name of the cluster and of its objects
-    #[arg(long, value_name = "NAME", value_parser = label)]
+    #[arg(long, value_name = "NAME", value_parser = name)]
     name: String,
     /// Namespace of the objects
-    #[arg(long, value_name = "NAME", value_parser = label, default_value = "default")]
+    #[arg(long, value_name = "NAME", value_parser = namespace, default_value = "default")]
     namespace: String,
     /// Number of brokers
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(BROKERS_MAX)), default_value = "3")]
@@ -46,52 +65,131 @@ pub(crate) struct Arguments {
 /// Runs a subcommand of `manifests`.
 pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<Exit, Failure> {
     let Command::Kubernetes(arguments) = command;
-    let found_until = quorate_json::seconds(clock::wall() + FOUNDING_TIME);
-    invocation
-        .output
-        .line(kubernetes(arguments, &found_until).trim_end())?;
+    let settings = settings(arguments, &invocation.overrides)?;
+    let config = check(&settings, invocation)?;
+    let grace = config.limits.shutdown_max + GRACE_MARGIN;
+    let manifests = kubernetes(arguments, &settings, grace);
+    invocation.output.line(manifests.trim_end())?;
     Ok(Exit::Done)
 }
 
-fn kubernetes(arguments: &Arguments, found_until: &str) -> String {
+/// The settings in the ConfigMap, by `section.key`.
+type Settings = BTreeMap<String, String>;
+
+fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Settings, Failure> {
+    let own = [
+        ("node.cluster", arguments.name.as_str()),
+        ("node.data_dir", "/var/lib/quorate/data"),
+        ("tls.peer_ca_file", "/etc/quorate/authority/peer-ca.pem"),
+        ("tls.client_ca_file", "/etc/quorate/authority/client-ca.pem"),
+        ("tls.cert_file", "/var/lib/quorate/tls/cert.pem"),
+        ("tls.key_file", "/var/lib/quorate/tls/key.pem"),
+        ("authority.dir", "/etc/quorate/authority"),
+        ("gateway.listen", "0.0.0.0:4750"),
+    ];
+    let closed = arguments
+        .closed
+        .then_some(("node.initial_access", "closed"));
+    let own = own.into_iter().chain(closed);
+    let own: Settings = own.map(|(key, value)| (key.into(), value.into())).collect();
+    for (key, value) in overrides {
+        if own.contains_key(key) || RESERVED.iter().any(|start| key.starts_with(start)) {
+            let message = format!("--set cannot change `{key}`: the manifests set it");
+            return Err(Failure::usage(message).with_help(
+                "leave it out, or edit the printed manifests with all that depends on it",
+            ));
+        }
+        // YAML takes some of these for the end of a line, and refuses the others.
+        if value.contains(|c: char| c.is_control() || (c.is_whitespace() && c != ' ')) {
+            let message = format!("the value of `{key}` has a line break or a control character");
+            return Err(Failure::usage(message).with_help("remove it from --set"));
+        }
+    }
+    Ok(own.into_iter().chain(overrides.iter().cloned()).collect())
+}
+
+/// Checks the settings as the broker in a pod does. Prints every problem before it returns an error.
+fn check(settings: &Settings, invocation: &Invocation) -> Result<Config, Failure> {
+    let of_pod = [
+        ("node.id", "1"),
+        ("listeners.advertise_client", "pod:4747"),
+        ("listeners.advertise_peer", "pod:4748"),
+    ];
+    let of_pod = of_pod.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let flags: Vec<_> = settings.clone().into_iter().chain(of_pod).collect();
+    Config::load(None, [], &flags).map_err(|errors| {
+        for error in &errors {
+            invocation.output.failure(&serve::refused(error));
+        }
+        Failure::silent(Exit::Usage)
+    })
+}
+
+/// The configuration file of the brokers, indented for the ConfigMap.
+fn configuration(arguments: &Arguments, settings: &Settings) -> String {
+    let mut sections = BTreeMap::new();
+    for (path, value) in settings {
+        let (section, key) = path.split_once('.').unwrap_or_default();
+        let text = sections
+            .entry(section)
+            .or_insert_with(|| format!("    [{section}]"));
+        text.push_str(&format!(
+            "\n    {key} = {}",
+            toml::Value::from(value.as_str())
+        ));
+    }
     let Arguments {
         name, namespace, ..
     } = arguments;
-    let peer = |id| {
+    let peers = (1..=arguments.brokers).map(|id| {
         format!(
             "    [[peers]]\n    id = {id}\n    name = \"{name}-{id}\"\n    addr = \"{name}-{id}.{name}.{namespace}.svc:4748\""
         )
-    };
-    let peers: Vec<_> = (1..=arguments.brokers).map(peer).collect();
-    let access = match arguments.closed {
-        true => "\n    initial_access = \"closed\"",
-        false => "",
-    };
+    });
+    let tables: Vec<_> = sections.into_values().chain(peers).collect();
+    tables.join("\n\n")
+}
+
+fn kubernetes(arguments: &Arguments, settings: &Settings, grace: Duration) -> String {
+    // The last two may contain any mark.
     let values = [
-        ("@NAME@", name.as_str()),
-        ("@NAMESPACE@", namespace),
+        ("@NAME@", arguments.name.as_str()),
+        ("@NAMESPACE@", &arguments.namespace),
         ("@BROKERS@", &arguments.brokers.to_string()),
         ("@STORAGE@", &arguments.storage),
+        ("@GRACE_SECONDS@", &grace.as_secs().to_string()),
         ("@IMAGE@", &arguments.image),
-        ("@ACCESS@", access),
-        ("@FOUND_UNTIL@", found_until),
-        ("@PEERS@", &peers.join("\n\n")),
+        ("@CONFIGURATION@", &configuration(arguments, settings)),
     ];
     let fill = |text: String, (mark, value): (&str, &str)| text.replace(mark, value);
     values.into_iter().fold(TEMPLATE.to_owned(), fill)
 }
 
-/// Names of pods are names of hosts, and get a number.
-fn label(text: &str) -> Result<String, String> {
+/// Whether the text is one part of a host name.
+fn is_label(text: &str, characters_max: usize) -> bool {
     let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    let ends = [text.bytes().next(), text.bytes().next_back()];
-    let fits = text.len() <= 50
+    (1..=characters_max).contains(&text.len())
         && text.bytes().all(allowed)
-        && ends.iter().all(|end| end.is_some_and(|byte| byte != b'-'))
-        && text.starts_with(|first: char| first.is_ascii_lowercase());
-    match fits {
+        && text.trim_matches('-') == text
+}
+
+/// The name of a Service begins with a letter.
+fn name(text: &str) -> Result<String, String> {
+    let letter_first = text.starts_with(|first: char| first.is_ascii_lowercase());
+    match letter_first && is_label(text, NAME_CHARACTERS_MAX) {
         true => Ok(text.to_owned()),
-        false => Err("use at most 50 of a-z, 0-9 and -, a letter first".to_owned()),
+        false => Err(format!(
+            "use at most {NAME_CHARACTERS_MAX} of a-z, 0-9 and -, with a letter first and no - last"
+        )),
+    }
+}
+
+fn namespace(text: &str) -> Result<String, String> {
+    match is_label(text, NAMESPACE_CHARACTERS_MAX) {
+        true => Ok(text.to_owned()),
+        false => Err(format!(
+            "use at most {NAMESPACE_CHARACTERS_MAX} of a-z, 0-9 and -, with no - first or last"
+        )),
     }
 }
 
@@ -126,9 +224,12 @@ mod tests {
             image: "quorate:1".to_owned(),
             closed: false,
         };
-        let text = kubernetes(&arguments, "2026-12-23T00:00:00Z");
-        assert!(!text.contains("@NAME") && !text.contains("@P"), "{text}");
-        assert!(!text.contains("@A") && !text.contains("initial_access"));
+        let settings = settings(&arguments, &[]).unwrap();
+        let text = kubernetes(&arguments, &settings, GRACE_MARGIN);
+        assert!(
+            !text.contains('@') && !text.contains("initial_access"),
+            "{text}"
+        );
         assert_eq!(text.matches("[[peers]]").count(), 5);
         assert!(text.contains("addr = \"prod-5.prod.messaging.svc:4748\""));
     }
@@ -136,8 +237,12 @@ mod tests {
     #[test]
     fn wrong_values_are_refused() {
         for wrong in ["", "Prod", "-a", "a-", "1a", "a_b", &"a".repeat(51)] {
-            assert!(label(wrong).is_err(), "{wrong}");
+            assert!(name(wrong).is_err(), "{wrong}");
         }
+        for wrong in ["", "Prod", "-a", "a-", "a.b", &"a".repeat(64)] {
+            assert!(namespace(wrong).is_err(), "{wrong}");
+        }
+        assert!(name(&"a".repeat(50)).is_ok() && namespace(&"1".repeat(63)).is_ok());
         for wrong in ["", "100", "0Gi", "Gi", "1.5Gi", "100 Gi"] {
             assert!(quantity(wrong).is_err(), "{wrong}");
         }
