@@ -64,10 +64,12 @@ check() {
   "$work/lint/bin/ruff" check --no-cache .
   "$work/lint/bin/ruff" format --no-cache --check .
   "$work/lint/bin/mypy" --cache-dir /dev/null --python-executable "$python"
-  cd "$here/../tests/conformance"
-  "$work/lint/bin/ruff" check --no-cache .
-  "$work/lint/bin/ruff" format --no-cache --check .
-  "$work/lint/bin/mypy" --cache-dir /dev/null
+  for directory in tests/conformance tests/kubernetes packaging; do
+    cd "$here/../$directory"
+    "$work/lint/bin/ruff" check --no-cache .
+    "$work/lint/bin/ruff" format --no-cache --check .
+    "$work/lint/bin/mypy" --cache-dir /dev/null
+  done
 }
 install venv -r "$here/requirements-test.txt"
 start check check
