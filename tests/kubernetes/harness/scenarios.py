@@ -53,9 +53,14 @@ class Scenarios:
             self.type(ISSUE)
 
     def status(self) -> Object:
-        status: Object = json.loads(
-            self.terminal.run("kubectl exec prod-1 -- quorate cluster status --json")
-        )
+        try:
+            printed = self.terminal.run("kubectl exec prod-1 -- quorate cluster status --json")
+        except CommandError as error:
+            # The exit code is also 1 while a partition has no leader.
+            if b'"health":"down"' not in error.stdout:
+                raise
+            printed = error.stdout.decode()
+        status: Object = json.loads(printed)
         return status
 
     def members(self) -> list[str]:
@@ -162,11 +167,15 @@ class Scenarios:
         for pod in self.cluster.wanted():
             assert any(name.endswith(f"brokers/{pod}/log.txt") for name in names), names
 
+    def replace_third(self) -> None:
+        wait_until("prod-3 is down", lambda: self.status()["brokers"][2]["state"] == "down")
+        self.type("kubectl exec prod-1 -- quorate cluster replace prod-3 --yes")
+
     def one_lost_volume(self) -> None:
         self.type("kubectl delete pvc data-prod-3 --wait=false\nkubectl delete pod prod-3")
         self.assert_waiting("prod-3")
         assert not self.cluster.evict("prod-2"), "the budget allows two brokers to be down"
-        self.type("kubectl exec prod-1 -- quorate cluster replace prod-3 --yes")
+        self.replace_third()
 
     def two_lost_volumes(self) -> None:
         """The third broker is off at first. In the end one of the two volumes is found again."""
@@ -188,7 +197,7 @@ class Scenarios:
         wait_until("a majority", lambda: len(self.application.acknowledged) > acknowledged)
         wait_until("prod-1 serves", lambda: cluster.pods["prod-1"].started)
         self.issue_admin()
-        self.type("kubectl exec prod-1 -- quorate cluster replace prod-3 --yes")
+        self.replace_third()
 
     def add(self, number: int) -> None:
         peer = f"--name prod-{number} --peer {host(f'prod-{number}')}:4748"

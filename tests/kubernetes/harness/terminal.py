@@ -23,6 +23,10 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
 class CommandError(Exception):
     """A command has ended with another code than 0."""
 
+    def __init__(self, ended: "subprocess.CompletedProcess[bytes]") -> None:
+        super().__init__(f"exit code {ended.returncode}: {ended.stdout + ended.stderr!r}")
+        self.stdout = ended.stdout
+
 
 def execute(command: list[str], home: Path) -> bytes:
     """Runs a command in a home directory, and returns its standard output."""
@@ -36,7 +40,7 @@ def execute(command: list[str], home: Path) -> bytes:
         timeout=TIMEOUT_SECONDS,
     )
     if ended.returncode != 0:
-        raise CommandError(f"exit code {ended.returncode}: {ended.stdout + ended.stderr!r}")
+        raise CommandError(ended)
     return ended.stdout
 
 
