@@ -134,6 +134,9 @@ pub enum IssueError {
         /// The authority's certificate.
         path: PathBuf,
     },
+    /// The certificate to renew cannot be read.
+    #[error(transparent)]
+    Read(#[from] inspect::InspectError),
     /// The files could not be written.
     #[error(transparent)]
     Write(#[from] WriteError),

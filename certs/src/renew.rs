@@ -3,10 +3,12 @@
 //! A renewed certificate is for the same public key. Its holder has just proved, in a TLS handshake, that it has the
 //! private key; so no signing request is needed.
 
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 use std::time::SystemTime;
 
+use quorate_pem::Replacement;
 use rcgen::KeyPair;
 use rcgen::SubjectPublicKeyInfo;
 use x509_parser::certificate::X509Certificate;
@@ -18,9 +20,11 @@ use crate::authority::IssueRequest;
 use crate::files;
 use crate::files::KeyFileError;
 use crate::files::NewFiles;
+use crate::files::WriteError;
 use crate::identity::Identity;
 use crate::identity::Role;
 use crate::inspect;
+use crate::inspect::InspectError;
 use crate::template::AuthorityKind;
 use crate::template::Host;
 use crate::template::Validity;
@@ -148,6 +152,36 @@ impl Authority {
         })
     }
 
+    /// Replaces the certificate in a file as [`renew`](Self::renew) does. The file keeps its owner and mode.
+    ///
+    /// # Errors
+    /// As `renew`, or the file cannot be read or replaced.
+    pub fn renew_file(
+        &self,
+        file: &Path,
+        longest: Option<Duration>,
+        now: SystemTime,
+    ) -> Result<Renewed, IssueError> {
+        let path = || file.to_owned();
+        let text = fs::read(file).map_err(|source| InspectError::Io {
+            path: path(),
+            source,
+        })?;
+        let certificate =
+            quorate_pem::certificate(&text).map_err(|error| InspectError::NotACertificate {
+                path: path(),
+                why: error.to_string(),
+            })?;
+        let renewed = self.renew(&certificate, longest, now)?;
+        Replacement::begin(file)
+            .and_then(|replacement| replacement.finish(&renewed.certificate))
+            .map_err(|source| WriteError::Io {
+                path: path(),
+                source,
+            })?;
+        Ok(renewed)
+    }
+
     /// Issues the first certificate of a broker. A private key that exists is kept, otherwise one is created.
     ///
     /// # Errors
@@ -203,7 +237,6 @@ fn is_issued_by(certificate: &X509Certificate<'_>, authority: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
     use std::time::UNIX_EPOCH;
 
     use super::*;

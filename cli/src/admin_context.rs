@@ -1,4 +1,4 @@
-//! Gives the people who set up a broker's host a context of an administrator: root, and the user behind `sudo`.
+//! Makes an administrator's context on a broker's host, for root and for the user behind `sudo`.
 //!
 //! Root can read the keys of the CAs there, so this gives neither of them more than they have.
 

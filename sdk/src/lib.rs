@@ -20,7 +20,6 @@ mod get;
 mod group;
 #[cfg(feature = "json")]
 mod json;
-mod known_cluster;
 mod leadership;
 mod level;
 mod message;
@@ -124,6 +123,8 @@ pub use consumer::SubscribeTopics;
 pub use consumer::Subscription;
 pub use consumer::TopicsSubscription;
 pub use contexts::Contexts;
+#[doc(hidden)]
+pub use contexts::KnownCluster;
 pub use error::Error;
 pub use error::ErrorKind;
 pub use error::Result;
@@ -142,8 +143,6 @@ pub use group::PartitionNotices;
 pub use group::RecordPlace;
 pub use group::SettleRecords;
 pub use group::SettledRecords;
-#[doc(hidden)]
-pub use known_cluster::KnownCluster;
 pub use level::AckLevel;
 pub use message::Message;
 pub use message::MessageRef;

@@ -11,6 +11,7 @@ mod example;
 mod files;
 mod gateway;
 mod key;
+mod known_members;
 mod load;
 mod merge;
 mod nearest;

@@ -18,7 +18,7 @@ const LAYERS: [(&str, u8); 13] = [
     ("clock", 0),
     ("metrics", 0),
 ];
-const TOP: [&str; 17] = [
+const TOP: [&str; 18] = [
     "lib.rs",
     "broker.rs",
     "certificate.rs",
@@ -27,6 +27,7 @@ const TOP: [&str; 17] = [
     "clocks.rs",
     "error.rs",
     "groups.rs",
+    "membership_file.rs",
     "memory_limit.rs",
     "recovery_log.rs",
     "reload.rs",

@@ -52,7 +52,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
             "broker/src/transport/",
             "sdk/src/connection/",
             "sdk/src/config/",
-            "sdk/src/contexts.rs",
+            "sdk/src/contexts/",
             "bench/src/",
             "gateway/src/access/",
             "testing/src/",
@@ -79,7 +79,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
         &["toml"],
         &[
             "broker/src/config/",
-            "sdk/src/contexts.rs",
+            "sdk/src/contexts/",
             "cli/src/",
             "testing/src/",
         ],

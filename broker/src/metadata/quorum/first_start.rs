@@ -50,7 +50,7 @@ enum PeerAnswer {
 
 /// What follows from one answer of each peer.
 #[derive(Debug, PartialEq, Eq)]
-enum NextStep {
+enum FirstStep {
     Bootstrap,
     /// This broker has been in a cluster of which no peer has data.
     Lost(PathBuf),
@@ -88,15 +88,15 @@ pub(crate) async fn join_or_bootstrap(
                 answers.push(answer);
             }
             match next_step(&config.first_start, &own, &answers) {
-                NextStep::Bootstrap => {
+                FirstStep::Bootstrap => {
                     tracing::info!("no listed broker is in a cluster; bootstrapping a new one");
                     return Ok(ClusterOrigin::new_cluster(config.id, config.seeds.clone()));
                 }
-                NextStep::Lost(file) => {
+                FirstStep::Lost(file) => {
                     tokio::time::sleep(LAST_ANSWERS).await;
                     return Err(MetadataStartError::AllEmpty(file));
                 }
-                NextStep::Wait => *reasons.lock() = obstacles.join("; "),
+                FirstStep::Wait => *reasons.lock() = obstacles.join("; "),
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -110,14 +110,14 @@ pub(crate) async fn join_or_bootstrap(
     log_while_waiting(what, || reasons.lock().clone(), rounds).await
 }
 
-fn next_step(first_start: &FirstStart, own: &[BrokerId], answers: &[PeerAnswer]) -> NextStep {
+fn next_step(first_start: &FirstStart, own: &[BrokerId], answers: &[PeerAnswer]) -> FirstStep {
     let agrees =
         |answer: &PeerAnswer| matches!(answer, PeerAnswer::Empty(brokers) if brokers == own);
     let is_empty = |answer: &PeerAnswer| matches!(answer, PeerAnswer::Empty(_));
     match first_start {
-        FirstStart::MayBootstrap if answers.iter().all(agrees) => NextStep::Bootstrap,
-        FirstStart::Rejoin(file) if answers.iter().all(is_empty) => NextStep::Lost(file.clone()),
-        _ => NextStep::Wait,
+        FirstStart::MayBootstrap if answers.iter().all(agrees) => FirstStep::Bootstrap,
+        FirstStart::Rejoin(file) if answers.iter().all(is_empty) => FirstStep::Lost(file.clone()),
+        _ => FirstStep::Wait,
     }
 }
 
@@ -257,11 +257,11 @@ mod tests {
         };
         assert_eq!(
             next(&[empty(&[1, 2, 3]), empty(&[1, 2, 3])]),
-            NextStep::Bootstrap
+            FirstStep::Bootstrap
         );
         for other in [silent(), empty(&[]), empty(&[1, 2, 3, 4])] {
             assert!(describe(&other, &ids(&[1, 2, 3])).is_some());
-            assert_eq!(next(&[empty(&[1, 2, 3]), other]), NextStep::Wait);
+            assert_eq!(next(&[empty(&[1, 2, 3]), other]), FirstStep::Wait);
         }
     }
 
@@ -272,12 +272,12 @@ mod tests {
             |answers: &[PeerAnswer]| next_step(&FirstStart::Rejoin(file.clone()), &[], answers);
         assert_eq!(
             next(&[empty(&[]), empty(&[1, 2, 3])]),
-            NextStep::Lost(file.clone())
+            FirstStep::Lost(file.clone())
         );
-        assert_eq!(next(&[empty(&[]), silent()]), NextStep::Wait);
+        assert_eq!(next(&[empty(&[]), silent()]), FirstStep::Wait);
         assert_eq!(
             next_step(&FirstStart::Join, &[], &[empty(&[])]),
-            NextStep::Wait
+            FirstStep::Wait
         );
     }
 }

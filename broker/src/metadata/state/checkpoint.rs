@@ -388,3 +388,22 @@ fn decode_deleted(reader: &mut Reader<'_>) -> Result<(GroupId, DeletedGroup), Co
     }
     Ok((group, DeletedGroup { tag, holders }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::state::command::Command;
+
+    #[test]
+    fn first_cluster_id_stays_and_is_in_the_checkpoint() {
+        let mut state = State::default();
+        state.apply(Command::RaiseLevel { level: 3 }).unwrap();
+        for id in [7, 8] {
+            state
+                .apply(Command::SetClusterId(ClusterId::new(id)))
+                .unwrap();
+        }
+        let read = decode(&encode(&state)).unwrap();
+        assert_eq!(read.topology.cluster_id(), Some(ClusterId::new(7)));
+    }
+}

@@ -1,13 +1,11 @@
 //! `quorate cert renew`: replaces a client's certificate by a new one from a broker, or from the CAs on this machine.
 
-use std::fs;
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::time::SystemTime;
 
 use quorate_certs::Authority;
-use quorate_pem::Replacement;
 use serde::Serialize;
 
 use crate::clock;
@@ -91,18 +89,12 @@ fn renew_here(
             Failure::usage("no certificate to renew, because no context is selected")
                 .with_help("name it with --cert-file FILE")
         })?;
-    let text = fs::read(file).map_err(|error| Failure::file("read", file, &error))?;
-    let certificate = quorate_pem::certificate(&text)
-        .map_err(|error| Failure::identity(error.explained(file.display())))?;
     let unusable = |error: String| {
         Failure::identity(error).with_help("--ca-dir names the directory with the CAs of the cluster and their keys, which only root may read on a broker's host")
     };
     let authority = Authority::load(ca_dir).map_err(|error| unusable(error.to_string()))?;
-    let renewed = authority.renew(&certificate, ttl, clock::wall());
+    let renewed = authority.renew_file(file, ttl, clock::wall());
     let renewed = renewed.map_err(|error| unusable(error.to_string()))?;
-    Replacement::begin(file)
-        .and_then(|replacement| replacement.finish(&renewed.certificate))
-        .map_err(|error| Failure::file("replace", file, &error))?;
     print(file, renewed.not_after, output)
 }
 

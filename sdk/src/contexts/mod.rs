@@ -2,6 +2,8 @@
 //!
 //! Invariant: this module only reads the file, and its errors contain no value of it.
 
+mod known_cluster;
+
 use std::collections::BTreeMap;
 use std::env;
 use std::fs;
@@ -15,7 +17,8 @@ use toml::de::DeValue;
 
 use crate::error::Error;
 use crate::error::Result;
-use crate::known_cluster::KnownCluster;
+
+pub use known_cluster::KnownCluster;
 
 /// The environment variable that names the context to use instead of the selected one.
 const VARIABLE: &str = "QUORATE_CONTEXT";

@@ -1,0 +1,91 @@
+//! The exit code and the next step for each reason why a broker does not start, or ends.
+
+use quorate_broker::StartError;
+use quorate_broker::metadata::MetadataStartError;
+use quorate_broker::transport::BindError;
+
+use crate::failure::Exit;
+use crate::failure::Failure;
+
+pub(super) const IDENTITY_HELP: &str =
+    "check the files in [tls]; `quorate cert show FILE` shows their content";
+const REMOVED_HELP: &str = "leave it off; to use it again, empty its data directory, run `quorate cluster add` for it (`quorate \
+     cluster replace` if `quorate cluster status` lists it), then `quorate cluster rejoin` on this host";
+
+pub(crate) fn start_failed(error: &StartError) -> Failure {
+    let message = error.to_string();
+    match error {
+        StartError::NotInitialised(_) => Failure::usage(message).with_help(
+            "for a new broker add --init; for a member that lost its disk use `quorate cluster replace`, \
+             then `quorate serve --replace`",
+        ),
+        StartError::LostData { id, file, .. } => Failure::usage(message).with_help(format!(
+            "mount its disk; if the data is lost, run `quorate cluster replace {id}`, then `quorate cluster rejoin` on this \
+             host; only if the whole cluster is given up, delete {} to start a new one",
+            file.display()
+        )),
+        StartError::Metadata(MetadataStartError::AllEmpty(file)) => Failure::usage(message).with_help(format!(
+            "mount the disks of the brokers; to give up the cluster and start a new one, delete {} and the same file of \
+             every other broker",
+            file.display()
+        )),
+        StartError::OtherCluster { file, .. } => Failure::usage(message).with_help(format!(
+            "mount the right disk; if this directory is the right one, delete {}",
+            file.display()
+        )),
+        StartError::MembershipFile { .. } => Failure::usage(message)
+            .with_help("repair it; or delete it, list the other brokers in [[peers]], and start with --replace"),
+        StartError::Metadata(MetadataStartError::Removed) => {
+            Failure::new(quorate::ErrorCode::NOT_MEMBER, Exit::Removed, message).with_help(REMOVED_HELP)
+        }
+        StartError::Cluster(_) => Failure::usage(message),
+        StartError::NotListed(_) => Failure::usage(message)
+            .with_help("list every initial broker in [[peers]]; start a broker that joins later with --init"),
+        StartError::AlreadyInitialised(_) => Failure::usage(message)
+            .with_help("start it without --init, or set another node.data_dir"),
+        StartError::Certificates(_) | StartError::Renewal(_) | StartError::Listen(BindError::Tls(_)) => {
+            Failure::identity(message).with_help(IDENTITY_HELP)
+        }
+        StartError::Socket { .. } => Failure::local(message)
+            .with_help("stop the program that uses this address, or set another listeners.client"),
+        error if error.is_temporary() => Failure::local(message)
+            .with_help("free some space, or raise the quota or limit in the message, then start again"),
+        error if error.is_copied_folder() => Failure::local(message).with_help(
+            "start the broker on the original folder; if that is lost, run `quorate cluster replace` for this broker and start \
+             it with --replace, or with --accept-copy if it acknowledged nothing after the copy was made",
+        ),
+        StartError::DataDir(_) | StartError::Io { .. } => Failure::local(message)
+            .with_help("repair the folder in the message, or set another node.data_dir"),
+        _ => Failure::local(message)
+            .with_help("see the message and the log, repair the cause, then start again"),
+    }
+}
+
+pub(super) fn broker_failed(exit: quorate_broker::Exit) -> Failure {
+    let (exit, message, help) = match exit {
+        quorate_broker::Exit::StoragePoisoned => (
+            Exit::StoragePoisoned,
+            "a write or flush failed; the broker has stopped acknowledging",
+            "repair or replace the disk, then start again; acknowledged records are on the replicas",
+        ),
+        quorate_broker::Exit::EndpointDied => (
+            Exit::EndpointDied,
+            "the network endpoint failed",
+            "start the broker again, and report the error with its log",
+        ),
+        quorate_broker::Exit::MetadataHalted => (
+            Exit::EndpointDied,
+            "the metadata group stopped unexpectedly",
+            "start the broker again, and report the error with its log",
+        ),
+        quorate_broker::Exit::RestartRequested => (
+            Exit::RestartRequested,
+            "an administrator asked this broker to restart",
+            "start the broker again",
+        ),
+        quorate_broker::Exit::Removed => {
+            return start_failed(&MetadataStartError::Removed.into());
+        }
+    };
+    Failure::new(quorate::ErrorCode::INTERNAL, exit, message).with_help(help)
+}
