@@ -91,23 +91,8 @@ impl ReportSources {
             Ok(()) => Check::ok("configuration", "valid for the next start"),
             Err(problems) => Check::fail("configuration", problems),
         };
-        let mut checks = vec![file, host::certificates(config), host::membership(config)];
-        let listeners = &config.listeners;
-        for (plane, bound, advertised) in [
-            ("client", listeners.client, &listeners.advertise_client),
-            ("peer", listeners.peer, &listeners.advertise_peer),
-        ] {
-            checks.extend(
-                advertised
-                    .iter()
-                    .map(|address| host::advertised_address(plane, bound, address)),
-            );
-            // The configuration does not say which port the system has chosen.
-            if bound.port() != 0 {
-                checks.push(host::listener(plane, bound));
-            }
-        }
-        checks.push(host::socket_buffers());
+        let mut checks = vec![file];
+        checks.extend(host::of_broker(config));
         checks.push(Check::skip(
             "disk",
             "not measured while the broker serves: see quorate_fsync_latency_seconds",

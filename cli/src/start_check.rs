@@ -1,15 +1,59 @@
-//! Checks that a running broker could start again, by running `quorate serve --check`.
+//! Checks that a running broker could start again: it compares its settings, and runs `quorate serve --check`.
 //!
 //! The program is found as at the start of this process. So after an upgrade the new version checks, which is the one that will
 //! start.
 
 use std::env;
+use std::net::UdpSocket;
 use std::path::Path;
 use std::process::Output;
 use std::process::Stdio;
 
+use quorate_broker::config::Config;
+use quorate_broker::metadata::ClusterOrigin;
+use rustix::fs::Access;
 use serde_json::Value;
 use tokio::process::Command;
+
+/// Finds changed settings with which this broker would not start, although the configuration is valid. Only the running broker
+/// knows which addresses are its own, and has the rights of its service.
+pub(crate) fn compare(running: &Config, next: &Config) -> Result<(), String> {
+    let (node, data) = (&next.node, next.node.data_dir.display());
+    if (node.id, &node.cluster) != (running.node.id, &running.node.cluster) {
+        return Err("node.id and node.cluster cannot change".to_owned());
+    }
+    if !ClusterOrigin::path(&node.data_dir).exists() {
+        return Err(format!("`node.data_dir` {data} contains no broker data"));
+    }
+    let own = [running.listeners.client, running.listeners.peer];
+    for (key, mut address) in [
+        ("client", next.listeners.client),
+        ("peer", next.listeners.peer),
+    ] {
+        let wanted = address;
+        if own.iter().any(|own| own.port() == address.port()) {
+            address.set_port(0);
+        }
+        UdpSocket::bind(address).map_err(|error| format!("`listeners.{key}` {wanted}: {error}"))?;
+    }
+    if let Some(file) = &next.audit.file {
+        let directory = file
+            .parent()
+            .filter(|directory| !directory.as_os_str().is_empty());
+        let written = if file.exists() {
+            file
+        } else {
+            directory.unwrap_or_else(|| Path::new("."))
+        };
+        rustix::fs::access(written, Access::WRITE_OK).map_err(|error| {
+            format!(
+                "cannot write to `logging.audit_file` {}: {error}",
+                file.display()
+            )
+        })?;
+    }
+    Ok(())
+}
 
 /// Runs the check with a broker's configuration file and `--set` flags. The error has the problems as one text.
 pub(crate) fn run(
@@ -50,5 +94,51 @@ fn problems(output: &Output) -> String {
     match problems.is_empty() {
         true => format!("`quorate serve --check` ended with {}", output.status),
         false => problems.join("; "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_that_would_fail_at_the_start_are_found() {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::write(ClusterOrigin::path(data.path()), "").unwrap();
+        let [own, taken] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+        let [own_address, taken_address] =
+            [&own, &taken].map(|socket| socket.local_addr().unwrap().to_string());
+        let config = |changed: (&str, &str)| {
+            let flags = [
+                ("node.id", "1"),
+                ("node.cluster", "prod"),
+                ("node.data_dir", data.path().to_str().unwrap()),
+                ("listeners.client", &own_address),
+                ("listeners.peer", "127.0.0.1:0"),
+                ("tls.peer_ca_file", "ca.pem"),
+                ("tls.client_ca_file", "ca.pem"),
+                ("tls.cert_file", "cert.pem"),
+                ("tls.key_file", "key.pem"),
+            ];
+            let flags = flags
+                .into_iter()
+                .filter(|(key, _)| *key != changed.0)
+                .chain([changed]);
+            let flags: Vec<_> = flags
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect();
+            Config::load(None, [], &flags).unwrap()
+        };
+        let running = config(("node.id", "1"));
+        assert_eq!(compare(&running, &running), Ok(()));
+        for changed in [
+            ("node.id", "2"),
+            ("node.data_dir", "/none"),
+            ("listeners.client", &taken_address),
+            ("logging.audit_file", "/none/audit.log"),
+        ] {
+            let problem = compare(&running, &config(changed)).unwrap_err();
+            assert!(problem.contains(changed.0), "{problem}");
+        }
     }
 }

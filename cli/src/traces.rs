@@ -5,24 +5,29 @@ use quorate_broker::config::Config;
 
 use crate::failure::Failure;
 
-/// The broker's environment, with a sender of traces if a collector is configured. Must be called within a tokio
-/// runtime.
-#[cfg(feature = "otlp")]
-pub(crate) fn environment(config: &Config) -> Result<Environment, Failure> {
-    let endpoint = config.metrics.otlp_endpoint.as_deref();
-    Ok(Environment {
-        spans: endpoint.map(|endpoint| crate::otlp::start(endpoint, &config.node.name)),
-        ..Environment::machine()
-    })
-}
-
-/// The broker's environment. Fails if a collector is configured, because this program would lose the traces.
-#[cfg(not(feature = "otlp"))]
-pub(crate) fn environment(config: &Config) -> Result<Environment, Failure> {
-    if config.metrics.otlp_endpoint.is_none() {
-        return Ok(Environment::machine());
+/// Fails if a collector is configured and this program would lose the traces.
+pub(crate) fn check(config: &Config) -> Result<(), Failure> {
+    if cfg!(feature = "otlp") || config.metrics.otlp_endpoint.is_none() {
+        return Ok(());
     }
     let message = "`metrics.otlp_endpoint` is set, but this program cannot send traces";
     Err(Failure::usage(message)
         .with_help("build it with the feature `otlp`, or remove the setting"))
+}
+
+/// The broker's environment, with a sender of traces if a collector is configured. Must be called within a tokio
+/// runtime.
+#[cfg(feature = "otlp")]
+pub(crate) fn environment(config: &Config) -> Environment {
+    let endpoint = config.metrics.otlp_endpoint.as_deref();
+    Environment {
+        spans: endpoint.map(|endpoint| crate::otlp::start(endpoint, &config.node.name)),
+        ..Environment::machine()
+    }
+}
+
+/// The broker's environment.
+#[cfg(not(feature = "otlp"))]
+pub(crate) fn environment(_config: &Config) -> Environment {
+    Environment::machine()
 }

@@ -32,6 +32,7 @@ pub use crate::config::example::example_toml;
 pub use crate::config::files::FileError;
 pub use crate::config::files::TlsMaterial;
 pub use crate::config::gateway::GatewayConfig;
+pub(crate) use crate::config::known_members::KnownMembers;
 pub use crate::config::load::Config;
 pub use crate::config::peers::PeerSeed;
 pub use crate::config::reload::ConfigSource;

@@ -43,28 +43,35 @@ pub(super) fn examine(file: Option<&Path>, invocation: &Invocation) -> Vec<Check
         Err(problems) => return vec![Check::fail(name, problems)],
     };
     let found = format!("{} of broker {}", path.display(), config.node.name);
-    let mut checks = vec![
-        Check::ok(name, found),
-        certificates(&config),
-        membership(&config),
-    ];
-    let listeners = &config.listeners;
-    let addresses = [
-        ("client", listeners.client, &listeners.advertise_client),
-        ("peer", listeners.peer, &listeners.advertise_peer),
-    ];
-    for (plane, bound, advertised) in addresses {
-        if let Some(advertised) = advertised {
-            checks.push(advertised_address(plane, bound, advertised));
-        }
-        checks.push(listener(plane, bound));
-    }
-    checks.push(socket_buffers());
+    let mut checks = vec![Check::ok(name, found)];
+    checks.extend(of_broker(&config));
     checks.push(flushes(&config.node.data_dir));
     checks
 }
 
-pub(crate) fn certificates(config: &Config) -> Check {
+/// The checks that do not disturb a running broker.
+pub(crate) fn of_broker(config: &Config) -> Vec<Check> {
+    let mut checks = vec![certificates(config), membership(config)];
+    let listeners = &config.listeners;
+    for (plane, bound, advertised) in [
+        ("client", listeners.client, &listeners.advertise_client),
+        ("peer", listeners.peer, &listeners.advertise_peer),
+    ] {
+        checks.extend(
+            advertised
+                .iter()
+                .map(|address| advertised_address(plane, bound, address)),
+        );
+        // The configuration does not say which port the system has chosen.
+        if bound.port() != 0 {
+            checks.push(listener(plane, bound));
+        }
+    }
+    checks.push(socket_buffers());
+    checks
+}
+
+fn certificates(config: &Config) -> Check {
     let name = "broker certificate";
     if let Err(failure) = serve::check_files(config) {
         return Check::from_failure(name, &failure);
@@ -76,7 +83,7 @@ pub(crate) fn certificates(config: &Config) -> Check {
 }
 
 /// Without the file, the broker cannot tell a lost disk from its first start.
-pub(crate) fn membership(config: &Config) -> Check {
+fn membership(config: &Config) -> Check {
     let (name, file) = ("membership", quorate_broker::membership_file(config));
     let shown = file.display();
     if file.starts_with(&config.node.data_dir) {
@@ -94,7 +101,7 @@ pub(crate) fn membership(config: &Config) -> Check {
 }
 
 /// Other machines connect to this address, so it must lead to the listener.
-pub(crate) fn advertised_address(plane: &str, bound: SocketAddr, advertised: &str) -> Check {
+fn advertised_address(plane: &str, bound: SocketAddr, advertised: &str) -> Check {
     let name = format!("{plane} address");
     let found: Vec<_> = match advertised.to_socket_addrs() {
         Ok(found) => found.map(|address| address.ip()).collect(),
@@ -121,7 +128,7 @@ pub(crate) fn advertised_address(plane: &str, bound: SocketAddr, advertised: &st
 }
 
 /// Whether a process listens, and whether it is fast enough for what arrives.
-pub(crate) fn listener(plane: &str, bound: SocketAddr) -> Check {
+fn listener(plane: &str, bound: SocketAddr) -> Check {
     let name = format!("{plane} listener");
     match dropped_packets(bound) {
         None => Check::warn(name, format!("no process listens on UDP {bound}"))
@@ -132,7 +139,7 @@ pub(crate) fn listener(plane: &str, bound: SocketAddr) -> Check {
     }
 }
 
-pub(crate) fn socket_buffers() -> Check {
+fn socket_buffers() -> Check {
     let name = "UDP buffers";
     let small = |setting: &&str| {
         let text = fs::read_to_string(format!("/proc/sys/net/core/{setting}"));

@@ -40,6 +40,7 @@ use crate::notify::SystemdNotifier;
 use crate::open_files;
 use crate::output::Output;
 use crate::runtime;
+use crate::start_check;
 use crate::stop::Hangup;
 use crate::stop::Stop;
 use crate::traces;
@@ -133,6 +134,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     }
     check_files(&config)?;
     gateway::check(&config)?;
+    traces::check(&config)?;
     if let Some((problem, help)) = unnamed_host(&config) {
         output.note(format_args!("warning: {problem}; {help}"));
     }
@@ -149,6 +151,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let source = Arc::new(ServedConfig {
         file: arguments.config.clone(),
         flags: invocation.overrides.clone(),
+        at_start: config.clone(),
         asked: Notify::new(),
     });
     runtime::run(serve(config, source, mode, output))
@@ -256,6 +259,7 @@ fn open_audit_log(config: &Config) -> Result<Option<Arc<AuditFile>>, Failure> {
 struct ServedConfig {
     file: Option<PathBuf>,
     flags: Vec<(String, String)>,
+    at_start: Config,
     /// Notified with each reload. The gateway then reads its certificates, even if the configuration has an error.
     asked: Notify,
 }
@@ -271,7 +275,11 @@ impl ConfigSource for ServedConfig {
     }
 
     fn check_start(&self) -> std::pin::Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
-        Box::pin(crate::start_check::run(self.file.as_deref(), &self.flags))
+        // After an upgrade, the file may have settings that only the new program knows.
+        let next = read_config(self.file.as_deref(), &self.flags).ok();
+        let compared = next.map_or(Ok(()), |next| start_check::compare(&self.at_start, &next));
+        let checked = start_check::run(self.file.as_deref(), &self.flags);
+        Box::pin(async { checked.await.and(compared) })
     }
 }
 
@@ -286,7 +294,7 @@ async fn serve(
     let within = config.limits.shutdown_max;
     let notifier = SystemdNotifier::of_environment();
     // The start waits for other brokers without a time limit, so a signal must be able to end it.
-    let mut environment = traces::environment(&config)?;
+    let mut environment = traces::environment(&config);
     let audit = open_audit_log(&config)?;
     environment.audit = audit.clone().map(|log| log as Arc<dyn AuditLog>);
     environment.configuration = Some(Arc::clone(&source) as Arc<dyn ConfigSource>);
