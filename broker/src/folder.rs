@@ -18,6 +18,7 @@ use crate::config::PeerSeed;
 use crate::environment::Environment;
 use crate::error::StartError;
 use crate::membership_file::MembershipFile;
+use crate::membership_file::knows_peers;
 use crate::metadata;
 use crate::metadata::ClusterOrigin;
 use crate::metadata::FirstStart;
@@ -76,12 +77,7 @@ pub(crate) fn open_data(
         return Err(StartError::NotInitialised(root.clone()));
     }
     // A broker without peers would only find later that it cannot join, and leave a directory that looks used.
-    let known = MembershipFile::new(config, storage).load()?;
-    let mut peers = known
-        .iter()
-        .flat_map(|known| &known.peers)
-        .chain(&config.peers);
-    if peers.all(|peer| peer.id == id) {
+    if !knows_peers(config, environment)? {
         check_never_member(config, environment)?;
     }
     Ok((create_data(config, environment)?, true))

@@ -44,6 +44,7 @@ pub use crate::environment::Sockets;
 pub use crate::error::StartError;
 pub use crate::folder::InitMode;
 pub use crate::folder::format;
+pub use crate::membership_file::knows_peers;
 pub use crate::membership_file::membership_file;
 pub use crate::monitor::Health;
 pub use crate::monitor::Monitor;

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::config::Config;
 use crate::config::KnownMembers;
 use crate::config::PeerSeed;
+use crate::environment::Environment;
 use crate::error::StartError;
 use crate::metadata::Topology;
 
@@ -26,6 +27,18 @@ pub fn membership_file(config: &Config) -> PathBuf {
     let node = &config.node;
     let name = format!("{}-{}.membership.toml", node.cluster, node.id);
     node.state_dir.join(name)
+}
+
+/// Whether the broker with this configuration knows another member, from `[[peers]]` or from its file. Blocks on the disk.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn knows_peers(config: &Config, environment: &Environment) -> Result<bool, StartError> {
+    let known = MembershipFile::new(config, &environment.storage).load()?;
+    let known = known.iter().flat_map(|known| &known.peers);
+    Ok(known
+        .chain(&config.peers)
+        .any(|peer| peer.id != config.node.id))
 }
 
 /// The file of one broker.

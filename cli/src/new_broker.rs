@@ -88,6 +88,8 @@ struct Node<'a> {
     data_dir: PathBuf,
     #[serde(skip_serializing_if = "Option::is_none")]
     initial_access: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bootstrap: Option<bool>,
 }
 
 #[derive(Serialize)]
@@ -301,6 +303,9 @@ impl Machine {
                 cluster: broker.cluster,
                 data_dir: folders.data.clone(),
                 initial_access: broker.founds_closed.then_some("closed"),
+                // Data and membership file of the service may be on one disk, and its first broker lists no peers.
+                bootstrap: (folders.service.is_some() && broker.members.is_empty())
+                    .then_some(false),
             },
             listeners: Listeners {
                 client: format!("{any}:{}", self.port),

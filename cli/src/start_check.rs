@@ -4,13 +4,14 @@
 //! start.
 
 use std::env;
+use std::net::SocketAddr;
+use std::net::TcpListener;
 use std::net::UdpSocket;
 use std::path::Path;
 use std::process::Output;
 use std::process::Stdio;
 
 use quorate_broker::config::Config;
-use quorate_broker::metadata::ClusterOrigin;
 use rustix::fs::Access;
 use serde_json::Value;
 use tokio::process::Command;
@@ -22,19 +23,24 @@ pub(crate) fn compare(running: &Config, next: &Config) -> Result<(), String> {
     if (node.id, &node.cluster) != (running.node.id, &running.node.cluster) {
         return Err("node.id and node.cluster cannot change".to_owned());
     }
-    if !ClusterOrigin::path(&node.data_dir).exists() {
-        return Err(format!("`node.data_dir` {data} contains no broker data"));
+    // A copy of the directory of a running broker would be refused.
+    if node.data_dir.canonicalize().ok() != running.node.data_dir.canonicalize().ok() {
+        return Err(format!(
+            "`node.data_dir` {data} is not the directory in use: stop the broker to move its data"
+        ));
     }
     let own = [running.listeners.client, running.listeners.peer];
-    for (key, mut address) in [
+    for (key, wanted) in [
         ("client", next.listeners.client),
         ("peer", next.listeners.peer),
     ] {
-        let wanted = address;
-        if own.iter().any(|own| own.port() == address.port()) {
-            address.set_port(0);
-        }
-        UdpSocket::bind(address).map_err(|error| format!("`listeners.{key}` {wanted}: {error}"))?;
+        UdpSocket::bind(to_try(wanted, &own))
+            .map_err(|error| format!("`listeners.{key}` {wanted}: {error}"))?;
+    }
+    if let Some(wanted) = next.gateway.as_ref().map(|gateway| gateway.listen) {
+        let own = Vec::from_iter(running.gateway.as_ref().map(|gateway| gateway.listen));
+        TcpListener::bind(to_try(wanted, &own))
+            .map_err(|error| format!("`gateway.listen` {wanted}: {error}"))?;
     }
     if let Some(file) = &next.audit.file {
         let directory = file
@@ -53,6 +59,19 @@ pub(crate) fn compare(running: &Config, next: &Config) -> Result<(), String> {
         })?;
     }
     Ok(())
+}
+
+/// The address itself, or only its host if one of the broker's `own` sockets has the port there now.
+fn to_try(wanted: SocketAddr, own: &[SocketAddr]) -> SocketAddr {
+    let overlaps = |own: &SocketAddr| {
+        let same_host =
+            own.ip() == wanted.ip() || own.ip().is_unspecified() || wanted.ip().is_unspecified();
+        same_host && own.port() == wanted.port()
+    };
+    match own.iter().any(overlaps) {
+        true => SocketAddr::new(wanted.ip(), 0),
+        false => wanted,
+    }
 }
 
 /// Runs the check with a broker's configuration file and `--set` flags. The error has the problems as one text.
@@ -104,7 +123,8 @@ mod tests {
     #[test]
     fn settings_that_would_fail_at_the_start_are_found() {
         let data = tempfile::tempdir().unwrap();
-        std::fs::write(ClusterOrigin::path(data.path()), "").unwrap();
+        let gateway = TcpListener::bind("127.0.0.1:0").unwrap();
+        let gateway_address = gateway.local_addr().unwrap().to_string();
         let [own, taken] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let [own_address, taken_address] =
             [&own, &taken].map(|socket| socket.local_addr().unwrap().to_string());
@@ -133,7 +153,8 @@ mod tests {
         assert_eq!(compare(&running, &running), Ok(()));
         for changed in [
             ("node.id", "2"),
-            ("node.data_dir", "/none"),
+            ("node.data_dir", "/"),
+            ("gateway.listen", &gateway_address),
             ("listeners.client", &taken_address),
             ("logging.audit_file", "/none/audit.log"),
         ] {

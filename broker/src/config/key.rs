@@ -104,7 +104,7 @@ const fn key(
 }
 
 /// Every key, grouped by section.
-pub(crate) static KEYS: [Key; 60] = [
+pub(crate) static KEYS: [Key; 61] = [
     key(
         ("node", "id"),
         number(Unit::One, 1, 65_535),
@@ -134,6 +134,12 @@ pub(crate) static KEYS: [Key; 60] = [
         Form::Path,
         KeyDefault::Derived("the directory of tls.cert_file", "/var/lib/quorate-tls"),
         "Directory in which this broker keeps the id and the members of its cluster, so that it finds them after the loss of its data. It should be on another disk than data_dir.",
+    ),
+    key(
+        ("node", "bootstrap"),
+        Form::Word(&["true", "false"]),
+        KeyDefault::Value("true"),
+        "Whether `serve --init` may bootstrap a cluster. With false it only joins one. `quorate cluster create` writes false for the service, whose first start needs no --init.",
     ),
     key(
         ("node", "initial_access"),

@@ -23,6 +23,8 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// The directory for what the broker keeps outside `data_dir`.
     pub state_dir: PathBuf,
+    /// Whether `serve --init` may bootstrap a cluster.
+    pub bootstrap: bool,
     /// Whether a cluster that this broker founds begins without access rules.
     pub founds_closed: bool,
 }
@@ -185,6 +187,7 @@ impl NodeConfig {
             name: settings.text("node.name").to_owned(),
             cluster: settings.text("node.cluster").to_owned(),
             data_dir: settings.text("node.data_dir").into(),
+            bootstrap: settings.text("node.bootstrap") == "true",
             founds_closed: settings.text("node.initial_access") == "closed",
         }
     }

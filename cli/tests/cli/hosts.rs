@@ -227,3 +227,25 @@ fn directory_of_a_program_knows_its_brokers() {
     container.json(&["cert", "renew", "app"]);
     assert_ne!(read(&container.path("app/cert.pem")), before);
 }
+
+#[test]
+fn first_broker_rejoins_without_its_membership_file() {
+    let mut hosts = cluster(3);
+    hosts[0].home.json(&["topic", "list"]);
+    hosts[0].lose_disk();
+    fs::remove_file(hosts[0].home.path("etc/prod-1.membership.toml")).unwrap();
+    // As in the configuration of the service.
+    let refused = hosts[0]
+        .home
+        .run(&[&SERVE[..], &["--init", "--set", "node.bootstrap=false"]].concat());
+    assert!(refused.stderr.contains("cluster rejoin"), "{refused:?}");
+    hosts[0].until(&["cluster", "replace", "1", "--yes"], |_| true);
+    hosts[0]
+        .home
+        .json(&["cluster", "rejoin", "--config", "etc/quorate.toml"]);
+    hosts[0].start(&[]);
+    let servers = format!("127.0.0.1:{}", hosts[0].port);
+    hosts[1]
+        .home
+        .json(&["topic", "list", "--servers", &servers]);
+}

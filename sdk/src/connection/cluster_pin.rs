@@ -26,7 +26,9 @@ impl ClusterPin {
     pub(super) fn new(options: &ClientOptions) -> Self {
         let id = options.cluster_id.or(options.known_cluster_id);
         let remedy = match id {
-            Some(_) => "run `quorate ctx forget`, or correct client.cluster_id if it is set",
+            Some(_) => {
+                "run `quorate ctx forget`; without a context, correct client.cluster_id, or the id in cluster.toml beside the certificate"
+            }
             None => "restart this program",
         };
         let id = id.map_or_else(OnceLock::new, OnceLock::from);

@@ -36,7 +36,7 @@ pub(crate) fn check(
         PlanCommand::ReplaceBroker { id } => {
             if up.contains(id) {
                 return Err(refused(format!(
-                    "broker {id} is up: stop it first, and replace it only if its disk is lost"
+                    "broker {id} is up: stop it first, and replace it only if its disk is lost; if it has just stopped, try again in a few seconds"
                 )));
             }
             check_metadata_majority(topology, *id, up)?;
@@ -188,7 +188,8 @@ fn check_metadata_majority(
     }
     Err(refused(format!(
         "the metadata group would have no majority without broker {id}: {ready} of the {} other \
-         brokers are up, {needed} are needed",
+         brokers are up, {needed} are needed. Start more of them on their data directories; if a majority of these is lost, \
+         no command recovers the cluster, so keep the remaining ones and create a new cluster",
         others.len()
     )))
 }

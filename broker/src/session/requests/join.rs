@@ -258,7 +258,10 @@ fn added_before(metadata: &Metadata, wanted: &JoinAsBroker) -> Result<Option<Bro
     match members.find(|(_, broker)| broker.peer_address == address) {
         Some((id, broker)) if broker.storage.is_none() => Ok(Some(*id)),
         Some((id, _)) => {
-            let detail = format!("broker {id} has the address {address} already");
+            let detail = format!(
+                "broker {id} has the address {address} already; if this host was installed again, run `quorate cluster \
+                 replace {id}` first, and it joins as that broker"
+            );
             Err(Refusal::new(ErrorCode::ALREADY_EXISTS, detail))
         }
         None => Ok(None),

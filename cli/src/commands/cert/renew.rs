@@ -73,6 +73,7 @@ async fn renew(settings: &Settings, ttl: Duration, output: &Output) -> Result<Ex
     let renewed = settings
         .with_client(async |client| Ok(client.renew_certificate().lifetime(ttl).await?))
         .await?;
+    note_shorter(ttl, renewed.not_after, output);
     print(&renewed.file, renewed.not_after, output)
 }
 
@@ -95,7 +96,15 @@ fn renew_here(
     let authority = Authority::load(ca_dir).map_err(|error| unusable(error.to_string()))?;
     let renewed = authority.renew_file(file, ttl, clock::wall());
     let renewed = renewed.map_err(|error| unusable(error.to_string()))?;
+    note_shorter(ttl.unwrap_or_default(), renewed.not_after, output);
     print(file, renewed.not_after, output)
+}
+
+/// Says so if the certificate lasts less than half as long as `--ttl` asks.
+fn note_shorter(ttl: Duration, not_after: SystemTime, output: &Output) {
+    if not_after.duration_since(clock::wall()).unwrap_or_default() < ttl / 2 {
+        output.note("warning: a renewal cannot lengthen the lifetime; `quorate cert issue` or a join token gives a longer one");
+    }
 }
 
 fn print(file: &Path, not_after: SystemTime, output: &Output) -> Result<Exit, Failure> {

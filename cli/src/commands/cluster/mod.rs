@@ -24,7 +24,7 @@ pub(crate) enum Command {
     Create(create::Arguments),
     /// Create the data folder of an initial broker
     Init(init::Arguments),
-    /// Show brokers, partitions and alarms; exit status 1 if a partition has no leader
+    /// Show brokers, partitions and alarms; exit status 1 if a partition or the metadata has no leader
     Status(status::Arguments),
     /// Show the newest changes of topics, brokers, access rules and certificates, with their authors
     History(history::Arguments),
@@ -60,7 +60,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
     let change = match command {
         Command::Create(arguments) => return create::run(&arguments, invocation),
         Command::Init(arguments) => return init::run(&arguments, invocation),
-        Command::Rejoin(arguments) => return rejoin::run(&arguments, invocation),
+        Command::Rejoin(arguments) => return rejoin::run(arguments, invocation),
         Command::Status(arguments) => return status::run(arguments, invocation),
         Command::History(arguments) => return history::run(arguments, invocation),
         Command::Restart(arguments) => return restart::run(arguments, invocation),

@@ -1,8 +1,13 @@
 //! `quorate cluster rejoin`: lets the broker of this machine join its cluster again with an empty data directory.
 
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
 use std::path::PathBuf;
 
+use quorate_broker::Environment;
 use quorate_broker::InitMode;
+use quorate_broker::config::Config;
 use serde::Serialize;
 
 use crate::commands::serve;
@@ -11,7 +16,12 @@ use crate::failure::Failure;
 use crate::first_start;
 use crate::invocation::Invocation;
 use crate::new_broker;
+use crate::new_broker::KnownBroker;
+use crate::runtime;
 use crate::service::InstalledService;
+use crate::settings::PrivateKey;
+use crate::settings::Settings;
+use crate::settings::Target;
 
 /// Arguments of `cluster rejoin`.
 #[derive(Debug, clap::Args)]
@@ -19,6 +29,15 @@ pub(crate) struct Arguments {
     /// Configuration file of the broker [default: /etc/quorate/quorate.toml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    private_key: PrivateKey,
+}
+
+#[derive(Serialize)]
+struct PeerEntries {
+    peers: Vec<KnownBroker>,
 }
 
 #[derive(Serialize)]
@@ -30,7 +49,7 @@ struct RejoinOutput<'a> {
 }
 
 /// Permits one start on the empty directory. Starts the broker if its service is installed.
-pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let file = arguments
         .config
         .clone()
@@ -47,11 +66,11 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             "start the broker with it; or, if the data is given up, stop the broker and empty the directory first",
         ));
     }
-    let knows_peers = config.peers.iter().any(|peer| peer.id != id);
-    if !knows_peers && !quorate_broker::membership_file(&config).exists() {
-        let message = format!("{name} knows no other broker of its cluster");
-        return Err(Failure::usage(message)
-            .with_help(format!("list them as [[peers]] in {}", file.display())));
+    if !quorate_broker::knows_peers(&config, &Environment::machine())
+        .map_err(|error| serve::start_failed(&error))?
+    {
+        let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
+        runtime::run(add_peers(&settings, &config, &file))?;
     }
     new_broker::private_folder(data).map_err(|error| Failure::file("create", data, &error))?;
     first_start::mark(data, InitMode::Replace)?;
@@ -78,5 +97,47 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             file.display()
         )),
     }
+    Ok(Exit::Done)
+}
+
+/// Asks the cluster for the other members and appends them to the configuration, for a broker that has lost its membership file too.
+async fn add_peers(settings: &Settings, config: &Config, file: &Path) -> Result<Exit, Failure> {
+    let (node, shown) = (&config.node, file.display());
+    let unknown = |cause: &str| {
+        Failure::usage(format!(
+            "{} knows no other broker of its cluster",
+            node.name
+        ))
+        .with_cause(cause)
+        .with_help(format!(
+            "name one with --servers, as an administrator; or list them as [[peers]] in {shown}"
+        ))
+    };
+    let status = settings.with_client(async |client| Ok(client.admin().cluster_status().await?));
+    let status = status.await.map_err(|failure| unknown(failure.message()))?;
+    let others = status
+        .brokers
+        .into_iter()
+        .filter(|broker| broker.id != node.id);
+    let peers = others.map(|broker| KnownBroker {
+        id: broker.id.get(),
+        name: broker.name,
+        addr: broker.peer_address,
+    });
+    let entries = PeerEntries {
+        peers: peers.collect(),
+    };
+    if status.cluster != node.cluster || entries.peers.is_empty() {
+        return Err(unknown(&format!(
+            "the context leads to none: its cluster is `{}`",
+            status.cluster
+        )));
+    }
+    let text = toml::to_string(&entries).map_err(|error| Failure::local(error.to_string()))?;
+    File::options()
+        .append(true)
+        .open(file)
+        .and_then(|mut opened| write!(opened, "\n{text}"))
+        .map_err(|error| Failure::file("add [[peers]] to", file, &error))?;
     Ok(Exit::Done)
 }

@@ -13,6 +13,7 @@ use quorate_certs::Identity;
 
 use crate::commands::acl::OpenCluster;
 use crate::commands::doctor::check::Check;
+use crate::commands::doctor::check::Status;
 use crate::encoding;
 use crate::failure::Failure;
 use crate::settings::Settings;
@@ -58,6 +59,22 @@ pub(super) async fn examine(
         reached.insert(answer.cluster.broker, answer);
     }
     checks.extend(others(settings, servers, &mut reached).await);
+    let members = reached
+        .values()
+        .next()
+        .map(|answer| answer.cluster.brokers.len());
+    if members == Some(reached.len()) {
+        let failed = checks
+            .iter_mut()
+            .filter(|check| check.status == Status::Fail);
+        for check in failed {
+            check.status = Status::Warn;
+            check.help = Some(
+                "every broker answers at another address: remove this one from client.servers"
+                    .to_owned(),
+            );
+        }
+    }
     checks.extend(between_brokers(&reached));
     let (_, any) = reached.first_key_value().unzip();
     checks.push(same_cluster(any.map(|answer| &answer.cluster), identity));

@@ -16,9 +16,11 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
     let message = error.to_string();
     match error {
         StartError::NotInitialised(_) => Failure::usage(message).with_help(
-            "for a new broker add --init; for a member that lost its disk use `quorate cluster replace`, \
-             then `quorate serve --replace`",
+            "for a new broker add --init; for a member that lost its disk do not, but run `quorate cluster replace`, \
+             then `quorate cluster rejoin` on this host",
         ),
+        StartError::Metadata(MetadataStartError::NoPeers) => Failure::local(message)
+            .with_help("`quorate cluster rejoin` adds them, with an administrator's context"),
         StartError::LostData { id, file, .. } => Failure::usage(message).with_help(format!(
             "mount its disk; if the data is lost, run `quorate cluster replace {id}`, then `quorate cluster rejoin` on this \
              host; only if the whole cluster is given up, delete {} to start a new one",

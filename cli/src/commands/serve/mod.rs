@@ -144,9 +144,10 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     }
     logging::start_broker(config.logging);
     open_files::raise_limit();
-    let mode = match arguments.mode() {
-        InitMode::Open => first_start::marked(&config.node.data_dir).unwrap_or(InitMode::Open),
-        mode => mode,
+    let mode = match (arguments.mode(), first_start::marked(&config.node.data_dir)) {
+        (InitMode::Open | InitMode::Init, Some(marked)) => marked,
+        (InitMode::Init, None) if !config.node.bootstrap => InitMode::Replace,
+        (mode, _) => mode,
     };
     let source = Arc::new(ServedConfig {
         file: arguments.config.clone(),
