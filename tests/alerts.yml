@@ -1,5 +1,5 @@
-# Tests of docs/monitoring/alerts.yml: promtool test rules tests/alerts.yml
-rule_files: [../docs/monitoring/alerts.yml]
+# Tests of docs/operations/monitoring/alerts.yml: promtool test rules tests/alerts.yml
+rule_files: [../docs/operations/monitoring/alerts.yml]
 tests:
   - name: a series whose first sample is not 0 raises an alert for ten minutes
     interval: 1m

@@ -165,7 +165,7 @@ impl Cluster {
 }
 
 impl ClusterBuilder {
-    /// Sets a setting of all brokers, such as `limits.auto_create_partitions`. docs/quorate.toml lists them.
+    /// Sets a setting of all brokers, such as `limits.auto_create_partitions`. docs/reference/quorate.toml lists them.
     pub fn set(mut self, setting: &str, value: &str) -> Self {
         self.settings.retain(|(known, _)| known != setting);
         self.settings.push((setting.to_owned(), value.to_owned()));

@@ -146,7 +146,7 @@ fn options_are_not_ignored() -> Result<(), String> {
 }
 
 fn scenarios_are_documented() -> Result<(), String> {
-    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/TESTING.md");
+    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/testing.md");
     let document = fs::read_to_string(document).unwrap();
     let names = disasters::all().map(|one| one.name);
     let mut missing = names.filter(|name| !document.contains(&format!("| `{name}` |")));

@@ -25,7 +25,7 @@ const PEERS: &str = "
 #[[peers]]
 ";
 
-/// The text of `docs/quorate.toml`.
+/// The text of `docs/reference/quorate.toml`.
 #[must_use]
 pub fn example_toml() -> String {
     let mut text = INTRODUCTION.to_owned();

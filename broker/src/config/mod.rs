@@ -467,14 +467,14 @@ mod tests {
 
     #[test]
     fn documented_example_is_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/quorate.toml");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/quorate.toml");
         if std::env::var_os("UPDATE_CONFIG_EXAMPLE").is_some() {
             fs::write(&path, example_toml()).unwrap();
         }
         let committed = fs::read_to_string(&path).unwrap();
         assert!(
             committed == example_toml(),
-            "docs/quorate.toml is stale: run with UPDATE_CONFIG_EXAMPLE=1"
+            "docs/reference/quorate.toml is stale: run with UPDATE_CONFIG_EXAMPLE=1"
         );
     }
 

@@ -271,7 +271,7 @@ mod tests {
 
     fn document(name: &str) -> std::path::PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("../docs/monitoring")
+            .join("../docs/operations/monitoring")
             .join(name)
     }
 

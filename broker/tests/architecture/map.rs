@@ -71,8 +71,8 @@ fn paths_in_pages_exist() {
     let pages = [
         "ARCHITECTURE.md",
         "CONTRIBUTING.md",
-        "docs/TESTING.md",
-        "docs/REPLICATION.md",
+        "docs/internals/testing.md",
+        "docs/internals/replication.md",
     ];
     let mut missing = Vec::new();
     for page in pages {
@@ -110,8 +110,8 @@ fn messages(page: &str) -> Vec<&str> {
 
 #[test]
 fn messages_in_troubleshooting_are_logged() {
-    let page = source::workspace().join("docs/TROUBLESHOOTING.md");
-    let page = std::fs::read_to_string(page).expect("docs/TROUBLESHOOTING.md");
+    let page = source::workspace().join("docs/operations/troubleshoot.md");
+    let page = std::fs::read_to_string(page).expect("docs/operations/troubleshoot.md");
     let source: String = source::CRATES
         .iter()
         .flat_map(|folder| source::files(&format!("{folder}/src")))

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::source;
 
-/// Where the tests that docs/GUARANTEES.md names are.
+/// Where the tests that docs/concepts/guarantees.md names are.
 const TESTED: [&str; 8] = [
     "broker/src",
     "broker/tests",
@@ -19,7 +19,7 @@ const TESTED: [&str; 8] = [
 
 #[test]
 fn every_test_that_a_promise_names_exists() {
-    let promises = source::workspace().join("docs/GUARANTEES.md");
+    let promises = source::workspace().join("docs/concepts/guarantees.md");
     let promises = std::fs::read_to_string(promises).expect("the promises");
     let mut tests = BTreeSet::new();
     for folder in TESTED {

@@ -1,4 +1,4 @@
-//! Runs the examples of docs/HTTP.md, and compares HTTP responses with the output of commands.
+//! Runs the examples of docs/guides/http.md, and compares HTTP responses with the output of commands.
 
 use std::fmt::Write as _;
 use std::io::BufRead;
@@ -20,7 +20,7 @@ use crate::process::JsonProcess;
 const END: &str = "--- end of output ---";
 
 fn document() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/HTTP.md")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/http.md")
 }
 
 /// The lines of all `console` blocks.

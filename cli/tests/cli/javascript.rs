@@ -1,4 +1,4 @@
-//! Runs the example of docs/JAVASCRIPT.md with Node against a real gateway.
+//! Runs the example of docs/guides/javascript.md with Node against a real gateway.
 
 use std::io::BufRead;
 use std::io::BufReader;

@@ -130,7 +130,7 @@ fn cost_prints_its_measurement() {
 fn first_program_of_the_manual_runs() {
     let broker = TestBroker::new();
     let dir = support::scratch();
-    let manual = std::fs::read_to_string(support::workspace().join("docs/C.md")).unwrap();
+    let manual = std::fs::read_to_string(support::workspace().join("docs/guides/c.md")).unwrap();
     let (_, program) = manual.split_once("```c\n").unwrap();
     let (program, _) = program.split_once("```").unwrap();
     let file = dir.path().join("first.c");

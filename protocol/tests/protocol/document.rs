@@ -1,4 +1,4 @@
-//! The tables in `docs/PROTOCOL.md` are generated from the source.
+//! The tables in `docs/reference/protocol.md` are generated from the source.
 //!
 //! With `UPDATE_PROTOCOL_DOC=1`, the test rewrites the text between the markers.
 
@@ -47,7 +47,7 @@ fn crate_folder() -> &'static Path {
 }
 
 fn document() -> PathBuf {
-    crate_folder().join("../docs/PROTOCOL.md")
+    crate_folder().join("../docs/reference/protocol.md")
 }
 
 fn source(module: &str) -> String {
@@ -181,6 +181,6 @@ fn tables_in_the_document_match_the_source() {
     }
     assert!(
         stored == expected,
-        "docs/PROTOCOL.md is stale: run `UPDATE_PROTOCOL_DOC=1 cargo test -p quorate-protocol`"
+        "docs/reference/protocol.md is stale: run `UPDATE_PROTOCOL_DOC=1 cargo test -p quorate-protocol`"
     );
 }

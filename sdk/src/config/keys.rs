@@ -60,7 +60,7 @@ mod tests {
     use super::*;
     use crate::config::Options;
 
-    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/CLIENT-OPTIONS.md");
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/client-options.md");
     const HEAD: &str = "# Options of a client\n\n\
         Rust, C, Python and the `quorate` command have the same options. `producer.linger_us` is set by\n\n\
         | where | how |\n|---|---|\n\
@@ -105,7 +105,7 @@ mod tests {
         let current = fs::read_to_string(PAGE).unwrap_or_default();
         assert!(
             current == page(),
-            "docs/CLIENT-OPTIONS.md is out of date: UPDATE_OPTIONS=1 cargo test --workspace options_are_documented"
+            "docs/reference/client-options.md is out of date: UPDATE_OPTIONS=1 cargo test --workspace options_are_documented"
         );
     }
 

@@ -1,11 +1,11 @@
-"""The tables of docs/CLIENTS.md: which client plays which scenario, and why not."""
+"""The tables of docs/reference/clients.md: which client plays which scenario, and why not."""
 
 import os
 from itertools import groupby
 
 from runner.scenario import ROOT, Client, Scenario
 
-PAGE = ROOT / "docs/CLIENTS.md"
+PAGE = ROOT / "docs/reference/clients.md"
 MARKER = "<!-- The rest is generated: UPDATE_CLIENTS=1 tests/conformance/run --check -->\n"
 
 

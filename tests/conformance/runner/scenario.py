@@ -32,7 +32,7 @@ Step = dict[str, Any]
 
 def capabilities() -> set[str]:
     """All that a client may have. The settings are those of the page that the SDK generates."""
-    page = (ROOT / "docs/CLIENT-OPTIONS.md").read_text()
+    page = (ROOT / "docs/reference/client-options.md").read_text()
     settings = re.findall(r"^\| `(group\.\w+)` \|", page, re.MULTILINE)
     values = [f"group.{name}={value}" for name in CHOICES for value in CHOICES[name]]
     return {*settings, *values, *ACTIONS, *OTHER_CAPABILITIES}

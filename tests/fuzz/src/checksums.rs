@@ -1,6 +1,6 @@
 //! Corrects the checksums of changed files, so that the changes reach the code after the checks.
 //!
-//! The formats are those of `docs/STORAGE.md`.
+//! The formats are those of `docs/internals/storage.md`.
 
 use quorate_protocol::crc32c;
 

@@ -1,1 +1,1 @@
-"""Does to processes what Kubernetes does to pods, and plays docs/KUBERNETES.md on them."""
+"""Does to processes what Kubernetes does to pods, and plays docs/operations/kubernetes.md on them."""

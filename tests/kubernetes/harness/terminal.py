@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness.cluster import Cluster
 
-MANUAL = Path(__file__).parents[3] / "docs/KUBERNETES.md"
+MANUAL = Path(__file__).parents[3] / "docs/operations/kubernetes.md"
 TIMEOUT_SECONDS = 90
 
 

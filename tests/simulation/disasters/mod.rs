@@ -1,6 +1,6 @@
 //! Scenarios that replay known failures of other systems, named after their issue numbers.
 //!
-//! `docs/TESTING.md` describes what happened there.
+//! `docs/internals/testing.md` describes what happened there.
 
 mod clocks;
 mod disks;
