@@ -1,4 +1,4 @@
-//! Runs the commands and the program of README.md with a cluster on the default ports.
+//! Runs the program of README.md and the commands of docs/start.md with a cluster on the default ports.
 //!
 //! The cluster runs in its own network namespace, so that its ports are free.
 
@@ -25,6 +25,21 @@ mod program {
 /// With this variable, the test process runs the program.
 const BE_THE_PROGRAM: &str = "BE_THE_PROGRAM_OF_THE_README";
 
+/// Replaces `PID` in the tutorial: the process id of the leader, among the brokers of this `quorate dev`.
+const LEADER_PID: &str = r#"$(
+    leader=$(quorate topic describe orders --json | sed 's/.*"leader":\([0-9]*\).*/\1/')
+    pgrep -P "$PPID" -f "/broker-$leader/"
+)"#;
+
+/// The line that the script prints before each command of the tutorial.
+const SEPARATOR: &str = "=====";
+
+/// A command of the tutorial, and the output that the page shows below it.
+struct TutorialStep<'a> {
+    command: &'a str,
+    shown: Vec<&'a str>,
+}
+
 fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -42,8 +57,40 @@ fn block(text: &str, before: &str) -> String {
     rest.split_once("```").unwrap().0.to_owned()
 }
 
+/// The commands of all `console` blocks of a page, in order.
+fn tutorial_steps(page: &str) -> Vec<TutorialStep<'_>> {
+    let mut steps = Vec::new();
+    for rest in page.split("```console\n").skip(1) {
+        let (block, _) = rest.split_once("```").unwrap();
+        for line in block.lines() {
+            if let Some(command) = line.strip_prefix("$ ") {
+                let shown = Vec::new();
+                steps.push(TutorialStep { command, shown });
+            } else {
+                steps.last_mut().unwrap().shown.push(line);
+            }
+        }
+    }
+    steps
+}
+
+/// The words of a line of output that are the same in every run.
+fn stable_words(line: &str) -> Vec<&str> {
+    let mut words: Vec<_> = line.split([' ', ',']).collect();
+    words.retain(|word| !word.is_empty() && !word.starts_with("\"term\":"));
+    words.retain(|word| !word.starts_with("\"timestamp\":"));
+    match words.as_slice() {
+        // A receipt, without its term and its latency.
+        [_, "term", _, level @ .., _, _] => [&words[..1], level].concat(),
+        // The page shows a record as on a terminal; a pipe gets only its value.
+        [_, position, value @ ..] if position.contains('@') => value.to_vec(),
+        other => other.to_vec(),
+    }
+}
+
 /// Runs a script in `quorate dev`, in its own network namespace; returns `None` if this machine does not allow one.
-fn develop(test: &str, home: &Home, script: &str) -> Option<CommandOutput> {
+fn develop(test: &str, brokers: u8, script: &str) -> Option<CommandOutput> {
+    let home = Home::new();
     let isolated = ["unshare", "--user", "--map-root-user", "--net", "sh", "-c"];
     let begin = "ip link set lo up";
     let (tool, options) = isolated.split_first().unwrap();
@@ -53,11 +100,11 @@ fn develop(test: &str, home: &Home, script: &str) -> Option<CommandOutput> {
         return None;
     }
     let quorate = Path::new(env!("CARGO_BIN_EXE_quorate"));
-    let folders = [quorate.parent().unwrap().to_owned()];
+    let directories = [quorate.parent().unwrap().to_owned()];
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let path = folders.into_iter().chain(std::env::split_paths(&path));
+    let path = directories.into_iter().chain(std::env::split_paths(&path));
     let path: OsString = std::env::join_paths(path).unwrap();
-    let start = format!("{begin} && exec quorate dev --nodes 1 -- sh -ec \"$0\"");
+    let start = format!("{begin} && exec quorate dev --nodes {brokers} -- sh -ec \"$0\"");
     let mut isolated = home.program(tool);
     isolated
         .args(options)
@@ -86,7 +133,7 @@ fn readme_program_connects_without_configuration() {
     let script = format!(
         "{run}; for set in $(env | grep -o '^QUORATE_[A-Z_]*'); do unset $set; done; {run}"
     );
-    let Some(ran) = develop(name, &Home::new(), &script) else {
+    let Some(ran) = develop(name, 1, &script) else {
         return;
     };
     assert_eq!(ran.code, 0, "{}", ran.stderr);
@@ -100,25 +147,29 @@ fn readme_program_connects_without_configuration() {
 }
 
 #[test]
-fn readme_commands_work() {
-    let commands = block(&readme(), "works too):\n\n```\n");
-    let receipt = block(&readme(), "## What a receipt says\n\n```\n$ ");
-    let receipt = receipt.lines().next().unwrap().to_owned();
-    let script = format!("{commands}\n{receipt}");
-    let Some(ran) = develop("readme_commands_work", &Home::new(), &script) else {
+fn tutorial_commands_print_what_the_page_shows() {
+    let page = read(&workspace().join("docs/start.md"));
+    let steps = tutorial_steps(&page);
+    assert!(steps.len() > 10, "the tutorial has hardly any command");
+    let mut lines = Vec::new();
+    for step in &steps {
+        lines.push(format!("echo {SEPARATOR}"));
+        lines.push(step.command.replace("PID", LEADER_PID));
+    }
+    let name = "readme::tutorial_commands_print_what_the_page_shows";
+    let Some(ran) = develop(name, 3, &lines.join("\n")) else {
         return;
     };
-    assert_eq!(ran.code, 0, "{}", ran.stderr);
-    let lines: Vec<_> = ran.stdout.lines().collect();
-    let first = read(&workspace().join("Cargo.lock"));
-    assert!(
-        lines.contains(&first.lines().next().unwrap()),
-        "{}",
-        ran.stdout
-    );
-    let receipt: serde_json::Value = serde_json::from_str(lines.last().unwrap()).unwrap();
-    assert_eq!(
-        (&receipt["topic"], &receipt["level"]),
-        (&"orders".into(), &"quorum".into())
-    );
+    assert_eq!(ran.code, 0, "{}\n{}", ran.stdout, ran.stderr);
+    assert!(ran.stderr.contains("killed by signal 9"), "{}", ran.stderr);
+    let outputs: Vec<_> = ran.stdout.split(SEPARATOR).skip(1).collect();
+    assert_eq!(outputs.len(), steps.len(), "{}", ran.stdout);
+    for (step, output) in steps.iter().zip(outputs) {
+        // Where the page shows no output, the command only has to succeed.
+        if !step.shown.is_empty() {
+            let printed: Vec<_> = output.trim().lines().map(stable_words).collect();
+            let shown: Vec<_> = step.shown.iter().copied().map(stable_words).collect();
+            assert_eq!(printed, shown, "{}", step.command);
+        }
+    }
 }
