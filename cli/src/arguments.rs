@@ -22,6 +22,7 @@ use crate::commands::get;
 use crate::commands::group;
 use crate::commands::join;
 use crate::commands::manifests;
+use crate::commands::manual;
 use crate::commands::publish;
 use crate::commands::quota;
 use crate::commands::read;
@@ -150,4 +151,7 @@ pub(crate) enum Command {
     Ctx(ctx::Command),
     /// Print a completion script for a shell
     Completions(completions::Arguments),
+    /// Print the command reference, or write the man pages
+    #[command(hide = true)]
+    Manual(manual::Arguments),
 }

@@ -131,6 +131,7 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         Command::Gateway(command) => commands::gateway::run(command, invocation),
         Command::Explain(arguments) => commands::explain::run(&arguments, invocation),
         Command::Ctx(command) => commands::ctx::run(command, invocation),
+        Command::Manual(arguments) => commands::manual::run(&arguments, invocation),
         Command::Completions(arguments) => {
             commands::completions::run(&arguments, &command_line::command(), invocation)
         }

@@ -488,7 +488,10 @@ pub struct Comparison {
 mod tests {
     #[test]
     fn every_report_field_is_documented() {
-        let docs = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations/benchmark.md");
+        let docs = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../docs/operations/benchmark.md"
+        );
         let docs = std::fs::read_to_string(docs).unwrap();
         let (mut meaning, mut fields) = (Vec::new(), 0);
         for line in include_str!("schema.rs").lines().map(str::trim) {
@@ -500,7 +503,10 @@ mod tests {
             } else if let Some((name, _)) = field {
                 let meaning = meaning.join(" ");
                 let row = format!("| `{name}` | {} |", meaning.trim_end_matches('.'));
-                assert!(docs.contains(&row), "docs/operations/benchmark.md lacks: {row}");
+                assert!(
+                    docs.contains(&row),
+                    "docs/operations/benchmark.md lacks: {row}"
+                );
                 fields += 1;
             }
             if !line.starts_with("///") && !line.starts_with("#[") {

@@ -63,3 +63,17 @@ fn heading_and_link_have_the_same_form() {
     );
     assert_eq!(links("a [b](c.md#d) and [e](f)"), ["c.md#d", "f"]);
 }
+
+#[test]
+fn index_lists_every_page() {
+    let pages = source::everywhere("md");
+    let index = pages.iter().find(|page| page.path == "docs/README.md");
+    let listed = links(&index.expect("the index").text);
+    let below = pages
+        .iter()
+        .filter_map(|page| page.path.strip_prefix("docs/"));
+    let missing: Vec<_> = below
+        .filter(|page| *page != "README.md" && !listed.contains(page))
+        .collect();
+    assert!(missing.is_empty(), "docs/README.md lacks {missing:?}");
+}

@@ -353,6 +353,9 @@ fn storage_document_has_the_effect_of_each_file() {
         format!("| {} | {} |", row.name, results.join(" | "))
     });
     for line in [heading].into_iter().chain(rows) {
-        assert!(document.contains(&line), "docs/internals/storage.md lacks:\n{line}");
+        assert!(
+            document.contains(&line),
+            "docs/internals/storage.md lacks:\n{line}"
+        );
     }
 }

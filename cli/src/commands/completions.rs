@@ -43,7 +43,7 @@ pub(crate) fn run(
 }
 
 /// The command without its hidden subcommands and options, which only this program uses.
-fn visible(command: &Command) -> Command {
+pub(super) fn visible(command: &Command) -> Command {
     // clap takes names that live as long as the process, which ends after this command.
     let leaked = |name: &str| -> &'static str { name.to_owned().leak() };
     let hidden = command.get_arguments().filter(|arg| arg.is_hide_set());

@@ -60,7 +60,10 @@ mod tests {
     use super::*;
     use crate::config::Options;
 
-    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/client-options.md");
+    const PAGE: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../docs/reference/client-options.md"
+    );
     const HEAD: &str = "# Options of a client\n\n\
         Rust, C, Python and the `quorate` command have the same options. `producer.linger_us` is set by\n\n\
         | where | how |\n|---|---|\n\
