@@ -26,6 +26,7 @@ use crate::commands::torture::other_version::OtherVersion;
 use crate::commands::torture::other_version::VersionPart;
 use crate::commands::torture::round::RoundRunner;
 use crate::commands::torture::summary::Summary;
+use crate::commands::torture::topic::retry;
 use crate::encoding;
 use crate::failure::Exit;
 use crate::failure::Failure;
@@ -44,6 +45,8 @@ use crate::stop::Stop;
 const ROUND_MAX: Duration = Duration::from_secs(60);
 /// Small segments, so that every run has many of them. `--set` overrides this.
 const SEGMENT: (&str, &str) = ("storage.segment_bytes", "4MiB");
+/// A topic without records that exists during the whole run.
+const IDLE_TOPIC: &str = "torture-idle";
 /// The file beside the data that lists every violation.
 const FINDINGS: &str = "findings.txt";
 
@@ -138,6 +141,10 @@ async fn run_rounds(
     );
     runner.steps.step("start", &text)?;
     let client = layout.connect().await?;
+    if runner.other.is_some() {
+        // Between two rounds a cluster without topics would raise its feature level, and no broker could go back.
+        retry(client.admin().create_topic(IDLE_TOPIC).if_not_exists()).await?;
+    }
     let total = runner.arguments.time;
     let longest = match runner.other {
         Some(_) => ROUND_MAX.min(total / VersionPart::COUNT),
