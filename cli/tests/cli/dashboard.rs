@@ -138,7 +138,7 @@ fn dashboard_resets_and_deletes_a_consumer_group() {
     browser.see(".empty", "no consumer groups");
     // The page asks for its group at intervals, also while the answer to the deletion is on its way.
     let mut errors = browser.console_errors();
-    errors.retain(|error| !(error.contains("/v1/groups/billing ") && error.contains("404")));
+    errors.retain(|error| !(error.contains("/v1/groups/billing?") && error.contains("404")));
     assert_eq!(errors, Vec::<String>::new());
 }
 
