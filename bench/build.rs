@@ -22,7 +22,7 @@ fn main() {
     println!("cargo::rustc-env=QUORATE_BENCH_OPT_LEVEL={opt_level}");
 }
 
-/// The name of the cargo profile. `PROFILE` is only `debug` or `release`; the folder that holds `build` in the
+/// The name of the cargo profile. `PROFILE` is only `debug` or `release`; the directory that holds `build` in the
 /// path of `OUT_DIR` has the name of a custom profile.
 fn cargo_profile() -> String {
     let out = env::var("OUT_DIR").unwrap_or_default();

@@ -175,7 +175,7 @@ typedef struct quorate_message_t {
   const uint8_t *id;
   /** An array of `headers_len` headers, or NULL. */
   const struct quorate_header_t *headers;
-  /** The application's timestamp in microseconds since 1970; 0: the current time. */
+  /** The application's timestamp in microseconds since the Unix epoch; 0: the current time. */
   int64_t timestamp_us;
   /** Number of headers. */
   uint32_t headers_len;
@@ -187,7 +187,7 @@ typedef struct quorate_message_t {
   uint32_t reserved;
   /**
    * Subscriptions, consumer groups and `quorate_get` do not return the message after this time,
-   * in microseconds since 1970; 0: it does not expire. Stored as the header `quorate-expires`.
+   * in microseconds since the Unix epoch; 0: it does not expire. Stored as the header `quorate-expires`.
    */
   int64_t expires_at_us;
   /**
@@ -204,7 +204,7 @@ typedef struct quorate_delivery_t {
   void *user_data;
   /** The message's offset in the partition; see `QUORATE_NO_OFFSET`. */
   uint64_t offset;
-  /** When the leader appended the message, in microseconds since 1970. */
+  /** When the leader appended the message, in microseconds since the Unix epoch. */
   int64_t timestamp_us;
   /** The leader's term. */
   uint64_t term;
@@ -249,7 +249,7 @@ typedef struct quorate_record_t {
   /** The hybrid time at which the record was appended. Comparable across partitions and brokers. */
   uint64_t hlc;
   /**
-   * When the leader appended the record, in microseconds since 1970. Never decreases within a
+   * When the leader appended the record, in microseconds since the Unix epoch. Never decreases within a
    * partition.
    */
   int64_t timestamp_us;
@@ -1195,7 +1195,7 @@ quorate_status_t quorate_batch_ack_wait_at(struct quorate_batch_t *batch,
  * The record at `index` could not be handled: the group delivers it again after `delay_ms`, or
  * after its own back-off ("group.retry_backoff_ms") if `delay_ms` is -1. Until then, it delivers no
  * further records of the same partition; those that the program already has are not affected.
- * After "group.retry_attempts_max" attempts the record is set aside.
+ * After "group.retry_attempts_max" attempts the record is parked.
  * Does not block. Use a batch from one thread at a time.
  *
  * Errors: those of `quorate_batch_ack_at`.
@@ -1552,7 +1552,7 @@ quorate_status_t quorate_group_alter(struct quorate_client_t *client,
                                      char **json);
 
 /**
- * Returns the first 1,024 records that a consumer group has set aside in `*json`, in the format of
+ * Returns the first 1,024 records that a consumer group has parked in `*json`, in the format of
  * `quorate group aside --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
  * all topics.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
@@ -1597,7 +1597,7 @@ quorate_status_t quorate_group_reset(struct quorate_client_t *client,
                                      char **json);
 
 /**
- * Delivers the records again that a consumer group has set aside. If `topic` is NULL, those of all
+ * Delivers the records again that a consumer group has parked. If `topic` is NULL, those of all
  * topics. If `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives their
  * number.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
@@ -1654,12 +1654,12 @@ quorate_status_t quorate_group_aside_page(struct quorate_client_t *client,
                                           char **json);
 
 /**
- * Counts records as done that a consumer group has set aside. `records` names them, separated by
+ * Counts records as done that a consumer group has parked. `records` names them, separated by
  * commas: "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
  * request. Call it from any thread, but not from a callback.
  *
- * Errors: `QUORATE_E_PRECONDITION_FAILED`: one of them is not set aside, and none was dropped;
+ * Errors: `QUORATE_E_PRECONDITION_FAILED`: one of them is not parked, and none was dropped;
  * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
  * `QUORATE_E_LEADER_UNKNOWN`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
  *

@@ -173,12 +173,12 @@ class message {
     raw_.timestamp_us = micros;
     return *this;
   }
-  // Subscriptions and groups do not return the message after this time, in microseconds since 1970.
+  // Subscriptions and groups do not return the message after this time, in microseconds since the Unix epoch.
   message &expires_at_us(std::int64_t micros) {
     raw_.expires_at_us = micros;
     return *this;
   }
-  // Work queues deliver the message at this time or soon after it, in microseconds since 1970.
+  // Work queues deliver the message at this time or soon after it, in microseconds since the Unix epoch.
   message &deliver_at_us(std::int64_t micros) {
     raw_.deliver_at_us = micros;
     return *this;
@@ -366,7 +366,7 @@ class group_batch : public batch {
     const std::int64_t wait = !delay ? -1 : delay->count() < 0 ? 0 : delay->count();
     return detail::counted(quorate_batch_nack_because_at(get(), index, why, wait));
   }
-  // The record can never be handled, and is set aside.
+  // The record can never be handled, and is parked.
   bool reject(std::size_t index, const char *why) {
     return detail::counted(quorate_batch_reject_at(get(), index, why));
   }
@@ -378,7 +378,7 @@ class group_batch : public batch {
   }
 };
 
-// Thrown by a handler of `group::run`: the record can never be handled, and is set aside.
+// Thrown by a handler of `group::run`: the record can never be handled, and is parked.
 class reject : public std::runtime_error {
  public:
   using std::runtime_error::runtime_error;

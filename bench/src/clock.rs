@@ -60,7 +60,7 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The wall clock, as time since 1970-01-01.
+/// The wall clock, as time since the Unix epoch.
 #[expect(clippy::disallowed_methods, reason = "names a run, nothing else")]
 pub(crate) fn since_1970() -> Duration {
     SystemTime::now()

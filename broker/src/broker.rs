@@ -60,7 +60,7 @@ pub struct Broker {
     pub(crate) environment: Environment,
     pub(crate) monitor: Monitor,
     pub(crate) reload: Arc<Notify>,
-    /// Keeps the data folder locked while anything may write to it.
+    /// Keeps the data directory locked while anything may write to it.
     pub(crate) data: Arc<DataDir>,
 }
 
@@ -215,14 +215,14 @@ async fn end_transport(tasks: &TaskTracker, cancel: &CancellationToken) {
     }
 }
 
-/// Records that everything was written, so that the data folder may be copied.
+/// Records that everything was written, so that the data directory may be copied.
 async fn end_start(data: Arc<DataDir>, storage: Arc<dyn Storage>) {
     let (sender, receiver) = oneshot::channel();
     let volume = Arc::clone(&storage);
     // The shutdown deadline holds even if the disk does not respond.
     let end = move || {
         let ended = data.end(&storage);
-        // The next broker can lock the folder as soon as this one has shut down.
+        // The next broker can lock the directory as soon as this one has shut down.
         drop(data);
         drop(sender.send(ended));
     };
@@ -230,7 +230,7 @@ async fn end_start(data: Arc<DataDir>, storage: Arc<dyn Storage>) {
     if let Ok(Err(error)) = receiver.await {
         tracing::warn!(
             %error,
-            "could not record the end of this start: a copy of the data folder will be refused"
+            "could not record the end of this start: a copy of the data directory will be refused"
         );
     }
 }

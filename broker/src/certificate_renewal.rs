@@ -1,4 +1,4 @@
-//! Renews this broker's own certificate with the authorities in `authority.dir`: at the start, and while it runs.
+//! Renews this broker's own certificate with the CAs in `authority.dir`: at the start, and while it runs.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -33,7 +33,7 @@ const SPREAD_PERCENT: u32 = 16;
 /// Why a certificate is not renewed.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewalError {
-    /// The authorities do not issue it.
+    /// The CAs do not issue it.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
     /// A certificate or key cannot be read.
@@ -57,12 +57,12 @@ pub enum RenewalError {
     },
 }
 
-/// Opens the authorities in `authority.dir`. With them, issues this broker's certificate if there is none, and renews it
+/// Opens the CAs in `authority.dir`. With them, issues this broker's certificate if there is none, and renews it
 /// if it has expired or lacks a host of this broker. So a cluster that was switched off for a long time can start again, and
 /// a broker can change its address. `now` is the Unix time.
 ///
 /// # Errors
-/// The authorities or the files cannot be used.
+/// The CAs or the files cannot be used.
 pub fn prepare_certificate(
     config: &Config,
     now: Duration,
@@ -173,7 +173,7 @@ pub(crate) struct CertificateRenewal {
 }
 
 impl CertificateRenewal {
-    /// Runs until the broker stops. Without authorities there is nothing to do.
+    /// Runs until the broker stops. Without CAs there is nothing to do.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let Some(authority) = &self.authority else {
             return;
@@ -206,7 +206,7 @@ fn length(validity: &RangeInclusive<Duration>) -> Duration {
     validity.end().saturating_sub(*validity.start())
 }
 
-/// When a certificate is renewed, since 1970.
+/// When a certificate is renewed, since the Unix epoch.
 fn due(validity: &RangeInclusive<Duration>, random: u64) -> Duration {
     let extra = u32::try_from(random % u64::from(SPREAD_PERCENT + 1)).unwrap_or_default();
     *validity.start() + length(validity) / 100 * (RENEWED_AFTER_PERCENT + extra)

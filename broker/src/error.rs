@@ -19,8 +19,8 @@ use crate::transport;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The folder contains no broker's data.
-    #[error("{} contains no broker data; to start with an empty folder, add --init", .0.display())]
+    /// The directory contains no broker's data.
+    #[error("{} contains no broker data; to start with an empty directory, add --init", .0.display())]
     NotInitialised(PathBuf),
     /// The directory is empty, although the broker has been a member of a cluster.
     #[error("{} contains no broker data, but {} says that this is broker {id} of a cluster", directory.display(), file.display())]
@@ -50,7 +50,7 @@ pub enum StartError {
         /// What is wrong with it.
         source: io::Error,
     },
-    /// The folder already contains a broker's data.
+    /// The directory already contains a broker's data.
     #[error("{} already contains broker data; nothing was changed", .0.display())]
     AlreadyInitialised(PathBuf),
     /// This broker is not among the first members of the cluster.
@@ -59,8 +59,8 @@ pub enum StartError {
      members"
     )]
     NotListed(BrokerId),
-    /// The data folder cannot be used.
-    #[error("data folder: {0}")]
+    /// The data directory cannot be used.
+    #[error("data directory: {0}")]
     DataDir(#[from] DataDirError),
     /// The disk returned an error.
     #[error("{}: {source}", path.display())]
@@ -70,13 +70,13 @@ pub enum StartError {
         /// The error of the system.
         source: io::Error,
     },
-    /// The data folder is of a later version.
+    /// The data directory is of a later version.
     #[error(
         "{} has feature level {level}, but this version supports at most {newest}: install the version that \
          the other brokers run", folder.display()
     )]
     NewerLevel {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
         /// Its feature level.
         level: u16,
@@ -131,7 +131,7 @@ impl StartError {
         matches!(self, Self::DataDir(DataDirError::Temporary { .. }))
     }
 
-    /// Whether the data folder was copied before its broker had shut down.
+    /// Whether the data directory was copied before its broker had shut down.
     #[must_use]
     pub const fn is_copied_folder(&self) -> bool {
         matches!(self, Self::DataDir(DataDirError::Copied { .. }))

@@ -1,4 +1,4 @@
-//! Opens or creates the data folder, and determines the cluster's first members.
+//! Opens or creates the data directory, and determines the cluster's first members.
 //!
 //! An existing directory decides. The configuration and the membership file count only for a new one.
 
@@ -23,34 +23,34 @@ use crate::metadata;
 use crate::metadata::ClusterOrigin;
 use crate::metadata::FirstStart;
 
-/// What to do with the data folder.
+/// What to do with the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InitMode {
-    /// Open a folder that was initialised before.
+    /// Open a directory that was initialised before.
     Open,
     /// Initialise the directory if it is empty. The broker joins the cluster of its peers, and bootstraps one only if it has
     /// never been in a cluster and none of them is in one.
     Init,
-    /// Initialise the folder of a member that has lost its disk. Such a broker never starts a new
+    /// Initialise the directory of a member that has lost its disk. Such a broker never starts a new
     /// cluster.
     Replace,
-    /// Open a folder that was copied before its broker had shut down. Other brokers may rely on records that the copy lacks.
+    /// Open a directory that was copied before its broker had shut down. Other brokers may rely on records that the copy lacks.
     AcceptCopy,
 }
 
-/// What the data folder says about the cluster.
+/// What the data directory says about the cluster.
 pub(crate) struct StartingPoint {
     pub(crate) origin: Option<ClusterOrigin>,
     /// Without an origin: the brokers to ask, and what this one may do.
     pub(crate) seeds: Vec<PeerSeed>,
     pub(crate) first_start: FirstStart,
-    /// No group was ever completely created in the folder.
+    /// No group was ever completely created in the directory.
     pub(crate) fresh: bool,
-    /// The cluster's feature level when the folder was last used, and the newest supported one.
+    /// The cluster's feature level when the directory was last used, and the newest supported one.
     pub(crate) feature_levels: RangeInclusive<u16>,
 }
 
-/// Opens or creates the data folder. Also returns whether no group was ever completely created in
+/// Opens or creates the data directory. Also returns whether no group was ever completely created in
 /// it.
 pub(crate) fn open_data(
     config: &Config,
@@ -94,7 +94,7 @@ fn has_no_group(storage: &Arc<dyn Storage>, root: &Path) -> io::Result<bool> {
     Ok(folders.all(|folder| matches!(log_identity(storage, &groups.join(folder.name)), Ok(None))))
 }
 
-/// Reads the cluster's first members from the folder. For a new folder they come from the
+/// Reads the cluster's first members from the directory. For a new directory they come from the
 /// configuration; without them the broker has to ask another one.
 pub(crate) fn starting_point(
     config: &Config,
@@ -151,7 +151,7 @@ fn check_never_member(config: &Config, environment: &Environment) -> Result<(), 
     }
 }
 
-/// Reads the folder's feature level, and refuses a folder of a later version.
+/// Reads the directory's feature level, and refuses a directory of a later version.
 fn feature_levels(
     config: &Config,
     environment: &Environment,
@@ -215,7 +215,7 @@ pub fn format(config: &Config, environment: &Environment) -> Result<(), StartErr
         return Err(StartError::AlreadyInitialised(root.clone()));
     }
     check_never_member(config, environment)?;
-    // Keeps the folder locked until its file `founding` is written.
+    // Keeps the directory locked until its file `founding` is written.
     let _data = create_data(config, environment)?;
     create_origin(config, environment).map(drop)
 }
@@ -234,7 +234,7 @@ fn create_data(config: &Config, environment: &Environment) -> Result<DataDir, St
         starts: StartHistory::first(start_id(environment)),
     };
     let data = DataDir::init(&environment.storage, root, identity)?;
-    tracing::info!(folder = %root.display(), "data folder initialised");
+    tracing::info!(folder = %root.display(), "data directory initialised");
     Ok(data)
 }
 

@@ -1,4 +1,4 @@
-//! Logs what a broker has found in its data folder.
+//! Logs what a broker has found in its data directory.
 
 use std::time::Duration;
 

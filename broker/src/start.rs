@@ -1,4 +1,4 @@
-//! Starts the parts of a broker in order: data folder, groups, metadata, sessions, listener.
+//! Starts the parts of a broker in order: data directory, groups, metadata, sessions, listener.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ const MEMORY_TOPICS_SHARE: u64 = 2;
 const RETENTION_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Broker {
-    /// Opens the data folder, recovers every partition, then accepts clients.
+    /// Opens the data directory, recovers every partition, then accepts clients.
     ///
     /// Must be called within a tokio runtime.
     ///
@@ -378,7 +378,7 @@ impl Startup {
         Ok(Peers::start(config, endpoint, environment))
     }
 
-    /// `used`: the data folder holds replicas, and with them their votes.
+    /// `used`: the data directory holds replicas, and with them their votes.
     fn start_groups(&self, peers: &Peers, used: bool) -> Result<Groups, StartError> {
         let config = replication_config(&self.config.raft, self.environment.memory);
         let state_log = |name| self.data.state_log(name, used);

@@ -59,7 +59,7 @@ pub enum Exit {
 pub(crate) struct FailureWatch {
     pub(crate) report: watch::Sender<Option<Exit>>,
     pub(crate) stop: CancellationToken,
-    /// Keeps the data folder locked while anything may write to it.
+    /// Keeps the data directory locked while anything may write to it.
     pub(crate) _data: Arc<DataDir>,
 }
 
@@ -139,7 +139,7 @@ pub(crate) async fn watch_audit_log(
     }
 }
 
-/// The disk with the data folder.
+/// The disk with the data directory.
 #[derive(Clone)]
 pub(crate) struct Disk {
     pub(crate) storage: ReservedStorage,
@@ -148,7 +148,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Keeps a reserve in the data folder.
+    /// Keeps a reserve in the data directory.
     pub(crate) fn new(storage: Arc<dyn Storage>, folder: &Path) -> Self {
         let check_due = Arc::new(Notify::new());
         let notify = Arc::clone(&check_due);

@@ -1,4 +1,4 @@
-//! Issues certificates with the CAs in one folder.
+//! Issues certificates with the CAs in one directory.
 //!
 //! Identity and usages come from the request. Of a CSR only the public key is used.
 
@@ -29,7 +29,7 @@ use crate::template::AuthorityKind;
 use crate::template::Host;
 use crate::template::Validity;
 
-/// Why the CAs in a folder cannot be used.
+/// Why the CAs in a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
@@ -94,7 +94,7 @@ pub enum IssueError {
     BeyondAuthority {
         /// `peer CA` or `client CA`.
         authority: &'static str,
-        /// The authority's certificate.
+        /// The CA's certificate.
         path: PathBuf,
     },
     /// The private key of the CA cannot be used.
@@ -118,12 +118,12 @@ pub enum IssueError {
     /// The certificate signing request cannot be used.
     #[error("cannot use the certificate signing request: {0}")]
     Csr(String),
-    /// The certificate to renew was issued by another authority, or cannot be read.
+    /// The certificate to renew was issued by another CA, or cannot be read.
     #[error("the certificate was not issued by the {authority} in {}", .path.display())]
     IssuedElsewhere {
         /// `peer CA` or `client CA`.
         authority: &'static str,
-        /// The authority's certificate.
+        /// The CA's certificate.
         path: PathBuf,
     },
     /// The certificate to renew is valid as long as its CA.
@@ -131,7 +131,7 @@ pub enum IssueError {
     AuthorityExpires {
         /// `peer CA` or `client CA`.
         authority: &'static str,
-        /// The authority's certificate.
+        /// The CA's certificate.
         path: PathBuf,
     },
     /// The certificate to renew cannot be read.
@@ -164,7 +164,7 @@ pub struct IssueRequest {
     pub ttl: Option<Duration>,
     /// A signing request (PKCS#10, PEM) with the public key; without it a key is created.
     pub csr: Option<String>,
-    /// The folder of the new files [default: named after role and name, in the CA folder].
+    /// The directory of the new files [default: named after role and name, in the CA folder].
     pub out: Option<PathBuf>,
     /// The present time.
     pub now: SystemTime,

@@ -1,4 +1,4 @@
-//! Copies both authorities to another broker, so that it can issue certificates too.
+//! Copies both CAs to another broker, so that it can issue certificates too.
 
 use std::fmt;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::files::WriteError;
 use crate::identity::Role;
 use crate::template::AuthorityKind;
 
-/// The files of both authorities, for another broker that issues certificates.
+/// The files of both CAs, for another broker that issues certificates.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AuthorityFiles {
     /// Names and contents. Two of them are private keys.
@@ -27,7 +27,7 @@ impl fmt::Debug for AuthorityFiles {
 }
 
 impl AuthorityFiles {
-    /// Writes the files into a folder. Existing files are never overwritten.
+    /// Writes the files into a directory. Existing files are never overwritten.
     ///
     /// # Errors
     /// A file exists, or the system refused.
@@ -53,7 +53,7 @@ impl AuthorityFiles {
 const KINDS: [AuthorityKind; 2] = [AuthorityKind::Peer, AuthorityKind::Client];
 
 impl Authority {
-    /// The files of both authorities.
+    /// The files of both CAs.
     ///
     /// # Errors
     /// A private key cannot be used.

@@ -18,7 +18,7 @@ use rustls_pki_types::PrivateKeyDer;
 #[non_exhaustive]
 pub enum WriteError {
     /// These files exist; no file was changed.
-    #[error("{} exists already and was not changed; move it away or choose another folder", list(.0))]
+    #[error("{} exists already and was not changed; move it away or choose another directory", list(.0))]
     Exists(Vec<PathBuf>),
     /// A system call failed; files that were already written have been removed.
     #[error("cannot write {}: {source}", .path.display())]

@@ -39,7 +39,7 @@ impl Role {
         }
     }
 
-    /// The folder for certificates of this role, in the CA folder.
+    /// The directory for certificates of this role, in the CA directory.
     pub(crate) const fn folder(self) -> &'static str {
         match self {
             Self::Broker => "brokers",

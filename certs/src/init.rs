@@ -49,7 +49,7 @@ pub struct BrokerRequest {
 pub struct InitRequest {
     /// The cluster's name: the trust domain of every certificate.
     pub cluster: String,
-    /// The folder for CAs and certificates.
+    /// The directory for CAs and certificates.
     pub out: PathBuf,
     /// The first brokers.
     pub brokers: Vec<BrokerRequest>,

@@ -85,7 +85,7 @@ impl Authority {
     /// shorten the lifetime.
     ///
     /// # Errors
-    /// This authority has not issued the certificate, cannot sign, or expires together with it.
+    /// This CA has not issued the certificate, cannot sign, or expires together with it.
     pub fn renew(
         &self,
         certificate: &[u8],

@@ -1,4 +1,4 @@
-//! The text of a join token: a short-lived certificate with its key, the authority of the brokers, and their addresses.
+//! The text of a join token: a short-lived certificate with its key, the CA of the brokers, and their addresses.
 
 use std::fmt;
 use std::path::Path;
@@ -31,14 +31,14 @@ pub enum TokenError {
     #[error("the join token is incomplete or damaged: copy all of it, and no other text")]
     Damaged,
     /// A certificate or the key is no PEM text.
-    #[error("the certificate, its key or the authority cannot be read")]
+    #[error("the certificate, its key or the CA cannot be read")]
     Pem,
 }
 
 /// The certificate of a program, with what it needs to connect.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClientFiles {
-    /// The authority that issues the certificates of brokers (PEM).
+    /// The CA that issues the certificates of brokers (PEM).
     pub ca: String,
     /// The certificate (PEM).
     pub certificate: String,
@@ -53,7 +53,7 @@ impl fmt::Debug for ClientFiles {
 }
 
 impl ClientFiles {
-    /// Writes `ca.pem`, `cert.pem` and `key.pem` into a folder. Existing files are never overwritten.
+    /// Writes `ca.pem`, `cert.pem` and `key.pem` into a directory. Existing files are never overwritten.
     ///
     /// # Errors
     /// A file exists, or the system refused.
@@ -99,14 +99,14 @@ impl JoinToken {
         Ok(format!("{START}{}", URL_SAFE_NO_PAD.encode(bytes)))
     }
 
-    /// The cluster that the token is for; `None` if its authority is not that of a Quorate cluster.
+    /// The cluster that the token is for; `None` if its CA is not that of a Quorate cluster.
     #[must_use]
     pub fn cluster(&self) -> Option<String> {
         let authority = quorate_pem::certificate(self.files.ca.as_bytes()).ok()?;
         let parsed = inspect::parse(&authority).ok()?;
         let uris = inspect::report(&parsed).uris;
         let cluster = uris.first()?.strip_prefix("spiffe://")?;
-        // It becomes the name of a folder.
+        // It becomes the name of a directory.
         let valid = Identity::new(cluster, Role::Join, "holder").is_ok();
         valid.then(|| cluster.to_owned())
     }

@@ -72,7 +72,7 @@ impl Contexts {
         self.known.chosen(name)
     }
 
-    /// The folder of the file with the contexts.
+    /// The directory of the file with the contexts.
     pub(crate) fn folder(&self) -> &Path {
         self.known.file().parent().unwrap_or_else(|| Path::new("."))
     }

@@ -119,12 +119,12 @@ impl Failure {
     pub(crate) fn file(verb: &str, path: &Path, error: &io::Error) -> Self {
         let what = format!("cannot {verb} {}", path.display());
         match error.kind() {
-            io::ErrorKind::IsADirectory => {
-                Self::usage(format!("{what}: it is a folder")).with_help("give the path of a file")
-            }
-            // A folder cannot be created there.
+            io::ErrorKind::IsADirectory => Self::usage(format!("{what}: it is a directory"))
+                .with_help("give the path of a file"),
+            // A directory cannot be created there.
             io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory if path.is_file() => {
-                Self::usage(format!("{what}: it is a file")).with_help("give the path of a folder")
+                Self::usage(format!("{what}: it is a file"))
+                    .with_help("give the path of a directory")
             }
             io::ErrorKind::NotFound
             | io::ErrorKind::PermissionDenied
@@ -348,7 +348,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let error = fs::read(folder.path()).unwrap_err();
         let failure = Failure::file("read", folder.path(), &error);
-        assert!(failure.message().ends_with("it is a folder"), "{failure}");
+        assert!(
+            failure.message().ends_with("it is a directory"),
+            "{failure}"
+        );
         let full = Failure::file("write", path, &io::ErrorKind::StorageFull.into());
         assert_eq!(full.exit(), Exit::Failed);
         let json = serde_json::to_value(full.to_json()).unwrap();

@@ -16,11 +16,11 @@ use crate::failure::Failure;
 use crate::first_start;
 use crate::service::InstalledService;
 
-/// Folder of the configuration without `--dir`.
+/// Directory of the configuration without `--dir`.
 const CONFIG_DIR: &str = "/etc/quorate";
-/// Folder of the data without `--dir`.
+/// Directory of the data without `--dir`.
 const DATA_DIR: &str = "/var/lib/quorate";
-/// Folder of the certificate that the installed service issues for its broker.
+/// Directory of the certificate that the installed service issues for its broker.
 const CERTIFICATE_DIR: &str = "/var/lib/quorate-tls";
 /// How far the default port of the gateway is above that for clients.
 const GATEWAY_OFFSET: u16 = 3;
@@ -43,7 +43,7 @@ pub(crate) struct Machine {
     /// Configure no HTTP gateway
     #[arg(long, conflicts_with = "gateway_port")]
     no_gateway: bool,
-    /// Folder for the broker's data [default: /var/lib/quorate, or `data` in the folder of the configuration]
+    /// Directory for the broker's data [default: /var/lib/quorate, or `data` in the directory of the configuration]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
 }
@@ -118,13 +118,13 @@ struct GatewaySection {
     listen: String,
 }
 
-/// The folders of a new broker.
+/// The directories of a new broker.
 #[derive(Debug)]
 pub(crate) struct BrokerFolders {
-    /// The folder of `quorate.toml` and of the authorities.
+    /// The directory of `quorate.toml` and of the CAs.
     pub(crate) config: PathBuf,
     data: PathBuf,
-    /// The folder of the broker's own certificate and private key.
+    /// The directory of the broker's own certificate and private key.
     certificate: PathBuf,
     /// What runs the broker, unless a person starts it.
     service: Option<InstalledService>,
@@ -143,7 +143,7 @@ impl BrokerFolders {
         let failed = |error| Failure::file("read", &authority, &error);
         for entry in fs::read_dir(&authority).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
-            // The administrator's certificate is in a folder, and is not for the service.
+            // The administrator's certificate is in a directory, and is not for the service.
             if path.is_file() {
                 service.share(&path)?;
             }
@@ -184,7 +184,7 @@ pub(crate) fn private_folder(dir: &Path) -> io::Result<()> {
         .create(dir)
 }
 
-/// The folder of the authorities that belongs to a configuration.
+/// The directory of the CAs that belongs to a configuration.
 pub(crate) fn authority_folder(dir: &Path) -> PathBuf {
     dir.join("authority")
 }
@@ -247,7 +247,7 @@ impl Machine {
         Ok(format!("{host}:{port}"))
     }
 
-    /// The folders of a new broker with its configuration in `dir`. Fails if one of them is in use.
+    /// The directories of a new broker with its configuration in `dir`. Fails if one of them is in use.
     pub(crate) fn folders(&self, dir: Option<&Path>) -> Result<BrokerFolders, Failure> {
         // Fails before a file is written or a token is used.
         self.gateway_port()?;
@@ -270,7 +270,7 @@ impl Machine {
                 taken.extend([data.join("storage.json"), certificate.join("cert.pem")]);
                 (certificate, SERVICE_IS_USED)
             }
-            None => (config.clone(), "name another folder for a second one"),
+            None => (config.clone(), "name another directory for a second one"),
         };
         if let Some(path) = taken.iter().find(|path| path.exists()) {
             let message = format!("this machine has a broker: {} exists", path.display());

@@ -45,7 +45,7 @@ impl SystemdNotifier {
         }
     }
 
-    /// The broker accepts clients. From now on systemd waits for signs of life: see [`Self::watch`].
+    /// The broker accepts clients. From now on systemd waits for heartbeats: see [`Self::watch`].
     pub(crate) fn ready(&self, status: impl fmt::Display) {
         self.started(status, self.watchdog);
     }
@@ -58,7 +58,7 @@ impl SystemdNotifier {
         self.send(&message);
     }
 
-    /// Gives signs of life while the broker works. Has no end.
+    /// Sends heartbeats while the broker works. Has no end.
     pub(crate) async fn watch(&self, works: impl Fn() -> bool) -> Infallible {
         let Some(time) = self.watchdog.filter(|time| !time.is_zero()) else {
             return future::pending().await;

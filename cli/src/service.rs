@@ -34,7 +34,7 @@ impl InstalledService {
         unit.status.success().then_some(Self { group })
     }
 
-    /// Lets the service read a file or list a folder, which stays the property of root.
+    /// Lets the service read a file or list a directory, which stays the property of root.
     pub(crate) fn share(&self, path: &Path) -> Result<(), Failure> {
         let mode = match path.is_dir() {
             true => 0o750,

@@ -341,7 +341,7 @@ pub(crate) fn addresses(servers: &str) -> impl Iterator<Item = &str> {
         .filter(|server| !server.is_empty())
 }
 
-/// The settings for the files `ca.pem`, `cert.pem` and `key.pem` in a folder.
+/// The settings for the files `ca.pem`, `cert.pem` and `key.pem` in a directory.
 pub(crate) fn identity_files(folder: &Path) -> [(&'static str, String); 3] {
     [
         ("client.ca_file", "ca.pem"),
@@ -351,7 +351,7 @@ pub(crate) fn identity_files(folder: &Path) -> [(&'static str, String); 3] {
     .map(|(key, file)| (key, folder.join(file).display().to_string()))
 }
 
-/// The settings of a context with these servers and the files in a folder.
+/// The settings of a context with these servers and the files in a directory.
 pub(crate) fn of_context(servers: &str, folder: &Path) -> Vec<(String, String)> {
     let servers = ("client.servers", servers.to_owned());
     let all = [servers].into_iter().chain(identity_files(folder));

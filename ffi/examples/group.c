@@ -4,7 +4,7 @@
  *
  *   group TOPIC GROUP
  *
- * One order cannot be read, and is set aside. Another one fails, and succeeds when it comes again.
+ * One order cannot be read, and is parked. Another one fails, and succeeds when it comes again.
  */
 #include <stdio.h>
 #include <stdlib.h>

@@ -156,7 +156,7 @@ pub struct quorate_message_t {
     pub id: *const u8,
     /// An array of `headers_len` headers, or NULL.
     pub headers: *const quorate_header_t,
-    /// The application's timestamp in microseconds since 1970; 0: the current time.
+    /// The application's timestamp in microseconds since the Unix epoch; 0: the current time.
     pub timestamp_us: i64,
     /// Number of headers.
     pub headers_len: u32,
@@ -167,7 +167,7 @@ pub struct quorate_message_t {
     /// Must be 0.
     pub reserved: u32,
     /// Subscriptions, consumer groups and `quorate_get` do not return the message after this time,
-    /// in microseconds since 1970; 0: it does not expire. Stored as the header `quorate-expires`.
+    /// in microseconds since the Unix epoch; 0: it does not expire. Stored as the header `quorate-expires`.
     pub expires_at_us: i64,
     /// Work queues deliver the message at this time or soon after it, a Unix time in microseconds;
     /// 0: at once. Subscriptions, and groups that keep the order of partitions, take no notice.
@@ -183,7 +183,7 @@ pub struct quorate_delivery_t {
     pub user_data: *mut c_void,
     /// The message's offset in the partition; see `QUORATE_NO_OFFSET`.
     pub offset: u64,
-    /// When the leader appended the message, in microseconds since 1970.
+    /// When the leader appended the message, in microseconds since the Unix epoch.
     pub timestamp_us: i64,
     /// The leader's term.
     pub term: u64,
@@ -229,7 +229,7 @@ pub struct quorate_record_t {
     pub term: u64,
     /// The hybrid time at which the record was appended. Comparable across partitions and brokers.
     pub hlc: u64,
-    /// When the leader appended the record, in microseconds since 1970. Never decreases within a
+    /// When the leader appended the record, in microseconds since the Unix epoch. Never decreases within a
     /// partition.
     pub timestamp_us: i64,
     /// The record's partition.

@@ -86,7 +86,7 @@ pub extern "C" fn quorate_batch_ack_wait_at(
 /// The record at `index` could not be handled: the group delivers it again after `delay_ms`, or
 /// after its own back-off ("group.retry_backoff_ms") if `delay_ms` is -1. Until then, it delivers no
 /// further records of the same partition; those that the program already has are not affected.
-/// After "group.retry_attempts_max" attempts the record is set aside.
+/// After "group.retry_attempts_max" attempts the record is parked.
 /// Does not block. Use a batch from one thread at a time.
 ///
 /// Errors: those of `quorate_batch_ack_at`.

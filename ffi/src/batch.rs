@@ -152,7 +152,7 @@ fn view(
     }
 }
 
-/// Microseconds since 1970.
+/// Microseconds since the Unix epoch.
 pub(crate) fn micros(time: SystemTime) -> i64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_micros()).unwrap_or(i64::MAX)

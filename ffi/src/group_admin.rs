@@ -189,7 +189,7 @@ pub unsafe extern "C" fn quorate_group_alter(
     }
 }
 
-/// Returns the first 1,024 records that a consumer group has set aside in `*json`, in the format of
+/// Returns the first 1,024 records that a consumer group has parked in `*json`, in the format of
 /// `quorate group aside --json`. Free it with `quorate_string_free`. If `topic` is NULL, those of
 /// all topics.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
@@ -276,7 +276,7 @@ pub unsafe extern "C" fn quorate_group_reset(
     })
 }
 
-/// Delivers the records again that a consumer group has set aside. If `topic` is NULL, those of all
+/// Delivers the records again that a consumer group has parked. If `topic` is NULL, those of all
 /// topics. If `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives their
 /// number.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it

@@ -1,4 +1,4 @@
-//! Pages of the records that consumer groups have set aside, dropping them, and moving dead letters back.
+//! Pages of the records that consumer groups have parked, dropping them, and moving dead letters back.
 
 use std::ffi::c_char;
 use std::future::IntoFuture;
@@ -72,12 +72,12 @@ pub unsafe extern "C" fn quorate_group_aside_page(
     })
 }
 
-/// Counts records as done that a consumer group has set aside. `records` names them, separated by
+/// Counts records as done that a consumer group has parked. `records` names them, separated by
 /// commas: "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
 /// request. Call it from any thread, but not from a callback.
 ///
-/// Errors: `QUORATE_E_PRECONDITION_FAILED`: one of them is not set aside, and none was dropped;
+/// Errors: `QUORATE_E_PRECONDITION_FAILED`: one of them is not parked, and none was dropped;
 /// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
 /// `QUORATE_E_LEADER_UNKNOWN`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
 ///

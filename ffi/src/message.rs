@@ -73,7 +73,7 @@ pub(crate) unsafe fn read<T>(
     unsafe { with_headers(&message, &plain, use_it) }
 }
 
-/// A field in microseconds since 1970; `None` if it is 0.
+/// A field in microseconds since the Unix epoch; `None` if it is 0.
 #[inline]
 fn time(micros: i64, what: &str) -> Result<Option<u64>, Failure> {
     let micros = u64::try_from(micros)

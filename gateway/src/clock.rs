@@ -24,13 +24,13 @@ impl GatewayClock {
         tokio::time::Instant::now().saturating_duration_since(self.start)
     }
 
-    /// Time since 1970 by the wall clock.
+    /// Time since the Unix epoch by the wall clock.
     pub(crate) fn wall(&self) -> Duration {
         since_1970()
     }
 }
 
-/// Time since 1970 by the wall clock.
+/// Time since the Unix epoch by the wall clock.
 #[expect(clippy::disallowed_methods, reason = "this is the clock")]
 pub(crate) fn since_1970() -> Duration {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);

@@ -13,14 +13,14 @@ pub struct Config {
     pub certificate: Vec<u8>,
     /// PEM text of the certificate's private key.
     pub key: Vec<u8>,
-    /// PEM text of the authorities that may issue client certificates.
+    /// PEM text of the CAs that may issue client certificates.
     pub client_ca: Vec<u8>,
     /// The cluster's name.
     pub cluster: String,
-    /// The file of bearer tokens: lines of `SHA256HEX ROLE/NAME [SECONDS]`. SECONDS since 1970 is
+    /// The file of bearer tokens: lines of `SHA256HEX ROLE/NAME [SECONDS]`. SECONDS since the Unix epoch is
     /// the last moment the token is valid.
     pub tokens_file: Option<PathBuf>,
-    /// The folder of one-time login links for browsers.
+    /// The directory of one-time login links for browsers.
     pub login_dir: Option<PathBuf>,
     /// Other web origins that may call the gateway, such as `https://app.example.org`.
     pub cors_origins: Vec<String>,

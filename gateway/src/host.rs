@@ -26,7 +26,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// A principal such as `client/alice`. `until` is the time since 1970 at which its credentials
+    /// A principal such as `client/alice`. `until` is the time since the Unix epoch at which its credentials
     /// expire.
     #[must_use]
     pub fn new(principal: &str, until: Option<Duration>) -> Self {
@@ -40,7 +40,7 @@ impl Caller {
         }
     }
 
-    /// The same caller, whose credentials were issued at this time since 1970.
+    /// The same caller, whose credentials were issued at this time since the Unix epoch.
     #[must_use]
     pub fn issued_at(self, issued: Option<Duration>) -> Self {
         Self { issued, ..self }
@@ -78,7 +78,7 @@ impl Caller {
         self.login.as_deref()
     }
 
-    /// The time since 1970 at which the credentials were issued; `None`: unknown, perhaps long ago.
+    /// The time since the Unix epoch at which the credentials were issued; `None`: unknown, perhaps long ago.
     #[must_use]
     pub const fn issued(&self) -> Option<Duration> {
         self.issued
@@ -96,7 +96,7 @@ impl Caller {
         &self.principal
     }
 
-    /// The time since 1970 at which the credentials expire; `None`: unknown.
+    /// The time since the Unix epoch at which the credentials expire; `None`: unknown.
     #[must_use]
     pub const fn until(&self) -> Option<Duration> {
         self.until

@@ -204,7 +204,7 @@ impl Gateway {
         self.address
     }
 
-    /// Uses another certificate, and other authorities for callers, for new connections.
+    /// Uses another certificate, and other CAs for callers, for new connections.
     ///
     /// # Errors
     /// They cannot be used. The present ones stay in use.

@@ -28,7 +28,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct RequestLog {
     clock: GatewayClock,
-    /// Start time in milliseconds since 1970: ids of two runs of the gateway differ.
+    /// Start time in milliseconds since the Unix epoch: ids of two runs of the gateway differ.
     run: u128,
     requests: AtomicU64,
     failures: Mutex<FailureLogLimit>,

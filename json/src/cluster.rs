@@ -58,7 +58,7 @@ pub struct BrokerView {
     pub clock_offset_us: i64,
     /// Error of `clock_offset_us`, in microseconds.
     pub clock_error_us: u64,
-    /// Free bytes of the file system with its data folder.
+    /// Free bytes of the file system with its data directory.
     pub disk_free_bytes: u64,
     /// When its certificate expires, if known.
     pub cert_not_after: Option<String>,

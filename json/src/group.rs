@@ -102,7 +102,7 @@ pub struct GroupPartitionView {
     pub lag_seconds: f64,
     /// Id of the owner.
     pub member: Option<String>,
-    /// Number of records that were set aside.
+    /// Number of records that were parked.
     pub aside: u64,
 }
 
@@ -122,7 +122,7 @@ pub struct ConfiguredGroupView<'a> {
 pub struct AsideView<'a> {
     /// The group.
     pub name: &'a str,
-    /// The number of records that it has set aside.
+    /// The number of records that it has parked.
     pub total: u64,
     /// Those that were asked for.
     pub records: Vec<AsideRecordView<'a>>,
@@ -130,7 +130,7 @@ pub struct AsideView<'a> {
     pub next: Option<String>,
 }
 
-/// A record that a group has set aside.
+/// A record that a group has parked.
 #[derive(Debug, Serialize)]
 pub struct AsideRecordView<'a> {
     /// The topic.
@@ -172,7 +172,7 @@ pub struct RedriveView<'a> {
     pub name: &'a str,
     /// Whether records are delivered again, not only counted.
     pub changed: bool,
-    /// The number of records that were set aside, or of dead letters.
+    /// The number of records that were parked, or of dead letters.
     pub records: u64,
 }
 
@@ -292,7 +292,7 @@ impl<'a> From<&'a ConfiguredGroup> for ConfiguredGroupView<'a> {
 }
 
 impl<'a> AsideView<'a> {
-    /// The records that a group has set aside.
+    /// The records that a group has parked.
     #[must_use]
     pub fn new(name: &'a str, aside: &'a AsideRecords) -> Self {
         let records = aside.records.iter().map(|record| AsideRecordView {

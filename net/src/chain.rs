@@ -68,7 +68,7 @@ pub struct ChainVerifier {
 }
 
 impl ChainVerifier {
-    /// A verifier that trusts these authorities, for signatures of these algorithms.
+    /// A verifier that trusts these CAs, for signatures of these algorithms.
     #[must_use]
     pub const fn new(
         anchors: Vec<TrustAnchor<'static>>,
@@ -139,7 +139,7 @@ pub fn certificate_error(error: webpki::Error) -> CertificateError {
         E::CertNotValidYet { time, not_before } => {
             CertificateError::NotValidYetContext { time, not_before }
         }
-        // An authority with the expected name and another key is an unknown authority.
+        // A CA with the expected name and another key is an unknown CA.
         E::UnknownIssuer | E::CaUsedAsEndEntity | E::InvalidSignatureForPublicKey => {
             CertificateError::UnknownIssuer
         }

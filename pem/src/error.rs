@@ -56,7 +56,7 @@ impl PemError {
     };
     pub(crate) const KEY_FOR_CERTIFICATE: Self = Self {
         problem: "it holds a private key, not a certificate",
-        remedy: "name the certificate that was issued with the key: cert.pem, or ca.pem for an authority",
+        remedy: "name the certificate that was issued with the key: cert.pem, or ca.pem for a CA",
     };
     pub(crate) const NO_KEY: Self = Self {
         problem: "it holds no private key: there is no line BEGIN PRIVATE KEY",
@@ -64,7 +64,7 @@ impl PemError {
     };
     pub(crate) const NO_CERTIFICATE: Self = Self {
         problem: "it holds no certificate: there is no line BEGIN CERTIFICATE",
-        remedy: "name a certificate in PEM: cert.pem, or ca.pem for an authority",
+        remedy: "name a certificate in PEM: cert.pem, or ca.pem for a CA",
     };
     pub(crate) const NO_REQUEST: Self = Self {
         problem: "it has no PEM block `CERTIFICATE REQUEST`",

@@ -116,7 +116,7 @@ pub struct ShowAccessTrial {
 /// The reply to [`ShowAccessTrial`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessTrial {
-    /// When the earlier rules hold again, in microseconds since 1970; 0 = there is no trial.
+    /// When the earlier rules hold again, in microseconds since the Unix epoch; 0 = there is no trial.
     pub until_us: u64,
 }
 

@@ -19,7 +19,7 @@ pub struct RenewCertificate {
 pub struct CertificateRenewed {
     /// The new certificate, as PEM.
     pub certificate: Text<16_384>,
-    /// The authority that issues the certificates of brokers, as PEM.
+    /// The CA that issues the certificates of brokers, as PEM.
     pub peer_ca: Text<16_384>,
 }
 

@@ -142,9 +142,9 @@ pub struct BrokerStatus {
     pub clock_offset_us: i64,
     /// Maximum error of that difference.
     pub clock_error_us: u64,
-    /// Free bytes on the volume of its data folder.
+    /// Free bytes on the volume of its data directory.
     pub disk_free_bytes: u64,
-    /// When its certificate expires, in seconds since 1970.
+    /// When its certificate expires, in seconds since the Unix epoch.
     pub cert_not_after_s: u64,
     /// Seconds since it started.
     pub uptime_s: u64,

@@ -33,7 +33,7 @@ pub struct GroupParams {
     pub member: MemberId,
     /// Epoch of the member's name. The newest epoch replaces all earlier ones; 0 without a name.
     pub epoch: ProducerEpoch,
-    /// How long the member keeps its partitions without a sign of life.
+    /// How long the member keeps its partitions without a heartbeat.
     pub session_ms: u32,
     /// Whether the member keeps its partitions for that time also if it closes the stream.
     pub stays: bool,
@@ -156,7 +156,7 @@ pub struct FailedRecord {
     pub offset: Offset,
     /// Number of failed attempts.
     pub attempts: u32,
-    /// Whether the record is set aside, so that it is not delivered again.
+    /// Whether the record is parked, so that it is not delivered again.
     pub aside: bool,
     /// The wait before a work queue lends the record again, in milliseconds.
     pub delay_ms: u64,

@@ -67,7 +67,7 @@ pub struct Reply {
     pub body: Blob<1_000_000>,
 }
 
-/// Asks the peer for a sign of life.
+/// Asks the peer for a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ping {
     /// Any number; the answer repeats it.

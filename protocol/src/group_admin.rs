@@ -26,7 +26,7 @@ wire_code! {
         RESET = 1,
         /// Delete the group with its positions. Any broker accepts this.
         DELETE = 2,
-        /// Deliver the records again that were set aside, in the partitions that the broker leads.
+        /// Deliver the records again that were parked, in the partitions that the broker leads.
         REDRIVE = 3,
     }
 }
@@ -72,7 +72,7 @@ pub struct DescribeGroup {
 pub struct GroupDescription {
     /// All settings of the group.
     pub settings: Bounded<GroupSetting, 16>,
-    /// When the group was created, in microseconds since 1970.
+    /// When the group was created, in microseconds since the Unix epoch.
     pub created_us: u64,
     /// The first members that the broker knows. [`ListGroupMembers`] finds all.
     pub members: Bounded<GroupMember, 1024>,
@@ -114,7 +114,7 @@ pub struct GroupPartition {
     pub member: Option<MemberId>,
     /// Generation of the owner.
     pub generation: Generation,
-    /// Number of records that were set aside and are still stored.
+    /// Number of records that were parked and are still stored.
     pub aside: u64,
 }
 
@@ -177,7 +177,7 @@ pub struct GroupSet {
     pub settings: Bounded<GroupSetting, 16>,
 }
 
-/// Asks for the records that a consumer group has set aside.
+/// Asks for the records that a consumer group has parked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListAside {
     /// Name of the group.

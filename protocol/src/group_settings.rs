@@ -32,7 +32,7 @@ pub enum GroupStart {
     Earliest,
     /// At the first record that is appended after the group was created.
     Latest,
-    /// At the first record appended at this time or later, in microseconds since 1970.
+    /// At the first record appended at this time or later, in microseconds since the Unix epoch.
     Time(u64),
 }
 
@@ -43,11 +43,11 @@ pub struct GroupSettings {
     pub order: GroupOrder,
     /// Where the group begins.
     pub from: GroupStart,
-    /// After how many failed attempts a record is set aside; 0 = never.
+    /// After how many failed attempts a record is parked; 0 = never.
     pub retry_attempts_max: u32,
     /// The wait before the second attempt, in milliseconds. It doubles with each further one.
     pub retry_backoff_ms: u64,
-    /// The topic that gets a copy of each record that would be set aside. Empty: none.
+    /// The topic that gets a copy of each record that would be parked. Empty: none.
     pub dead_letter: Text<{ TopicName::LEN_MAX }>,
     /// Delete records from the topic once all groups that have a position there are done with them.
     pub release: bool,
@@ -259,7 +259,7 @@ impl fmt::Display for GroupStart {
     }
 }
 
-/// A start in its text form; a time is in microseconds since 1970, as in `time:1700000000000000us`.
+/// A start in its text form; a time is in microseconds since the Unix epoch, as in `time:1700000000000000us`.
 fn parse_start(value: &str) -> Result<GroupStart, String> {
     match value {
         "earliest" => return Ok(GroupStart::Earliest),

@@ -17,7 +17,7 @@ pub struct ListHistory {
 /// One change of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryEntryText {
-    /// When it was requested, in microseconds since 1970.
+    /// When it was requested, in microseconds since the Unix epoch.
     pub time_us: u64,
     /// The principal that requested it, such as `admin/alice`.
     pub principal: Text<160>,

@@ -68,7 +68,7 @@ number! {
     ProducerEpoch(u32);
     /// Number of a broker in the cluster, from 1.
     BrokerId(u16);
-    /// Wall clock and logical counter in one comparable number: 52 bits of microseconds since 1970,
+    /// Wall clock and logical counter in one comparable number: 52 bits of microseconds since the Unix epoch,
     /// which are enough until 2112, and 12 bits of the counter.
     HybridTime(u64);
 }
@@ -127,7 +127,7 @@ uuid! {
     InstanceId;
     /// A member of a consumer group.
     MemberId;
-    /// A data folder of a broker. The id is created with the folder and never changes.
+    /// A data directory of a broker. The id is created with the directory and never changes.
     StorageId;
     /// A cluster. Two clusters of the same name have different ids.
     ClusterId;
@@ -246,10 +246,10 @@ impl HybridTime {
     /// The earliest time.
     pub const ZERO: Self = Self(0);
 
-    /// The last microsecond since 1970 that a hybrid time can have: 2112-09-17T23:53:47.370495Z.
+    /// The last microsecond since the Unix epoch that a hybrid time can have: 2112-09-17T23:53:47.370495Z.
     pub const MICROS_MAX: u64 = u64::MAX >> Self::LOGICAL_BITS;
 
-    /// Combines microseconds since 1970 with a logical counter, of which 12 bits are kept. A later
+    /// Combines microseconds since the Unix epoch with a logical counter, of which 12 bits are kept. A later
     /// time than [`MICROS_MAX`](Self::MICROS_MAX) becomes that one, so that the order is kept.
     pub const fn from_parts(micros: u64, logical: u16) -> Self {
         let micros = if micros > Self::MICROS_MAX {
@@ -260,7 +260,7 @@ impl HybridTime {
         Self(micros << Self::LOGICAL_BITS | (logical & Self::LOGICAL_MASK) as u64)
     }
 
-    /// Microseconds since 1970.
+    /// Microseconds since the Unix epoch.
     pub const fn micros(self) -> u64 {
         self.0 >> Self::LOGICAL_BITS
     }

@@ -30,11 +30,11 @@ pub struct CreateJoinToken {
 pub struct JoinTokenCreated {
     /// Identifies the token.
     pub id: u64,
-    /// Until when it is valid, in microseconds since 1970.
+    /// Until when it is valid, in microseconds since the Unix epoch.
     pub expires_us: u64,
     /// The certificate of the token, as PEM.
     pub certificate: Text<16_384>,
-    /// The authority that issues the certificates of brokers, as PEM.
+    /// The CA that issues the certificates of brokers, as PEM.
     pub peer_ca: Text<16_384>,
 }
 
@@ -59,7 +59,7 @@ pub struct JoinTokenInfo {
     pub id: u64,
     /// The role and name that the holder gets.
     pub principal: Text<160>,
-    /// Until when it is valid, in microseconds since 1970.
+    /// Until when it is valid, in microseconds since the Unix epoch.
     pub expires_us: u64,
     /// How many programs may use it.
     pub uses: u16,
@@ -95,7 +95,7 @@ pub struct ClusterJoined {
     pub principal: Text<160>,
     /// The new certificate, as PEM.
     pub certificate: Text<16_384>,
-    /// The authority that issues the certificates of brokers, as PEM.
+    /// The CA that issues the certificates of brokers, as PEM.
     pub peer_ca: Text<16_384>,
 }
 
@@ -132,7 +132,7 @@ pub struct JoinedMember {
     pub peer_address: Text<256>,
 }
 
-/// A file of the cluster's authorities. Two of them are private keys, so `Debug` does not show the content.
+/// A file of the cluster's CAs. Two of them are private keys, so `Debug` does not show the content.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthorityFile {
     /// The name of the file.

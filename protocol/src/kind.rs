@@ -16,7 +16,7 @@ wire_code! {
         REQUEST = 0x04,
         /// The reply to a request.
         REPLY = 0x05,
-        /// Asks the peer for a sign of life.
+        /// Asks the peer for a heartbeat.
         PING = 0x06,
         /// Answer to a ping.
         PONG = 0x07,
@@ -106,7 +106,7 @@ wire_code! {
         LANE_OPEN = 0x42,
         /// Messages of replicas.
         ENVELOPE = 0x43,
-        /// The starts of the data folder of a broker, after its PEER_HELLO or PEER_HELLO_ACK.
+        /// The starts of the data directory of a broker, after its PEER_HELLO or PEER_HELLO_ACK.
         PEER_STARTS = 0x44,
         /// A replica requests a snapshot.
         SNAPSHOT_OPEN = 0x48,

@@ -52,7 +52,7 @@ pub struct SettleLoans {
 pub struct FailedLoan {
     /// The record.
     pub record: LentRecord,
-    /// Whether it is set aside, also if it has attempts left.
+    /// Whether it is parked, also if it has attempts left.
     pub reject: bool,
     /// The wait before it is lent again, in milliseconds. None: the back-off of the group.
     pub delay_ms: Option<u64>,

@@ -15,7 +15,7 @@ pub struct RevocationText {
     pub principal: Text<160>,
     /// The serial number of the only refused certificate, in lower-case hexadecimal; empty = all of the principal.
     pub serial: Text<64>,
-    /// Only those issued up to this time are refused, in microseconds since 1970.
+    /// Only those issued up to this time are refused, in microseconds since the Unix epoch.
     pub issued_until_us: u64,
     /// New ones are refused too.
     pub banned: bool,

@@ -99,7 +99,7 @@ pub struct ReadParams {
     pub bytes_max: u32,
 }
 
-/// The header with the time after which programs do not get the message, in microseconds since 1970, as text.
+/// The header with the time after which programs do not get the message, in microseconds since the Unix epoch, as text.
 pub const EXPIRES_HEADER: &str = "quorate-expires";
 
 /// The header with the time before which work queues do not deliver a record, as decimal Unix time in microseconds.
@@ -166,7 +166,7 @@ pub enum Start {
     Latest,
     /// The record with this offset.
     Offset(Offset),
-    /// The first record appended at this time or later, in microseconds since 1970.
+    /// The first record appended at this time or later, in microseconds since the Unix epoch.
     Time(u64),
     /// The first of this many newest records.
     Last(u64),
@@ -180,7 +180,7 @@ pub enum Until {
     Tail,
     /// The record with this offset.
     Offset(Offset),
-    /// The first record appended at this time or later, in microseconds since 1970.
+    /// The first record appended at this time or later, in microseconds since the Unix epoch.
     Time(u64),
     /// Reading does not stop.
     Never,

@@ -320,7 +320,7 @@ impl ClientBuilder {
         self.set("client.servers", servers)
     }
 
-    /// The file with the certificates of the authorities that brokers are verified with.
+    /// The file with the certificates of the CAs that brokers are verified with.
     pub fn ca_file(self, file: impl Into<PathBuf>) -> Self {
         self.file("ca_file", file.into())
     }
@@ -335,7 +335,7 @@ impl ClientBuilder {
         self.file("key_file", file.into())
     }
 
-    /// The identity as PEM text, for programs that have it in memory: the authorities that brokers are verified with, this client's
+    /// The identity as PEM text, for programs that have it in memory: the CAs that brokers are verified with, this client's
     /// certificate, and its private key. Replaces the three files.
     ///
     /// The client renews the certificate in memory, if the brokers do that.

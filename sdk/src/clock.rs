@@ -11,7 +11,7 @@ const WALL_CHECK: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     start: tokio::time::Instant,
-    /// Replaces the wall clock: returns microseconds since 1970.
+    /// Replaces the wall clock: returns microseconds since the Unix epoch.
     wall: Option<fn() -> u64>,
 }
 
@@ -30,7 +30,7 @@ impl Clock {
         tokio::time::Instant::now().saturating_duration_since(self.start)
     }
 
-    /// Microseconds since 1970 by the wall clock.
+    /// Microseconds since the Unix epoch by the wall clock.
     #[expect(clippy::disallowed_methods, reason = "this is the clock")]
     pub(crate) fn wall_micros(&self) -> u64 {
         if let Some(wall) = self.wall {
@@ -60,7 +60,7 @@ impl Clock {
         self.wall_micros()
     }
 
-    /// Waits until the wall clock shows `micros` microseconds since 1970. Notices within a minute if the
+    /// Waits until the wall clock shows `micros` microseconds since the Unix epoch. Notices within a minute if the
     /// clock is set.
     pub(crate) async fn wall_reaches(&self, micros: u64) {
         loop {

@@ -159,7 +159,7 @@ impl Message {
         self
     }
 
-    /// Sets the producer's time, in microseconds since 1970. Without it, the time of sending is used.
+    /// Sets the producer's time, in microseconds since the Unix epoch. Without it, the time of sending is used.
     #[must_use]
     pub fn timestamp_us(mut self, micros: u64) -> Self {
         self.timestamp_us = Some(micros);

@@ -506,7 +506,7 @@ fn overtaken(end: &ReadEnd) -> Error {
     Error::new(ErrorCode::OFFSET_OUT_OF_RANGE, message).with_range(Some((start, tail)))
 }
 
-/// The end by time, in microseconds since 1970, exclusive.
+/// The end by time, in microseconds since the Unix epoch, exclusive.
 fn until_us(read: &Read) -> u64 {
     let wall_micros = read.handle.core.clock.wall_micros();
     match Until::try_from(read.options.until.to_wire(wall_micros)) {

@@ -1,7 +1,7 @@
-//! The data folder of a broker: its lock, and `storage.json`, which names the broker and the cluster that the
-//! folder belongs to.
+//! The data directory of a broker: its lock, and `storage.json`, which names the broker and the cluster that the
+//! directory belongs to.
 //!
-//! The identity of a folder is never guessed or recreated. If `storage.json` cannot be read, the broker does
+//! The identity of a directory is never guessed or recreated. If `storage.json` cannot be read, the broker does
 //! not start; the error names the file and says what to do.
 
 use std::io;
@@ -35,52 +35,52 @@ const STORAGE_FILE: &str = "storage.json";
 /// The content of `storage.json`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StorageIdentity {
-    /// Random number, chosen when the folder was created.
+    /// Random number, chosen when the directory was created.
     pub storage_id: u128,
-    /// The broker that the folder belongs to.
+    /// The broker that the directory belongs to.
     pub broker: BrokerId,
-    /// Name of the cluster that the folder belongs to.
+    /// Name of the cluster that the directory belongs to.
     pub cluster: String,
-    /// The newest starts of the folder, including the current one.
+    /// The newest starts of the directory, including the current one.
     pub starts: StartHistory,
 }
 
-/// Why a data folder cannot be used.
+/// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
-    /// The folder was never initialised.
-    #[error("{} does not exist: the data folder is not initialised", path.display())]
+    /// The directory was never initialised.
+    #[error("{} does not exist: the data directory is not initialised", path.display())]
     Absent {
         /// The missing `storage.json`.
         path: PathBuf,
     },
-    /// The folder was already initialised.
-    #[error("{} exists already; start the broker without initialising the folder, or choose another folder", path.display())]
+    /// The directory was already initialised.
+    #[error("{} exists already; start the broker without initialising the directory, or choose another directory", path.display())]
     Exists {
         /// The `storage.json` that was found.
         path: PathBuf,
     },
-    /// The folder holds data but no `storage.json`, so the broker that it belongs to is unknown.
+    /// The directory holds data but no `storage.json`, so the broker that it belongs to is unknown.
     #[error("{} holds data but no {STORAGE_FILE}; restore that file, or replace this broker's storage", path.display())]
     Orphaned {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
-    /// Another process uses the folder.
-    #[error("{}: held by another process; stop the broker that uses this data folder", path.display())]
+    /// Another process uses the directory.
+    #[error("{}: held by another process; stop the broker that uses this data directory", path.display())]
     Locked {
         /// The lock file.
         path: PathBuf,
     },
-    /// The folder belongs to another broker or cluster.
-    #[error("{}: belongs to broker {broker} of cluster {cluster:?}; correct the configuration, or choose another data folder", path.display())]
+    /// The directory belongs to another broker or cluster.
+    #[error("{}: belongs to broker {broker} of cluster {cluster:?}; correct the configuration, or choose another data directory", path.display())]
     Foreign {
         /// The `storage.json` that names them.
         path: PathBuf,
-        /// The broker that the folder belongs to.
+        /// The broker that the directory belongs to.
         broker: BrokerId,
-        /// The cluster that the folder belongs to.
+        /// The cluster that the directory belongs to.
         cluster: String,
     },
     /// The file is damaged or has an unknown format.
@@ -91,10 +91,10 @@ pub enum DataDirError {
         /// What is wrong with it.
         why: &'static str,
     },
-    /// The folder was copied while its broker ran, and other brokers may rely on what the copy lacks.
-    #[error("{}: this data folder was copied before its broker had shut down, so it may lack acknowledged records", path.display())]
+    /// The directory was copied while its broker ran, and other brokers may rely on what the copy lacks.
+    #[error("{}: this data directory was copied before its broker had shut down, so it may lack acknowledged records", path.display())]
     Copied {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
     /// The system lacks space, quota or open files.
@@ -108,7 +108,7 @@ pub enum DataDirError {
     /// The operating system reported an error.
     #[error("cannot use {}: {source}", path.display())]
     Io {
-        /// The file or folder concerned.
+        /// The file or directory concerned.
         path: PathBuf,
         /// The error of the operating system.
         source: io::Error,
@@ -124,7 +124,7 @@ impl From<Fault> for DataDirError {
     }
 }
 
-/// The data folder of a broker, locked for this process until dropped.
+/// The data directory of a broker, locked for this process until dropped.
 pub struct DataDir {
     root: PathBuf,
     identity: StorageIdentity,
@@ -143,7 +143,7 @@ impl std::fmt::Debug for DataDir {
 }
 
 impl DataDir {
-    /// Whether a folder was initialised.
+    /// Whether a directory was initialised.
     ///
     /// # Errors
     /// The error of the operating system.
@@ -151,11 +151,11 @@ impl DataDir {
         storage.exists(&root.join(STORAGE_FILE))
     }
 
-    /// Initialises a data folder and opens it; `identity` holds its first start. The folder may exist, but
+    /// Initialises a data directory and opens it; `identity` holds its first start. The directory may exist, but
     /// must not hold data of a broker.
     ///
     /// # Errors
-    /// The folder was already initialised, holds data or is in use, or the operating system reports an error.
+    /// The directory was already initialised, holds data or is in use, or the operating system reports an error.
     pub fn init(
         storage: &Arc<dyn Storage>,
         root: &Path,
@@ -186,10 +186,10 @@ impl DataDir {
         Ok(data)
     }
 
-    /// Opens a data folder and records this start of it; `id` is a random number for the start.
+    /// Opens a data directory and records this start of it; `id` is a random number for the start.
     ///
     /// # Errors
-    /// The folder is not initialised, in use, damaged, or belongs to another broker or cluster, or the
+    /// The directory is not initialised, in use, damaged, or belongs to another broker or cluster, or the
     /// operating system reports an error.
     pub fn open(
         storage: &Arc<dyn Storage>,
@@ -247,10 +247,10 @@ impl DataDir {
         Ok(data)
     }
 
-    /// Lets the next [`open`](Self::open) accept a folder that was copied before its broker had shut down.
+    /// Lets the next [`open`](Self::open) accept a directory that was copied before its broker had shut down.
     ///
     /// # Errors
-    /// The folder is in use, or the operating system reports an error.
+    /// The directory is in use, or the operating system reports an error.
     pub fn accept_copy(storage: &Arc<dyn Storage>, root: &Path) -> Result<(), DataDirError> {
         let _lock = take_lock(&**storage, root)?;
         LastStart::remove(&**storage, root).map_err(|source| DataDirError::Io {
@@ -259,7 +259,7 @@ impl DataDir {
         })
     }
 
-    /// Records that everything was written and the broker ends. Copies of the folder are complete from now on.
+    /// Records that everything was written and the broker ends. Copies of the directory are complete from now on.
     ///
     /// # Errors
     /// The error of the operating system.
@@ -302,13 +302,13 @@ impl DataDir {
         &self.identity
     }
 
-    /// The folder.
+    /// The directory.
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// The location of a state log. `used`: the folder holds replicas, so the state log must exist.
+    /// The location of a state log. `used`: the directory holds replicas, so the state log must exist.
     #[must_use]
     pub fn state_log(&self, name: &str, used: bool) -> StateLogLocation {
         StateLogLocation {

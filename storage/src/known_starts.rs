@@ -1,7 +1,7 @@
-//! `peers.json`: the newest start that this broker has seen of the data folder of each other broker.
+//! `peers.json`: the newest start that this broker has seen of the data directory of each other broker.
 //!
 //! The file survives restarts of this broker, so it still recognises an older copy of another broker's
-//! folder. It is a precaution, not a source of truth: if it cannot be read, it is started again.
+//! directory. It is a precaution, not a source of truth: if it cannot be read, it is started again.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,16 +29,16 @@ const FILE: &str = "peers.json";
 /// Maximum number of brokers in the file; those with the lowest ids are kept.
 const BROKERS_MAX: usize = 256;
 
-/// A start of a data folder, with the id of the folder.
+/// A start of a data directory, with the id of the directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KnownStart {
-    /// The folder.
+    /// The directory.
     pub storage: StorageId,
     /// Its start.
     pub start: FolderStart,
 }
 
-/// The starts of other brokers' data folders.
+/// The starts of other brokers' data directories.
 #[derive(Debug)]
 pub struct KnownStarts {
     volume: Arc<dyn Storage>,
@@ -47,7 +47,7 @@ pub struct KnownStarts {
 }
 
 impl KnownStarts {
-    /// Reads the starts that earlier runs of this broker recorded in its data folder.
+    /// Reads the starts that earlier runs of this broker recorded in its data directory.
     #[must_use]
     pub fn load(volume: &Arc<dyn Storage>, root: &Path) -> Self {
         let path = root.join(FILE);
@@ -55,8 +55,8 @@ impl KnownStarts {
             tracing::warn!(
                 path = %path.display(),
                 why,
-                "cannot read the starts of other brokers' data folders: until each broker has connected again, an older \
-                 copy of its folder may be accepted"
+                "cannot read the starts of other brokers' data directories: until each broker has connected again, an older \
+                 copy of its directory may be accepted"
             );
             BTreeMap::new()
         });

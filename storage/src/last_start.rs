@@ -1,8 +1,8 @@
-//! `last_start.json`: the newest start of this data folder, and the lock file that it used.
+//! `last_start.json`: the newest start of this data directory, and the lock file that it used.
 //!
-//! With it, an older `storage.json` from a backup continues at the newest start. And a folder that was copied while its
+//! With it, an older `storage.json` from a backup continues at the newest start. And a directory that was copied while its
 //! broker ran is recognised: the copy has another lock file, and no orderly end. Such a copy may lack records that the broker
-//! acknowledged afterwards. The file is a precaution: if it cannot be read, the folder is opened without these checks.
+//! acknowledged afterwards. The file is a precaution: if it cannot be read, the directory is opened without these checks.
 
 use std::io;
 use std::path::Path;
@@ -25,7 +25,7 @@ const FILE: &str = "last_start.json";
 /// The content of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct LastStart {
-    /// The id of the folder.
+    /// The id of the directory.
     pub(crate) storage_id: u128,
     pub(crate) start: FolderStart,
     /// When the lock file was created, if the file system records it. A copied file has another time.
@@ -35,7 +35,7 @@ pub(crate) struct LastStart {
 }
 
 impl LastStart {
-    /// Reads the file of the folder with this id; `None` if there is none that can be used.
+    /// Reads the file of the directory with this id; `None` if there is none that can be used.
     pub(crate) fn read(storage: &dyn Storage, root: &Path, storage_id: u128) -> Option<Self> {
         let path = root.join(FILE);
         if !matches!(storage.exists(&path), Ok(true)) {
@@ -48,7 +48,7 @@ impl LastStart {
                 tracing::warn!(
                     path = %path.display(),
                     why,
-                    "cannot read the newest start of the data folder: a copy made while its broker ran is not recognised"
+                    "cannot read the newest start of the data directory: a copy made while its broker ran is not recognised"
                 );
                 None
             }
@@ -78,7 +78,7 @@ impl LastStart {
         Ok(())
     }
 
-    /// Whether the folder with this lock file is a copy that was made before the broker had ended.
+    /// Whether the directory with this lock file is a copy that was made before the broker had ended.
     pub(crate) fn is_of_running_original(&self, lock_created: Option<u64>) -> bool {
         let differs = |(then, now)| then != now;
         !self.ended && self.lock_created.zip(lock_created).is_some_and(differs)

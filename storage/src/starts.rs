@@ -1,18 +1,18 @@
-//! The starts of a data folder. They distinguish the folder from an older copy of it, or of a file in it.
+//! The starts of a data directory. They distinguish the directory from an older copy of it, or of a file in it.
 //!
-//! A count of starts is not enough, because a copy of the folder continues counting. So each start also has a
-//! random id: two copies of a folder share the starts before the copy was made, and none after it.
+//! A count of starts is not enough, because a copy of the directory continues counting. So each start also has a
+//! random id: two copies of a directory share the starts before the copy was made, and none after it.
 
-/// One start of a data folder.
+/// One start of a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FolderStart {
-    /// Number of starts of the folder up to and including this one.
+    /// Number of starts of the directory up to and including this one.
     pub number: u64,
     /// Random number; never zero.
     pub id: u64,
 }
 
-/// The newest starts of a data folder, consecutive.
+/// The newest starts of a data directory, consecutive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StartHistory {
     /// Number of the last start.
@@ -22,7 +22,7 @@ pub struct StartHistory {
 }
 
 impl StartHistory {
-    /// Maximum number of starts that are kept. If another broker has not seen a folder for more starts than
+    /// Maximum number of starts that are kept. If another broker has not seen a directory for more starts than
     /// this, it can compare only their number.
     pub const MAX: usize = 256;
 
@@ -35,7 +35,7 @@ impl StartHistory {
         fits.then_some(Self { last, ids })
     }
 
-    /// The first start of a new folder.
+    /// The first start of a new directory.
     #[must_use]
     pub fn first(id: u64) -> Self {
         let ids = vec![id];
@@ -57,7 +57,7 @@ impl StartHistory {
         &self.ids
     }
 
-    /// Whether `start` is one of this folder's starts; `None` if it is older than the ids that are kept.
+    /// Whether `start` is one of this directory's starts; `None` if it is older than the ids that are kept.
     #[must_use]
     pub fn includes(&self, start: FolderStart) -> Option<bool> {
         let Some(ago) = self.last.checked_sub(start.number) else {

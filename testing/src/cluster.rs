@@ -15,7 +15,7 @@ use crate::files::ClusterFiles;
 /// The most brokers of a cluster: more would only share the processors of the machine.
 const BROKERS_MAX: u16 = 9;
 
-/// Running brokers, with a folder that is removed when this is dropped. Dropping it ends the brokers at once; it waits for their
+/// Running brokers, with a directory that is removed when this is dropped. Dropping it ends the brokers at once; it waits for their
 /// threads, not for clients.
 #[derive(Debug)]
 pub struct Cluster {

@@ -18,7 +18,7 @@ pub enum Error {
     /// The number of brokers.
     #[error("a cluster has 1 to 9 brokers, not {0}")]
     Size(u16),
-    /// The temporary folder, or the ports.
+    /// The temporary directory, or the ports.
     #[error("cannot prepare the cluster: {0}")]
     Prepare(#[from] io::Error),
     /// The certificates.

@@ -24,7 +24,7 @@ use crate::error::Error;
 const CLUSTER: &str = "test";
 const LOOPBACK: &str = "127.0.0.1";
 
-/// The certificates, folders and ports of all brokers. They outlive each run of a broker.
+/// The certificates, directories and ports of all brokers. They outlive each run of a broker.
 #[derive(Debug)]
 pub(crate) struct ClusterFiles {
     dir: TempDir,
@@ -179,7 +179,7 @@ pub(crate) fn name(id: u16) -> String {
     format!("broker-{id}")
 }
 
-/// Paths of temporary folders are text, unless `TMPDIR` is not: the broker then reports a missing file.
+/// Paths of temporary directories are text, unless `TMPDIR` is not: the broker then reports a missing file.
 fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }

@@ -21,7 +21,7 @@ async fn within<F: IntoFuture>(future: F) -> F::Output {
     completed.await.expect("it happens in time")
 }
 
-/// The folder of the cluster: the client's certificate is below it.
+/// The directory of the cluster: the client's certificate is below it.
 fn folder(cluster: &Cluster) -> PathBuf {
     let options = cluster.options();
     let file = options.iter().find(|(name, _)| *name == "client.ca_file");

@@ -12,9 +12,9 @@ async fn second_process_of_a_member_is_rejected_with_another_disk() {
     let client = brokers.client().await;
     topic::create(&client, 1).await;
     topic::publish(&client, 0, 0..50, 0).await;
-    // The same certificate and id, other ports, an empty folder.
+    // The same certificate and id, other ports, an empty directory.
     for arguments in [["--init"], ["--replace"]] {
-        let why = "broker 3 is known with another data folder";
+        let why = "broker 3 is known with another data directory";
         brokers.expect_duplicate_rejected(3, &arguments, why).await;
     }
     topic::publish(&client, 0, 50..100, 0).await;
@@ -59,7 +59,7 @@ async fn deleted_topic_fails_its_clients_and_leaves_no_files() {
     }
     for id in brokers.ids() {
         let groups = brokers.data_dir(id).join("g");
-        eventually("the partitions' folders are gone", async || {
+        eventually("the partitions' directories are gone", async || {
             let left = std::fs::read_dir(&groups).unwrap().count();
             (left == 1).then_some(())
         })

@@ -104,7 +104,7 @@ async fn consume_all(client: &Client) {
     .await;
 }
 
-/// The compacted records of all logs in a data folder, by file name.
+/// The compacted records of all logs in a data directory, by file name.
 fn parts(data: &Path) -> BTreeMap<String, Vec<u8>> {
     let groups = fs::read_dir(data.join("g")).unwrap();
     let files = groups.flat_map(|group| fs::read_dir(group.unwrap().path()).unwrap());
@@ -214,7 +214,7 @@ async fn work_queues_and_more_partitions_are_refused() {
     group.expect("a group that keeps the order of partitions");
 }
 
-/// Removes the compacted files of all logs in a data folder that `is_removed` names.
+/// Removes the compacted files of all logs in a data directory that `is_removed` names.
 fn remove(data: &Path, is_removed: impl Fn(&str) -> bool) -> usize {
     let groups = fs::read_dir(data.join("g")).unwrap();
     let files = groups.flat_map(|group| fs::read_dir(group.unwrap().path()).unwrap());

@@ -1,4 +1,4 @@
-//! Restoring an older copy of a data folder, which lacks records that its broker acknowledged since, or of one of its files.
+//! Restoring an older copy of a data directory, which lacks records that its broker acknowledged since, or of one of its files.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use quorate_tests::read_all;
 
 use crate::topic;
 
-const REFUSED: &str = "was started on an older copy of its data folder";
+const REFUSED: &str = "was started on an older copy of its data directory";
 
 #[tokio::test]
 async fn older_copy_of_a_data_folder_is_rejected_at_every_start() {
@@ -89,7 +89,7 @@ async fn older_storage_file_continues_at_the_newest_start() {
         assert_eq!(brokers.terminate(victim).await, Some(0));
     }
     fs::write(data.join("storage.json"), older).unwrap();
-    // A folder that was copied after the broker had shut down is as good as the original.
+    // A directory that was copied after the broker had shut down is as good as the original.
     copy_folder(&data, &copy);
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&copy, &data).unwrap();

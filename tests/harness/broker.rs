@@ -40,12 +40,12 @@ impl TestBroker {
         Process::expect_failed_start(&launch).await
     }
 
-    /// Certificates, settings and folder of the broker; changed settings apply from the next start.
+    /// Certificates, settings and directory of the broker; changed settings apply from the next start.
     pub fn cluster_mut(&mut self) -> &mut TestCluster {
         &mut self.cluster
     }
 
-    /// Certificates, settings and folder of the broker.
+    /// Certificates, settings and directory of the broker.
     #[must_use]
     pub fn cluster(&self) -> &TestCluster {
         &self.cluster

@@ -41,7 +41,7 @@ impl Brokers {
         brokers
     }
 
-    /// Certificates, settings and folders of the brokers; changes apply from the next start.
+    /// Certificates, settings and directories of the brokers; changes apply from the next start.
     pub fn plan_mut(&mut self) -> &mut ClusterPlan {
         &mut self.plan
     }
@@ -64,7 +64,7 @@ impl Brokers {
         self.plan.data_dir(id)
     }
 
-    /// A temporary folder for other files of the test.
+    /// A temporary directory for other files of the test.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.plan.folder()
@@ -198,12 +198,12 @@ impl Brokers {
     }
 
     /// Like [`Self::expect_rejected`], for a second process with the identity of a running broker, but with
-    /// other ports and an empty folder.
+    /// other ports and an empty directory.
     pub async fn expect_duplicate_rejected(&self, id: u16, arguments: &[&str], reason: &str) {
         expect_rejected(&self.plan.launch_duplicate(id, arguments), reason).await;
     }
 
-    /// Creates the certificate and the empty folder of one more broker; returns its id.
+    /// Creates the certificate and the empty directory of one more broker; returns its id.
     pub fn create_broker(&mut self) -> u16 {
         self.plan.create_broker()
     }
@@ -308,7 +308,7 @@ impl Brokers {
 }
 
 impl Drop for Brokers {
-    /// Prints the end of each broker's log when the test fails: the folder with the logs is removed next.
+    /// Prints the end of each broker's log when the test fails: the directory with the logs is removed next.
     fn drop(&mut self) {
         if !std::thread::panicking() {
             return;

@@ -1,4 +1,4 @@
-//! Certificates, configuration and data folder of a cluster with one broker.
+//! Certificates, configuration and data directory of a cluster with one broker.
 
 use std::ffi::OsString;
 use std::fs;
@@ -64,7 +64,7 @@ impl TestCluster {
         self
     }
 
-    /// Uses this data folder.
+    /// Uses this data directory.
     #[must_use]
     pub fn with_data(mut self, data: impl Into<PathBuf>) -> Self {
         self.data = data.into();
@@ -84,19 +84,19 @@ impl TestCluster {
         self.settings.push((key.to_owned(), value.to_owned()));
     }
 
-    /// The data folder.
+    /// The data directory.
     #[must_use]
     pub fn data_dir(&self) -> &Path {
         &self.data
     }
 
-    /// A temporary folder for other files of the test.
+    /// A temporary directory for other files of the test.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Starts the broker in an empty or existing data folder.
+    /// Starts the broker in an empty or existing data directory.
     pub async fn start(self) -> TestBroker {
         TestBroker::start(self).await
     }

@@ -12,7 +12,7 @@ const FRAMES: usize = 4096;
 /// Bytes before the batch in each frame.
 const FRAME_HEADER: usize = 24;
 
-/// The folder of one partition's log.
+/// The directory of one partition's log.
 #[derive(Debug)]
 pub struct LogFolder(PathBuf);
 
@@ -31,7 +31,7 @@ impl LogFolder {
     /// The segments, from the oldest to the newest.
     #[must_use]
     pub fn segments(&self) -> Vec<PathBuf> {
-        // The folder of a replica that is being rebuilt may not exist yet.
+        // The directory of a replica that is being rebuilt may not exist yet.
         let files = fs::read_dir(&self.0).into_iter().flatten();
         let mut segments: Vec<_> = files.map(|entry| entry.unwrap().path()).collect();
         segments.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
@@ -73,7 +73,7 @@ pub fn end_of_frames(segment: &Path) -> usize {
     at
 }
 
-/// Copies a folder with everything in it.
+/// Copies a directory with everything in it.
 pub fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {

@@ -1,4 +1,4 @@
-//! Certificates, configuration, folders and ports of a cluster with several brokers.
+//! Certificates, configuration, directories and ports of a cluster with several brokers.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -108,7 +108,7 @@ impl ClusterPlan {
         self
     }
 
-    /// Sets the data folder of one broker.
+    /// Sets the data directory of one broker.
     #[must_use]
     pub fn with_data(mut self, id: u16, data: impl Into<PathBuf>) -> Self {
         self.host_mut(id).data = data.into();
@@ -130,12 +130,12 @@ impl ClusterPlan {
         settings.push((key.to_owned(), value.to_owned()));
     }
 
-    /// Starts all brokers in empty folders.
+    /// Starts all brokers in empty directories.
     pub async fn start(self) -> Brokers {
         Brokers::start(self).await
     }
 
-    /// A temporary folder for other files of the test.
+    /// A temporary directory for other files of the test.
     #[must_use]
     pub fn folder(&self) -> &Path {
         self.folder.path()
@@ -218,7 +218,7 @@ impl ClusterPlan {
         self.launch_from(file, id, more)
     }
 
-    /// Starts a second process with the same identity, but other ports and an empty folder.
+    /// Starts a second process with the same identity, but other ports and an empty directory.
     pub(crate) fn launch_duplicate(&self, id: u16, more: &[&str]) -> Launch {
         let Host { address, ports, .. } = self.host(id);
         let [client, peer] = match self.network {

@@ -127,7 +127,7 @@ fn spawn(launch: &Launch) -> Child {
         .unwrap()
 }
 
-/// The tested binary: `QUORATE_BIN`, or the one in the build folder of this test.
+/// The tested binary: `QUORATE_BIN`, or the one in the build directory of this test.
 fn program() -> PathBuf {
     if let Some(named) = env::var_os("QUORATE_BIN") {
         return named.into();

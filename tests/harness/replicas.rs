@@ -94,7 +94,7 @@ impl ReplicaLog {
     }
 }
 
-/// Compares the logs in the data folders of stopped brokers.
+/// Compares the logs in the data directories of stopped brokers.
 ///
 /// The replicas of a group must be equal up to the last entry with records. After that they may differ in
 /// blank entries of a last election, because the load had ended with all replicas in sync. Their logs may
@@ -107,7 +107,7 @@ pub fn compare_replicas(data_folders: &[&Path]) -> Comparison {
     compare_volumes(&volumes)
 }
 
-/// Like [`compare_replicas`], for data folders on any storage.
+/// Like [`compare_replicas`], for data directories on any storage.
 #[must_use]
 pub fn compare_volumes(volumes: &[(Arc<dyn Storage>, &Path)]) -> Comparison {
     let mut groups: BTreeMap<(u32, u64), Vec<ReplicaLog>> = BTreeMap::new();
@@ -115,7 +115,7 @@ pub fn compare_volumes(volumes: &[(Arc<dyn Storage>, &Path)]) -> Comparison {
     for (storage, data) in volumes {
         let data = data.join("g");
         for folder in storage.list(&data).unwrap() {
-            // The folder of a damaged replica that was rebuilt is kept under another name.
+            // The directory of a damaged replica that was rebuilt is kept under another name.
             if folder.name.contains('.') {
                 continue;
             }

@@ -27,7 +27,7 @@ use crate::trace;
 const STACK_BYTES: usize = 64 << 20;
 /// With this many seeds, every counted event must occur.
 const COVERING: u64 = 100;
-/// A seed that needs more processor time than this is taken for an endless loop. Most need a few seconds.
+/// A seed that needs more CPU time than this is taken for an endless loop. Most need a few seconds.
 const PROCESSOR_TIME_MAX: Duration = Duration::from_secs(600);
 /// Violations that are printed per seed.
 const PRINTED_MAX: usize = 20;
@@ -278,7 +278,7 @@ impl Total {
         let simulated = self.sums.get("simulated_ms").copied().unwrap_or(0);
         let spent = self.processor.as_millis().max(1);
         println!(
-            "{} seeds, {} simulated s in {} s of processor time ({} per s), failed: {:?}",
+            "{} seeds, {} simulated s in {} s of CPU time ({} per s), failed: {:?}",
             self.seeds,
             simulated / 1_000,
             spent / 1_000,

@@ -81,7 +81,7 @@ pub(crate) struct BrokerHost {
     joining: Config,
     network: Arc<Network>,
     control: Arc<Control>,
-    /// How the next start treats the data folder.
+    /// How the next start treats the data directory.
     mode: InitMode,
     random: Random,
 }

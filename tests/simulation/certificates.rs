@@ -39,7 +39,7 @@ pub(crate) struct Identity {
     pub(crate) key: PathBuf,
 }
 
-/// Issues certificates into a folder. One authority is enough for brokers and clients, because the names in
+/// Issues certificates into a directory. One CA is enough for brokers and clients, because the names in
 /// the certificates distinguish their roles.
 pub(crate) struct Authority {
     folder: PathBuf,
@@ -67,7 +67,7 @@ impl Authority {
         authority
     }
 
-    /// The certificate of the authority.
+    /// The certificate of the CA.
     pub(crate) fn file(&self) -> PathBuf {
         self.folder.join("ca.pem")
     }

@@ -45,7 +45,7 @@ pub(crate) fn of_reading((seconds, nanos): (u64, u32)) -> Duration {
     Duration::new(seconds.saturating_sub(MONOTONIC_START_SECONDS), nanos)
 }
 
-/// The true wall clock, in microseconds since 1970.
+/// The true wall clock, in microseconds since the Unix epoch.
 pub(crate) fn wall_micros() -> u64 {
     let now = u64::try_from(now().as_micros()).unwrap_or(u64::MAX);
     WALL_START_SECONDS * 1_000_000 + now

@@ -7,7 +7,7 @@ const EVENTS: [(&str, &str); 11] = [
     ("torn-write-cut", "a torn write was cut off"),
     ("torn-vote-dropped", "torn end of the state log dropped"),
     ("damage-found", "stored records are damaged"),
-    ("replica-made-anew", "the folder of an earlier replica"),
+    ("replica-made-anew", "the directory of an earlier replica"),
     ("checkpoint-passed-over", "checkpoint is passed over"),
     ("snapshot-arrived", "snapshot received"),
     ("members-changed", "partition move completed"),

@@ -41,7 +41,7 @@ pub(crate) enum Damage {
     Missing,
 }
 
-/// Damages a file in a folder whose path contains `of`; returns a description, or `None` if there was no
+/// Damages a file in a directory whose path contains `of`; returns a description, or `None` if there was no
 /// such file.
 pub(crate) fn inflict(
     (damage, of): (Damage, &str),
@@ -76,7 +76,7 @@ pub(crate) fn inflict(
     None
 }
 
-/// All files in a folder that a start would read, with their content.
+/// All files in a directory that a start would read, with their content.
 pub(crate) fn copy(volume: &SimulatedStorage, folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let files = files(volume, folder).into_iter();
     let copied = files.map(|path| {
@@ -86,7 +86,7 @@ pub(crate) fn copy(volume: &SimulatedStorage, folder: &Path) -> Vec<(PathBuf, Ve
     copied.collect()
 }
 
-/// Empties all files in a folder that a start would read.
+/// Empties all files in a directory that a start would read.
 pub(crate) fn erase(volume: &SimulatedStorage, folder: &Path) {
     for path in files(volume, folder) {
         volume.plant(&path, &[]);
@@ -99,7 +99,7 @@ fn files(volume: &SimulatedStorage, folder: &Path) -> Vec<PathBuf> {
     for entry in volume.list(folder).unwrap_or_default() {
         let path = folder.join(&entry.name);
         match entry.is_dir {
-            // The broker does not read the folders of replicas that were set aside.
+            // The broker does not read the directories of replicas that were parked.
             true if entry.name.contains('.') => {}
             true => found.extend(files(volume, &path)),
             false if is_unfinished(&entry.name) => {}

@@ -159,12 +159,12 @@ impl Disk {
         true
     }
 
-    /// Copies the data folder.
+    /// Copies the data directory.
     pub(crate) fn copy(&self) -> Vec<(PathBuf, Vec<u8>)> {
         damage::copy(&self.volume(), Path::new(DATA))
     }
 
-    /// Replaces the data folder by an earlier copy.
+    /// Replaces the data directory by an earlier copy.
     pub(crate) fn restore(&self, copy: &[(PathBuf, Vec<u8>)]) {
         self.replace();
         let volume = self.volume();
@@ -180,7 +180,7 @@ impl Disk {
         self.state.lock().damaged = true;
     }
 
-    /// The content of a file in the data folder.
+    /// The content of a file in the data directory.
     pub(crate) fn text(&self, file: &str) -> String {
         let bytes = self.volume().contents(&Path::new(DATA).join(file));
         String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default()

@@ -61,7 +61,7 @@ pub(crate) enum Fault {
     CutFile,
     /// A whole file is missing.
     MissingFile,
-    /// A data folder is replaced by an older copy of it.
+    /// A data directory is replaced by an older copy of it.
     OldCopy,
     /// A whole disk is lost.
     LostDisk,

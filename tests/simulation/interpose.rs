@@ -34,7 +34,7 @@ pub(crate) fn enable(seed: u64) {
     ENABLED.store(true, Relaxed);
 }
 
-/// The processor time of this process in nanoseconds.
+/// The CPU time of this process in nanoseconds.
 pub(crate) fn processor_nanos() -> u64 {
     let mut time = libc::timespec {
         tv_sec: 0,

@@ -36,7 +36,7 @@ pub(crate) struct Nemesis {
     loses_records: bool,
     /// Full disks, with the time when they have space again.
     full_until: BTreeMap<usize, Duration>,
-    /// An earlier copy of the fragile broker's data folder.
+    /// An earlier copy of the fragile broker's data directory.
     copy: Option<Vec<(PathBuf, Vec<u8>)>>,
     /// When the operator notices that the fragile broker runs on such a copy.
     stale_until: Option<Duration>,
@@ -336,7 +336,7 @@ impl Nemesis {
         damaged.then(|| format!("{victim} is killed, and its disk is damaged"))
     }
 
-    /// First copies the fragile broker's folder. Later, once every other broker has seen a newer start of it, restores
+    /// First copies the fragile broker's directory. Later, once every other broker has seen a newer start of it, restores
     /// that copy. Before that, the others could not recognize it as an older copy.
     fn restore_copy(&mut self, world: &mut World) -> Option<String> {
         if !world.running().contains(&self.fragile) || self.stale_until.is_some() {
@@ -348,7 +348,7 @@ impl Nemesis {
             if self.copy.is_none() && world.brokers[self.fragile].is_ready() {
                 world.kill(self.fragile, false, down);
                 self.copy = Some(world.brokers[self.fragile].disk.copy());
-                return Some(format!("{victim} is killed, and its folder is copied"));
+                return Some(format!("{victim} is killed, and its directory is copied"));
             }
             return None;
         };
@@ -356,7 +356,7 @@ impl Nemesis {
         world.brokers[self.fragile].disk.restore(&copy);
         self.stale_until = Some(clock::now() + down + self.milliseconds(2_000..9_000));
         Some(format!(
-            "{victim} is killed, and its folder is replaced by an older copy"
+            "{victim} is killed, and its directory is replaced by an older copy"
         ))
     }
 

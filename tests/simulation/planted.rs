@@ -294,7 +294,7 @@ pub fn planted(name: &str) -> bool {
 }
 ";
 
-/// Copies the source of the workspace into a folder and applies all edits.
+/// Copies the source of the workspace into a directory and applies all edits.
 pub(crate) fn plant(folder: &Path) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let listed = Command::new("git")

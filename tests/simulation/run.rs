@@ -133,7 +133,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// Simulates one seed. The folder is for certificates; it is removed at the end.
+/// Simulates one seed. The directory is for certificates; it is removed at the end.
 pub(crate) fn run(options: &Options, folder: &Path) -> Outcome {
     trace::begin(options.trace.as_deref(), options.aloud);
     let mut plan = Plan::draw(options.seed, options.brokers);

@@ -282,7 +282,7 @@ impl World {
         self.restarts[at] = Some(clock::now() + down);
     }
 
-    /// Whether every other running broker has persisted the newest start of this broker's data folder.
+    /// Whether every other running broker has persisted the newest start of this broker's data directory.
     pub(crate) fn all_know_start(&self, at: usize) -> bool {
         let folder = self.brokers[at].disk.text("storage.json");
         let folder: serde_json::Value = serde_json::from_str(&folder).unwrap_or_default();

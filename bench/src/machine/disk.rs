@@ -5,15 +5,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// A broker keeps this file in its data folder open while it runs.
+/// A broker keeps this file in its data directory open while it runs.
 const LOCK: &str = "lock";
 /// The unit of `st_blocks`, independent of the file system's block size.
 const BLOCK_BYTES: u64 = 512;
-/// The files and folders that are looked at per sample, on average. To look at all those of 1,000 partitions each second would take
+/// The files and directories that are looked at per sample, on average. To look at all those of 1,000 partitions each second would take
 /// a part of the processors from the run.
 const ENTRIES_PER_SAMPLE: u64 = 500;
 
-/// Measures the data folder of one process.
+/// Measures the data directory of one process.
 #[derive(Debug, Default)]
 pub(super) struct DiskGauge {
     bytes: u64,
@@ -22,7 +22,7 @@ pub(super) struct DiskGauge {
 }
 
 impl DiskGauge {
-    /// The size of the data folder of a broker process; 0 for any other process.
+    /// The size of the data directory of a broker process; 0 for any other process.
     pub(super) fn sample(&mut self, process: u32) -> u64 {
         self.sample_with(|| data_dir(process))
     }
@@ -48,7 +48,7 @@ fn data_dir(process: u32) -> Option<PathBuf> {
     Some(lock.parent()?.to_owned())
 }
 
-/// Files that are removed during the count are ignored. Adds the number of files and folders to `seen`.
+/// Files that are removed during the count are ignored. Adds the number of files and directories to `seen`.
 fn used_below(dir: &Path, seen: &mut u64) -> u64 {
     let Ok(entries) = std::fs::read_dir(dir) else {
         return 0;

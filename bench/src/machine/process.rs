@@ -1,4 +1,4 @@
-//! Samples processor time, memory, open files and disk space of processes.
+//! Samples CPU time, memory, open files and disk space of processes.
 
 use rustix::process::Pid;
 use rustix::process::Resource;

@@ -184,7 +184,7 @@ pub struct Results {
     /// Messages per second that were acknowledged to the publishers while the topic was filled, for `queue` and `group`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filled_msgs_per_s: Option<f64>,
-    /// Processor time of the brokers per million acked messages.
+    /// CPU time of the brokers per million acked messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker_cpu_s_per_million: Option<f64>,
     /// The text of the first error.
@@ -252,7 +252,7 @@ pub struct Connections {
     pub broker_bytes_per_idle: Option<f64>,
     /// The same per slow client.
     pub broker_bytes_per_slow: Option<f64>,
-    /// Processor time of all brokers, in seconds per second, while these clients were connected.
+    /// CPU time of all brokers, in seconds per second, while these clients were connected.
     pub broker_cpu: Option<f64>,
 }
 
@@ -414,7 +414,7 @@ pub struct Usage {
     pub name: String,
     /// Its process id.
     pub pid: u32,
-    /// Processor time, user and system.
+    /// CPU time, user and system.
     pub cpu_s: f64,
     /// Resident memory at the end.
     pub rss_bytes: u64,
@@ -431,7 +431,7 @@ pub struct Usage {
 pub struct Sample {
     /// Seconds since measuring began.
     pub t_s: f64,
-    /// Processor time since then.
+    /// CPU time since then.
     pub cpu_s: f64,
     /// Resident memory.
     pub rss_bytes: u64,

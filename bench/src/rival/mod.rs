@@ -1,4 +1,4 @@
-//! Rivals: other brokers, started on loopback with empty data folders, so that they can be measured with the same load
+//! Rivals: other brokers, started on loopback with empty data directories, so that they can be measured with the same load
 //! on the same machine right after Quorate.
 //!
 //! Each is used through its own client. The durability of its acks is part of its name: the broker's default, or a
@@ -114,7 +114,7 @@ impl Rival {
         let removed = std::fs::remove_dir_all(&home);
         let measured = measured?;
         removed.map_err(BenchError::system(
-            "cannot remove the data folder of another broker",
+            "cannot remove the data directory of another broker",
         ))?;
         Ok(measured)
     }

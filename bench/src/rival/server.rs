@@ -134,12 +134,12 @@ pub(super) fn free_port() -> Result<u16, BenchError> {
     Ok(address.port())
 }
 
-/// Creates the folder of one server.
+/// Creates the directory of one server.
 pub(super) fn directory(home: &Path, name: &str) -> Result<PathBuf, BenchError> {
     let path = home.join(name);
     let made = std::fs::create_dir_all(&path);
     made.map_err(BenchError::system(
-        "cannot create the folder of another broker",
+        "cannot create the directory of another broker",
     ))?;
     Ok(path)
 }

@@ -43,9 +43,9 @@ pub struct Skeleton {
     /// The command that starts one of its processes. The program must call [`run_skeleton_process`] with its standard
     /// input.
     pub worker_program: WorkerProgram,
-    /// The folder with `ca.pem`, `cert.pem` and `key.pem` of a broker.
+    /// The directory with `ca.pem`, `cert.pem` and `key.pem` of a broker.
     pub identity: PathBuf,
-    /// The folder for the logs: 256 MiB per replica, removed after the run.
+    /// The directory for the logs: 256 MiB per replica, removed after the run.
     pub data_dir: PathBuf,
     /// Payload bytes per batch.
     pub batch_bytes: usize,

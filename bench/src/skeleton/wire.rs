@@ -9,7 +9,7 @@ use serde::Serialize;
 /// The parameters of a run of the bare path.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SkeletonPlan {
-    /// The folder with `ca.pem`, `cert.pem` and `key.pem`.
+    /// The directory with `ca.pem`, `cert.pem` and `key.pem`.
     pub(super) identity: PathBuf,
     /// The log file of the replica.
     pub(super) log: PathBuf,

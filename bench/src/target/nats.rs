@@ -55,7 +55,7 @@ pub(super) fn failed(error: impl std::fmt::Display) -> BenchError {
 }
 
 impl Nats {
-    /// Clients connect to the first server that accepts them; `identity` is the folder of their certificate.
+    /// Clients connect to the first server that accepts them; `identity` is the directory of their certificate.
     pub(crate) fn new(
         servers: &[String],
         identity: &Path,

@@ -45,7 +45,7 @@ pub(super) fn failed(error: impl std::fmt::Display) -> BenchError {
 }
 
 impl Redis {
-    /// `identity` is the folder of the clients' certificate.
+    /// `identity` is the directory of the clients' certificate.
     pub(crate) fn new(
         server: &str,
         identity: &Path,

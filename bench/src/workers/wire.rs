@@ -30,13 +30,13 @@ pub(crate) enum TargetConfig {
         settings: Vec<(String, String)>,
         ack: Option<String>,
     },
-    /// A NATS cluster; `identity` is the folder of the clients' certificate.
+    /// A NATS cluster; `identity` is the directory of the clients' certificate.
     #[cfg(feature = "rivals")]
     Nats {
         servers: Vec<String>,
         identity: PathBuf,
     },
-    /// A Redis server; `identity` is the folder of the clients' certificate.
+    /// A Redis server; `identity` is the directory of the clients' certificate.
     #[cfg(feature = "rivals")]
     Redis { server: String, identity: PathBuf },
 }

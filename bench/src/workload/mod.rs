@@ -44,7 +44,7 @@ pub struct Run {
     /// The report.
     pub report: Report,
     pub(crate) intervals: Vec<Interval>,
-    /// The start of the measured time, since 1970-01-01.
+    /// The start of the measured time, since the Unix epoch.
     pub(crate) began: Duration,
     pub(crate) bare_path: Option<BarePath>,
     pub(crate) rivals: Vec<RivalReport>,

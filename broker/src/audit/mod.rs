@@ -38,7 +38,7 @@ impl AuditedAction {
 /// One line of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditEvent {
-    /// Microseconds since 1970.
+    /// Microseconds since the Unix epoch.
     pub time_us: u64,
     /// The principal, such as `admin/alice`.
     pub principal: String,

@@ -1,6 +1,6 @@
-//! Renews certificates with the cluster's own authorities.
+//! Renews certificates with the cluster's own CAs.
 //!
-//! The private keys of the authorities are read for each certificate and not kept in memory.
+//! The private keys of the CAs are read for each certificate and not kept in memory.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use crate::auth::identity::Role;
 
-/// Why the authorities in `authority.dir` cannot issue a certificate.
+/// Why the CAs in `authority.dir` cannot issue a certificate.
 #[derive(Debug, Error)]
 #[error("authority.dir {}: {reason}", folder.display())]
 pub struct AuthorityError {
@@ -22,7 +22,7 @@ pub struct AuthorityError {
     reason: String,
 }
 
-/// The authorities in the folder `authority.dir`.
+/// The CAs in the directory `authority.dir`.
 #[derive(Debug)]
 pub struct CertificateAuthority {
     folder: PathBuf,
@@ -33,18 +33,18 @@ pub struct CertificateAuthority {
 pub struct NewCertificate {
     /// The certificate, as PEM.
     pub certificate: String,
-    /// The authority that issues the certificates of brokers, as PEM.
+    /// The CA that issues the certificates of brokers, as PEM.
     pub peer_ca: String,
-    /// The last moment the certificate is valid, since 1970.
+    /// The last moment the certificate is valid, since the Unix epoch.
     pub not_after: Duration,
 }
 
 impl CertificateAuthority {
-    /// Checks that the authorities are those of this cluster, can sign, and are among the ones that brokers trust
+    /// Checks that the CAs are those of this cluster, can sign, and are among the ones that brokers trust
     /// (`peer_cas` and `client_cas`, as PEM).
     ///
     /// # Errors
-    /// What is wrong with the folder.
+    /// What is wrong with the directory.
     pub fn open(
         folder: &Path,
         cluster: &str,
@@ -56,7 +56,7 @@ impl CertificateAuthority {
         let authority = opened.load()?;
         let found = authority.cluster();
         if found != cluster {
-            let reason = format!("it has the authorities of cluster `{found}`, not of `{cluster}`");
+            let reason = format!("it has the CAs of cluster `{found}`, not of `{cluster}`");
             return Err(opened.failed(reason));
         }
         let checked = authority.check(peer_cas, client_cas);
@@ -65,10 +65,10 @@ impl CertificateAuthority {
     }
 
     /// Issues a certificate with the identity, hosts, public key and lifetime of `certificate` (DER). `longest` can
-    /// shorten the lifetime. `now` is the time since 1970.
+    /// shorten the lifetime. `now` is the time since the Unix epoch.
     ///
     /// # Errors
-    /// These authorities have not issued the certificate, or cannot sign.
+    /// These CAs have not issued the certificate, or cannot sign.
     pub fn renew(
         &self,
         certificate: &[u8],
@@ -99,7 +99,7 @@ impl CertificateAuthority {
     /// Issues a certificate for the key of a signing request. Without a lifetime it has the default of the role.
     ///
     /// # Errors
-    /// The name or the request is not valid, or the authority cannot sign.
+    /// The name or the request is not valid, or the CA cannot sign.
     pub fn certify(
         &self,
         (role, name): (Role, &str),
@@ -125,7 +125,7 @@ impl CertificateAuthority {
         })
     }
 
-    /// The names and contents of the authorities' files, for another broker. Two of them are private keys.
+    /// The names and contents of the CAs' files, for another broker. Two of them are private keys.
     ///
     /// # Errors
     /// A file cannot be used.
@@ -138,7 +138,7 @@ impl CertificateAuthority {
     /// private key in `key_file` is kept, otherwise one is created.
     ///
     /// # Errors
-    /// A host is not valid, the authorities cannot sign, or a file cannot be written.
+    /// A host is not valid, the CAs cannot sign, or a file cannot be written.
     pub fn issue_first(
         &self,
         broker: (&str, Vec<String>),

@@ -69,19 +69,19 @@ impl Certificate {
         &self.uri_names
     }
 
-    /// The first moment the certificate is valid, since 1970.
+    /// The first moment the certificate is valid, since the Unix epoch.
     #[must_use]
     pub const fn not_before(&self) -> Duration {
         self.not_before
     }
 
-    /// The last moment the certificate is valid, since 1970.
+    /// The last moment the certificate is valid, since the Unix epoch.
     #[must_use]
     pub const fn not_after(&self) -> Duration {
         self.not_after
     }
 
-    /// When the certificate was issued, in whole seconds since 1970. Authorities that are not Quorate's are taken to
+    /// When the certificate was issued, in whole seconds since the Unix epoch. CAs that are not Quorate's are taken to
     /// issue certificates that are valid at once.
     #[must_use]
     pub const fn issued(&self) -> Duration {
@@ -94,7 +94,7 @@ impl Certificate {
         &self.serial
     }
 
-    /// Whether the certificate names itself as its issuer, as that of a root authority does.
+    /// Whether the certificate names itself as its issuer, as that of a root CA does.
     #[must_use]
     pub const fn is_self_issued(&self) -> bool {
         self.is_self_issued

@@ -11,7 +11,7 @@ pub struct Revocation {
     pub principal: String,
     /// The serial number of the only refused certificate; empty: all credentials of the principal.
     pub serial: String,
-    /// Credentials issued up to this time are refused, in microseconds since 1970.
+    /// Credentials issued up to this time are refused, in microseconds since the Unix epoch.
     pub issued_until_us: u64,
     /// Later ones are refused too.
     pub banned: bool,
@@ -31,7 +31,7 @@ pub struct Revocations {
 pub struct Credential<'a> {
     /// Whose it is.
     pub principal: &'a Principal,
-    /// When it was issued, in whole seconds since 1970; `None`: unknown, perhaps long ago.
+    /// When it was issued, in whole seconds since the Unix epoch; `None`: unknown, perhaps long ago.
     pub issued: Option<Duration>,
     /// The serial number of a certificate; empty for other credentials.
     pub serial: &'a str,

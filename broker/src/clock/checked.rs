@@ -25,7 +25,7 @@ const SETTLING: Duration = Duration::from_millis(10);
 pub struct CheckedClock {
     machine: Arc<dyn Clock>,
     selector: Mutex<TimeSelector>,
-    /// The time at which the monotonic clock was 0, in microseconds since 1970. It may lie before
+    /// The time at which the monotonic clock was 0, in microseconds since the Unix epoch. It may lie before
     /// 1970, so arithmetic on it wraps.
     origin: AtomicU64,
     settled: AtomicBool,

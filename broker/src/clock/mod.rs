@@ -48,7 +48,7 @@ fn signed_difference(one: u64, other: u64) -> i64 {
 ///
 /// Implementations must be fast: each wait for the bytes of a frame reads the clock.
 pub trait Clock: Debug + Send + Sync {
-    /// Microseconds since 1970. May jump in both directions when the machine's clock is set.
+    /// Microseconds since the Unix epoch. May jump in both directions when the machine's clock is set.
     fn now_micros(&self) -> u64;
 
     /// Time since an arbitrary fixed point. Never goes back.

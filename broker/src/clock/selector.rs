@@ -16,7 +16,7 @@ const SLEW: u32 = 20;
 /// 2020-01-01. A clock that shows an earlier time was not set after its machine booted.
 const SET_SINCE_MICROS: u64 = 1_577_836_800_000_000;
 
-/// What all clocks show at one moment, in microseconds since 1970.
+/// What all clocks show at one moment, in microseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Readings<'a> {
     /// The monotonic clock.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::files::FileError;
 use crate::config::files::TlsMaterial;
 
-/// Time between two looks at the files. Their contents are compared, because a change in a mounted folder causes no
+/// Time between two looks at the files. Their contents are compared, because a change in a mounted directory causes no
 /// event everywhere.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The wait before files are read again that may be incomplete.

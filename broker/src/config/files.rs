@@ -50,9 +50,9 @@ pub enum FileError {
 /// The PEM text of the files for TLS.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TlsMaterial {
-    /// Certificates of the authorities that issue broker certificates.
+    /// Certificates of the CAs that issue broker certificates.
     pub peer_ca: Vec<u8>,
-    /// Certificates of the authorities that issue client certificates.
+    /// Certificates of the CAs that issue client certificates.
     pub client_ca: Vec<u8>,
     /// The certificate chain that this side presents.
     pub certificate: Vec<u8>,
@@ -83,7 +83,7 @@ impl TlsFiles {
 }
 
 impl TlsFiles {
-    /// Reads the certificates of the authorities that issue broker certificates, and of those that issue client
+    /// Reads the certificates of the CAs that issue broker certificates, and of those that issue client
     /// certificates.
     ///
     /// # Errors
@@ -105,7 +105,7 @@ impl TlsFiles {
 }
 
 impl GatewayConfig {
-    /// Reads the certificate and key of the gateway, and the authorities in `tls`.
+    /// Reads the certificate and key of the gateway, and the CAs in `tls`.
     ///
     /// # Errors
     /// A file cannot be read, or others have access to the private key.

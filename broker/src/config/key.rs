@@ -10,7 +10,7 @@ pub(crate) enum Form {
     Number { unit: Unit, min: u64, max: u64 },
     /// 1 to 128 of `[a-z0-9._-]`, as in the names of certificates.
     Name,
-    /// A file or folder.
+    /// A file or directory.
     Path,
     /// `IP:PORT`.
     Socket,
@@ -127,7 +127,7 @@ pub(crate) static KEYS: [Key; 61] = [
         ("node", "data_dir"),
         Form::Path,
         KeyDefault::Value("/var/lib/quorate"),
-        "Folder for this broker's data. Each broker needs its own.",
+        "Directory for this broker's data. Each broker needs its own.",
     ),
     key(
         ("node", "state_dir"),
@@ -182,13 +182,13 @@ pub(crate) static KEYS: [Key; 61] = [
         ("tls", "peer_ca_file"),
         Form::Path,
         KeyDefault::Required("/etc/quorate/ca.pem"),
-        "PEM file with the certificate of the authority that issues broker certificates.",
+        "PEM file with the certificate of the CA that issues broker certificates.",
     ),
     key(
         ("tls", "client_ca_file"),
         Form::Path,
         KeyDefault::Required("/etc/quorate/client-ca.pem"),
-        "PEM file with the certificate of the authority that issues client certificates.",
+        "PEM file with the certificate of the CA that issues client certificates.",
     ),
     key(
         ("tls", "cert_file"),
@@ -206,7 +206,7 @@ pub(crate) static KEYS: [Key; 61] = [
         ("authority", "dir"),
         Form::Path,
         KeyDefault::Derived("none: people renew certificates", "/etc/quorate/authority"),
-        "Folder of `quorate cert init` with both authorities and their keys. With it, this broker renews its own certificate and those of clients.",
+        "Directory of `quorate cert init` with both CAs and their keys. With it, this broker renews its own certificate and those of clients.",
     ),
     key(
         ("storage", "segment_bytes"),

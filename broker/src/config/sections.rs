@@ -19,7 +19,7 @@ pub struct NodeConfig {
     pub name: String,
     /// The cluster's name.
     pub cluster: String,
-    /// The folder with the broker's data.
+    /// The directory with the broker's data.
     pub data_dir: PathBuf,
     /// The directory for what the broker keeps outside `data_dir`.
     pub state_dir: PathBuf,
@@ -45,9 +45,9 @@ pub struct ListenersConfig {
 /// The files with this broker's certificates and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Certificates of the authorities that issue broker certificates.
+    /// Certificates of the CAs that issue broker certificates.
     pub peer_ca_file: PathBuf,
-    /// Certificates of the authorities that issue client certificates.
+    /// Certificates of the CAs that issue client certificates.
     pub client_ca_file: PathBuf,
     /// This broker's certificate.
     pub cert_file: PathBuf,

@@ -259,7 +259,7 @@ impl ConsumerGroups {
     }
 }
 
-/// When a record was appended, in microseconds since 1970; `None` if it cannot be read.
+/// When a record was appended, in microseconds since the Unix epoch; `None` if it cannot be read.
 pub(super) async fn appended(partition: &Partition, offset: Offset) -> Option<u64> {
     let read = partition.read(offset, 1).await.unwrap_or_default();
     read.first().map(|batch| batch.append_time().micros())

@@ -244,7 +244,7 @@ pub(super) struct GroupPartitions<'a> {
     pub(super) led: BTreeMap<PartitionKey, Led>,
     /// What the log of a partition says about the group.
     pub(super) cursor: &'a dyn Fn(PartitionKey) -> Option<GroupCursor>,
-    /// The time since 1970.
+    /// The time since the Unix epoch.
     pub(super) wall: Duration,
 }
 

@@ -13,7 +13,7 @@ pub(super) struct GroupPosition {
     pub(super) next: Offset,
     /// Committed records that are stored and not settled.
     pub(super) lag: u64,
-    /// Records that were set aside and are stored.
+    /// Records that were parked and are stored.
     pub(super) aside: u64,
     /// Records that are not settled, and not stored any more.
     pub(super) missed: u64,

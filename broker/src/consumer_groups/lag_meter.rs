@@ -32,7 +32,7 @@ const READS_MAX: usize = 250;
 /// How long reading one of them may take.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The first record that a group has not settled and that is not delayed, and when it was appended, in microseconds since 1970.
+/// The first record that a group has not settled and that is not delayed, and when it was appended, in microseconds since the Unix epoch.
 type OldestRecord = (Offset, u64);
 
 /// Measures the lag of all consumer groups.

@@ -1,4 +1,4 @@
-//! The members of a consumer group on one broker: who they are, and whether they give signs of life.
+//! The members of a consumer group on one broker: who they are, and whether they send heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(super) struct Member {
     pub(super) joining: Joining,
     /// None while it is not connected.
     pub(super) stream: Option<StreamNumber>,
-    /// When it gave the last sign of life.
+    /// When it sent the last heartbeat.
     pub(super) heard: Duration,
     pub(super) assignments: BTreeMap<u32, PartitionKey>,
     last_assignment: u32,
@@ -155,7 +155,7 @@ impl Members {
         })
     }
 
-    /// A member has given a sign of life.
+    /// A member has sent a heartbeat.
     pub(super) fn heard(&mut self, now: Duration, stream: StreamNumber) {
         if let Some(member) = self.of_mut(stream) {
             member.heard = now;
@@ -222,7 +222,7 @@ impl Members {
         let end = |stream| Action::End {
             stream,
             code: ErrorCode::SESSION_EXPIRED,
-            detail: "the member has given no sign of life for half its session time",
+            detail: "the member has sent no heartbeat for half its session time",
         };
         let streams = quiet.filter_map(|member| member.stream);
         streams.map(|stream| (stream, end(stream))).collect()

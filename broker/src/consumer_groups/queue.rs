@@ -61,7 +61,7 @@ pub(super) struct WorkQueue {
     timers: BTreeSet<(Duration, PartitionKey)>,
     /// When to look at the sessions of members that are away.
     sessions_at: Duration,
-    /// The time since 1970 at the monotonic time 0.
+    /// The time since the Unix epoch at the monotonic time 0.
     wall_start: Duration,
     actions: Vec<Action>,
 }

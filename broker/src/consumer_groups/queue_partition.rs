@@ -65,7 +65,7 @@ pub(super) struct QueuePartition {
     pub(super) generation: Option<Generation>,
     /// Records that no member has and that do not wait.
     free: FreeRecords,
-    /// Records that were set aside.
+    /// Records that were parked.
     aside: RangeSet,
     /// Records that are to be opened again.
     reopening: RangeSet,
@@ -98,7 +98,7 @@ pub(super) struct QueuePartition {
 }
 
 impl QueuePartition {
-    /// A partition that this broker begins to lead. `wall_start` is the time since 1970 at the monotonic time 0.
+    /// A partition that this broker begins to lead. `wall_start` is the time since the Unix epoch at the monotonic time 0.
     pub(super) fn new(
         led: &Led,
         cursor: Option<&GroupCursor>,

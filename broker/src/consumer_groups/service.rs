@@ -484,7 +484,7 @@ impl Membership {
         let _ended = self.inputs.send(input).await.is_err();
     }
 
-    /// The member has given a sign of life. Returns false if the group has ended here.
+    /// The member has sent a heartbeat. Returns false if the group has ended here.
     pub(crate) async fn heard(&self) -> bool {
         self.inputs.send(Input::Heard(self.stream)).await.is_ok()
     }

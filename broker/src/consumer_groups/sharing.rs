@@ -43,7 +43,7 @@ pub(super) trait Sharing: Send {
     /// Adds a member, or a new stream of a member that is known. Returns the number of the stream.
     fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal>;
 
-    /// A member has given a sign of life.
+    /// A member has sent a heartbeat.
     fn heard(&mut self, now: Duration, stream: StreamNumber) {
         self.members_mut().heard(now, stream);
     }

@@ -1,7 +1,7 @@
 //! Decides which member of a consumer group owns each partition that this broker leads. No I/O, no clock.
 //!
 //! The owner of a partition is what its log says. A partition gets another owner only after the present
-//! one has released it, or has given no sign of life for its session time. While the owner is silent, the log
+//! one has released it, or has sent no heartbeat for its session time. While the owner is silent, the log
 //! also says how much of that time is left, so that the next leader does not wait for all of it again.
 
 mod answers;

@@ -51,7 +51,7 @@ impl Metadata {
         Ok(AccessTrialEnded { version })
     }
 
-    /// When the earlier access rules hold again, in microseconds since 1970; `None`: no rules are on trial.
+    /// When the earlier access rules hold again, in microseconds since the Unix epoch; `None`: no rules are on trial.
     #[must_use]
     pub fn access_trial_until(&self) -> Option<u64> {
         let state = self.shared.applied.state.read();

@@ -33,7 +33,7 @@ pub type Entropy = Arc<dyn Fn() -> u128 + Send + Sync>;
 /// The configuration of the metadata on one broker.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The broker's data folder.
+    /// The broker's data directory.
     pub data_dir: PathBuf,
     /// The cluster's name.
     pub cluster: String,
@@ -41,17 +41,17 @@ pub struct Config {
     pub id: BrokerId,
     /// The addresses and name that this broker registers.
     pub registration: Registration,
-    /// How many times the data folder was opened.
+    /// How many times the data directory was opened.
     pub starts: u64,
-    /// The feature level in the data folder, and the newest one that this broker supports.
+    /// The feature level in the data directory, and the newest one that this broker supports.
     pub feature_levels: RangeInclusive<u16>,
-    /// The cluster's first members, from the data folder. `None`: this broker has to ask a member.
+    /// The cluster's first members, from the data directory. `None`: this broker has to ask a member.
     pub origin: Option<ClusterOrigin>,
     /// The brokers to ask in that case.
     pub seeds: Vec<PeerSeed>,
     /// What this broker may do in that case.
     pub first_start: FirstStart,
-    /// Whether the log of group 0 may be created: the data folder never held a complete group.
+    /// Whether the log of group 0 may be created: the data directory never held a complete group.
     pub fresh: bool,
     /// Whether a cluster that this broker founds begins without access rules.
     pub founds_closed: bool,
@@ -87,9 +87,9 @@ pub enum CertificateState {
 /// The disk, certificate and shutdown state of this broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LocalStatus {
-    /// Free bytes of the data folder's volume.
+    /// Free bytes of the data directory's volume.
     pub disk_free_bytes: u64,
-    /// When the certificate expires, in seconds since 1970.
+    /// When the certificate expires, in seconds since the Unix epoch.
     pub cert_not_after_s: u64,
     /// Whether the certificate is valid.
     pub certificate: CertificateState,
@@ -150,10 +150,10 @@ impl fmt::Debug for Environment {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MetadataStartError {
-    /// The data folder was used before, but the log of group 0 or the file `founding` is missing.
+    /// The data directory was used before, but the log of group 0 or the file `founding` is missing.
     #[error(
-        "{} is missing, although the data folder was used before: restore the whole folder, or \
-         replace this broker's storage; if the broker was never ready, remove the folder and \
+        "{} is missing, although the data directory was used before: restore the whole directory, or \
+         replace this broker's storage; if the broker was never ready, remove the directory and \
          start again", .0.display()
     )]
     Lost(PathBuf),
@@ -185,14 +185,14 @@ pub enum MetadataStartError {
     Removed,
     /// The log of group 0 could not be opened.
     #[error(
-        "metadata log: {0}. The other brokers have a copy: move this broker's data folder away, \
+        "metadata log: {0}. The other brokers have a copy: move this broker's data directory away, \
          run `quorate cluster replace` for it, and start it with --replace"
     )]
     Log(#[from] replication::OpenError),
     /// This broker's replica of group 0 has stopped.
     #[error(
-        "metadata: {0}. The data folder is incomplete, or an older copy: start the broker on its newest \
-         folder, or move the folder away, run `quorate cluster replace` for the broker, and start it with \
+        "metadata: {0}. The data directory is incomplete, or an older copy: start the broker on its newest \
+         directory, or move the directory away, run `quorate cluster replace` for the broker, and start it with \
          --replace"
     )]
     Halted(Halt),

@@ -245,7 +245,7 @@ fn start_status_reports(
     current
 }
 
-/// The cluster's first members: from the data folder, or from a member of the cluster.
+/// The cluster's first members: from the data directory, or from a member of the cluster.
 async fn load_origin(
     config: &Config,
     environment: &Environment,

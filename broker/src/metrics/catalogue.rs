@@ -165,11 +165,11 @@ catalogue! {
     log_size_bytes: Labelled<Gauge> = Labelled::default(),
     /// Segment files of the logs on this broker.
     segments: Gauge = Gauge::default(),
-    /// Free space on the volume of the data folder.
+    /// Free space on the volume of the data directory.
     disk_free_bytes: Gauge = Gauge::default(),
-    /// Size of the volume of the data folder.
+    /// Size of the volume of the data directory.
     disk_total_bytes: Gauge = Gauge::default(),
-    /// Space on the volume of the data folder: 0 enough, 1 low, 2 full, so that publishing is refused.
+    /// Space on the volume of the data directory: 0 enough, 1 low, 2 full, so that publishing is refused.
     disk_state: Gauge = Gauge::default(),
     /// Checksum failures, by `where`: produce (received batches), disk (stored records).
     crc_failures: Labelled<Counter> = Labelled::default(),
@@ -192,7 +192,7 @@ catalogue! {
     initials_dropped: Labelled<Counter> = Labelled::default(),
     /// Rejected certificates, by `reason`: tls, certificate, identity, role.
     auth_failures: Labelled<Counter> = Labelled::default(),
-    /// Expiry of this broker's certificate in seconds since 1970, by `role`.
+    /// Expiry of this broker's certificate in seconds since the Unix epoch, by `role`.
     tls_not_after_seconds: Labelled<Gauge> = Labelled::default(),
     /// QUIC packets that were sent and lost.
     quic_lost_packets: Counter = Counter::default(),

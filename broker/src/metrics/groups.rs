@@ -30,7 +30,7 @@ pub struct GroupFigures {
     pub lag: Duration,
     /// Members that consume the topic.
     pub members: usize,
-    /// Records that were set aside.
+    /// Records that were parked.
     pub aside: u64,
     /// Whether the group is a work queue. The following numbers are exported only then.
     pub is_queue: bool,
@@ -61,9 +61,9 @@ impl GroupFigures {
 /// The counters of one group and topic, or of all that share their labels.
 #[derive(Clone, Debug, Default)]
 pub struct GroupMeter {
-    /// Records that the group has settled, with those that were set aside.
+    /// Records that the group has settled, with those that were parked.
     pub settled: Counter,
-    /// Records that the group has set aside.
+    /// Records that the group has parked.
     pub aside: Counter,
     /// Records that were removed from the topic before the group had settled them.
     pub missed: Counter,

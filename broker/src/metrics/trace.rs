@@ -31,9 +31,9 @@ pub struct Span {
     pub parent: Option<u64>,
     /// The operation.
     pub name: &'static str,
-    /// Start time in microseconds since 1970.
+    /// Start time in microseconds since the Unix epoch.
     pub began_us: u64,
-    /// End time in microseconds since 1970.
+    /// End time in microseconds since the Unix epoch.
     pub ended_us: u64,
     /// Whether it failed.
     pub failed: bool,

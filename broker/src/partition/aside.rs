@@ -1,4 +1,4 @@
-//! Renames the folder of a damaged or superseded replica, so that operators can still inspect it.
+//! Renames the directory of a damaged or superseded replica, so that operators can still inspect it.
 
 use std::io;
 use std::path::Path;
@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use quorate_storage::Storage;
 
-/// Renamed folders that may exist per group.
+/// Renamed directories that may exist per group.
 const KEPT_MAX: u32 = 1_000;
 
-/// Renames a folder durably and returns its new path; `None` if there is no such folder.
+/// Renames a directory durably and returns its new path; `None` if there is no such directory.
 pub(crate) fn set_aside(storage: &dyn Storage, dir: &Path) -> io::Result<Option<PathBuf>> {
     if !storage.exists(dir)? {
         return Ok(None);
@@ -30,7 +30,7 @@ pub(crate) fn set_aside(storage: &dyn Storage, dir: &Path) -> io::Result<Option<
     Err(io::Error::new(
         io::ErrorKind::AlreadyExists,
         format!(
-            "{}: {KEPT_MAX} folders of this group are set aside already: remove some",
+            "{}: {KEPT_MAX} directories of this group are set aside already: remove some",
             dir.display()
         ),
     ))

@@ -30,7 +30,7 @@ const PASSES_MAX: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct EarlierPass {
     until: Offset,
-    /// When it was ordered, in microseconds since 1970.
+    /// When it was ordered, in microseconds since the Unix epoch.
     micros: u64,
 }
 

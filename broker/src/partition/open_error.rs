@@ -1,4 +1,4 @@
-//! Why a replica could not be opened, or its folder not be removed.
+//! Why a replica could not be opened, or its directory not be removed.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,15 +12,15 @@ use crate::replication::OpenError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PartitionOpenError {
-    /// The replica existed before, and its folder is missing.
+    /// The replica existed before, and its directory is missing.
     #[error(
-        "{}: the folder of {partition} is missing, and with it acknowledged records: restore it, \
+        "{}: the directory of {partition} is missing, and with it acknowledged records: restore it, \
          or delete the topic; the broker does not create an empty one instead", folder.display()
     )]
     Lost {
         /// The label of the partition.
         partition: String,
-        /// The path of the missing folder.
+        /// The path of the missing directory.
         folder: PathBuf,
     },
     /// The disk failed.
@@ -31,10 +31,10 @@ pub enum PartitionOpenError {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// The folder holds a newer replica than the metadata that this broker has applied.
+    /// The directory holds a newer replica than the metadata that this broker has applied.
     #[error("{}: holds replica {found}, which is newer than the one in this broker's metadata", folder.display())]
     Superseded {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
         /// The replica in it.
         found: ReplicaId,
@@ -68,9 +68,9 @@ impl PartitionOpenError {
     }
 }
 
-/// Why the folder of a deleted group still exists.
+/// Why the directory of a deleted group still exists.
 #[derive(Debug, thiserror::Error)]
-#[error("group {group}: its folder could not be removed: {source}")]
+#[error("group {group}: its directory could not be removed: {source}")]
 pub struct DeleteError {
     pub(super) group: GroupId,
     pub(super) source: io::Error,

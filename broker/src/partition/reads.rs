@@ -70,7 +70,7 @@ impl PartitionReadError {
 pub enum ReadEnd {
     /// Before this offset, which may be above the high watermark.
     Offset(Offset),
-    /// Before the first record that is appended at this time or later, in microseconds since 1970. No
+    /// Before the first record that is appended at this time or later, in microseconds since the Unix epoch. No
     /// such record is committed yet.
     Time(u64),
     /// Nowhere.

@@ -1,6 +1,6 @@
 //! [`Registry`]: opens, finds, trims and deletes the partitions of this broker.
 //!
-//! It never changes the folder of a group that the caller has not named.
+//! It never changes the directory of a group that the caller has not named.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -70,7 +70,7 @@ const RETAIN_TIME_MAX: Duration = Duration::from_secs(1);
 /// Settings that all partitions of a broker share.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The broker's data folder.
+    /// The broker's data directory.
     pub data_dir: PathBuf,
     /// Size at which segments are closed, for topics that are created through this broker.
     pub segment_bytes: ByteSize,
@@ -289,7 +289,7 @@ impl Registry {
     /// [`Self::publish`].
     ///
     /// # Errors
-    /// Its folder is missing, or its log cannot be opened.
+    /// Its directory is missing, or its log cannot be opened.
     pub async fn open(&self, spec: PartitionSpec) -> Result<Partition, PartitionOpenError> {
         // A replica without peers leads at once and appends an entry, which needs the correct time.
         settled(&self.shared.clock).await;
@@ -421,7 +421,7 @@ impl Registry {
             .collect()
     }
 
-    /// Checks that the folder of an existing replica is there, and that a new replica finds none: the folder
+    /// Checks that the directory of an existing replica is there, and that a new replica finds none: the directory
     /// of an earlier replica is deleted or set aside.
     async fn check_folder(
         &self,
@@ -455,7 +455,7 @@ impl Registry {
             Err(error) => return Err(failed(io::Error::other(error))),
         }
         if durability(&spec.settings) == Durability::Memory {
-            // The folder of a memory topic holds no records that must be kept.
+            // The directory of a memory topic holds no records that must be kept.
             let replication = &self.shared.replication;
             let removed = replication.delete(spec.group, spec.replica, path()).await;
             return removed.map_err(failed);
@@ -463,12 +463,12 @@ impl Registry {
         let aside = set_aside(storage.as_ref(), dir).map_err(failed)?;
         if let Some(folder) = aside {
             let folder = folder.display();
-            tracing::warn!(%folder, "the folder of an earlier replica of {} was set aside: a new one is copied from its peers", spec.label());
+            tracing::warn!(%folder, "the directory of an earlier replica of {} was set aside: a new one is copied from its peers", spec.label());
         }
         Ok(())
     }
 
-    /// Closes the replica of a group and keeps its folder.
+    /// Closes the replica of a group and keeps its directory.
     pub async fn close(&self, group: GroupId) {
         self.withdraw(group);
         self.shared.replication.close_group(group).await;
@@ -487,11 +487,11 @@ impl Registry {
         }
     }
 
-    /// Closes a replica that has left its group, or whose group was deleted, and removes its folder if
-    /// there is one. Does nothing if the folder holds a later replica of the group.
+    /// Closes a replica that has left its group, or whose group was deleted, and removes its directory if
+    /// there is one. Does nothing if the directory holds a later replica of the group.
     ///
     /// # Errors
-    /// The folder, or part of it, still exists.
+    /// The directory, or part of it, still exists.
     pub async fn delete(&self, deleted: DeletedReplica) -> Result<(), DeleteError> {
         let DeletedReplica {
             group,
@@ -517,10 +517,10 @@ impl Registry {
             .retain(|_, partition| partition.spec().group != group);
     }
 
-    /// Folders that belong to none of the given groups. The registry never removes them.
+    /// Directories that belong to none of the given groups. The registry never removes them.
     ///
     /// # Errors
-    /// The folder that contains those of all groups cannot be listed.
+    /// The directory that contains those of all groups cannot be listed.
     pub fn unknown_folders(
         &self,
         known: &BTreeSet<(GroupId, GroupTag)>,

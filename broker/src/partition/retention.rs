@@ -104,7 +104,7 @@ impl Limits {
     }
 
     /// The time before which records have expired, if the oldest record has and none were hidden up to a similar time, `hidden`.
-    /// All times are microseconds since 1970.
+    /// All times are microseconds since the Unix epoch.
     pub(crate) fn hides_before(
         &self,
         segments: &[SegmentInfo],

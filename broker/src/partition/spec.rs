@@ -1,4 +1,4 @@
-//! The specification of a partition on one broker, and the names of the folders.
+//! The specification of a partition on one broker, and the names of the directories.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -44,7 +44,7 @@ pub struct PartitionSpec {
     pub settings: TopicSettings,
     /// Size at which segments are closed; retention limits can lower it.
     pub segment_bytes: ByteSize,
-    /// Whether the metadata records that this replica was created. A missing folder is then an error, not
+    /// Whether the metadata records that this replica was created. A missing directory is then an error, not
     /// a reason to create an empty replica.
     pub made: bool,
 }
@@ -66,7 +66,7 @@ impl PartitionSpec {
     }
 }
 
-/// A replica that has left its group, or whose group was deleted, so that its folder must be removed.
+/// A replica that has left its group, or whose group was deleted, so that its directory must be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeletedReplica {
     /// Its Raft group.
@@ -122,7 +122,7 @@ pub(crate) fn durability(settings: &TopicSettings) -> Durability {
     }
 }
 
-/// The folder of a group's replica, within the data folder.
+/// The directory of a group's replica, within the data directory.
 #[must_use]
 pub fn group_dir(data_dir: &Path, group: GroupId, tag: GroupTag) -> PathBuf {
     data_dir
@@ -130,7 +130,7 @@ pub fn group_dir(data_dir: &Path, group: GroupId, tag: GroupTag) -> PathBuf {
         .join(format!("{}-{:016x}", group.get(), tag.get()))
 }
 
-/// The group whose folder has this name; `None` if [`group_dir`] would not give it.
+/// The group whose directory has this name; `None` if [`group_dir`] would not give it.
 pub(crate) fn group_of_dir(name: &str) -> Option<(GroupId, GroupTag)> {
     let (group, tag) = name.split_once('-')?;
     let group = GroupId::new(group.parse().ok()?);

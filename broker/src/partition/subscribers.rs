@@ -18,7 +18,7 @@ struct SubscriptionState {
     audience: AtomicU32,
     /// The first offset that was not sent.
     next: AtomicU64,
-    /// The records that were not sent were appended after this time, in microseconds since 1970.
+    /// The records that were not sent were appended after this time, in microseconds since the Unix epoch.
     caught_up_at: AtomicU64,
 }
 

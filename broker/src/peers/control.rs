@@ -35,7 +35,7 @@ const PROBES_MAX: usize = 16;
 /// A clock request without a response yet.
 struct Probe {
     correlation: u64,
-    /// Wall clock when the probe was queued, in microseconds since 1970.
+    /// Wall clock when the probe was queued, in microseconds since the Unix epoch.
     sent_us: u64,
     /// Monotonic clock at the same moment.
     sent: Duration,

@@ -158,7 +158,7 @@ pub(crate) fn reject(rejection: &Rejection) -> HelloReject {
     }
 }
 
-/// The starts of this broker's data folder, for a peer with [`STARTS_FEATURE`].
+/// The starts of this broker's data directory, for a peer with [`STARTS_FEATURE`].
 pub(crate) fn starts(config: &Config) -> PeerStarts {
     PeerStarts {
         last: config.starts.current().number,

@@ -143,7 +143,7 @@ impl Hub {
     }
 
     /// Replaces the member list. Returns the new peers; disconnects the removed ones, and those with a
-    /// new data folder.
+    /// new data directory.
     pub(crate) fn update_members(&self, members: Vec<Member>) -> Vec<Arc<Peer>> {
         let others = members.into_iter().filter(|one| one.id != self.config.me);
         let mut others: BTreeMap<_, _> = others.map(|one| (one.id, one)).collect();
@@ -172,7 +172,7 @@ impl Hub {
             peer.removed.cancel();
         }
         for peer in replaced {
-            peer.disconnect(ErrorCode::NOT_MEMBER, "the data folder was replaced");
+            peer.disconnect(ErrorCode::NOT_MEMBER, "the data directory was replaced");
         }
         self.publish_states();
         new
@@ -249,7 +249,7 @@ impl Hub {
     }
 }
 
-/// Replaces a peer's member record; true if its data folder was replaced.
+/// Replaces a peer's member record; true if its data directory was replaced.
 fn update_member(peer: &Peer, member: Member) -> bool {
     let mut current = peer.member.lock();
     if *current == member {

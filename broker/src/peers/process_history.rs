@@ -1,7 +1,7 @@
 //! Decides which process may act as a broker, from the processes seen before. No I/O, no clock.
 //!
 //! Invariant: of two processes that claim to be the same broker, at most one is accepted. A process stays rejected once
-//! another one has replaced it. So does a data folder that lacks a start which this broker has seen: it is an older
+//! another one has replaced it. So does a data directory that lacks a start which this broker has seen: it is an older
 //! copy, however often the copy itself was started.
 
 use std::collections::VecDeque;
@@ -26,12 +26,12 @@ pub(crate) struct Rejection {
     pub(crate) text: String,
 }
 
-/// How a broker identifies its process and its data folder.
+/// How a broker identifies its process and its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProcessIdentity {
     pub(crate) storage: StorageId,
     pub(crate) incarnation: u64,
-    /// How often its data folder was started; `None` if the broker did not send it.
+    /// How often its data directory was started; `None` if the broker did not send it.
     pub(crate) count: Option<u64>,
     /// The newest of these starts; `None` from earlier releases.
     pub(crate) starts: Option<StartHistory>,
@@ -82,7 +82,7 @@ impl ProcessHistory {
         Ok(())
     }
 
-    /// Binds the broker to this data folder while its member record names none.
+    /// Binds the broker to this data directory while its member record names none.
     pub(crate) fn set_storage(&mut self, storage: StorageId) {
         self.storage = Some(storage);
     }
@@ -108,10 +108,10 @@ impl ProcessHistory {
         self.incarnation
     }
 
-    /// The member record has changed. True: the broker's data folder was replaced, so that its current connections must be
+    /// The member record has changed. True: the broker's data directory was replaced, so that its current connections must be
     /// closed.
     pub(crate) fn handle_record(&mut self, old: &Member, new: &Member) -> bool {
-        // A folder may be replaced before any record named it.
+        // A directory may be replaced before any record named it.
         let abandoned = old.replica.is_some() && old.replica != new.replica;
         if old.storage == new.storage && !abandoned {
             return false;
@@ -119,7 +119,7 @@ impl ProcessHistory {
         let fits = new.storage.is_some() && new.storage == self.storage;
         let replaced = self.storage.is_some() && !fits;
         if replaced {
-            // Each data folder counts its own starts.
+            // Each data directory counts its own starts.
             (self.storage, self.count) = (None, 0);
         }
         replaced
@@ -130,7 +130,7 @@ fn unknown_storage(id: BrokerId) -> Rejection {
     Rejection {
         code: ErrorCode::NOT_MEMBER,
         text: format!(
-            "broker {id} is known with another data folder; if its data is lost, run `quorate \
+            "broker {id} is known with another data directory; if its data is lost, run `quorate \
              cluster replace {id}`"
         ),
     }
@@ -141,7 +141,7 @@ fn fenced(id: BrokerId) -> Rejection {
         code: ErrorCode::INCARNATION_FENCED,
         text: format!(
             "a newer process is broker {id}; stop one of the two, and never start a broker on a \
-             copy of its data folder"
+             copy of its data directory"
         ),
     }
 }
@@ -150,7 +150,7 @@ fn older_copy(id: BrokerId) -> Rejection {
     Rejection {
         code: ErrorCode::INCARNATION_FENCED,
         text: format!(
-            "broker {id} was started on an older copy of its data folder, which lacks records that it has acknowledged since: \
+            "broker {id} was started on an older copy of its data directory, which lacks records that it has acknowledged since: \
              start it on the newest one; if that is lost, run `quorate cluster replace {id}` and start it with --replace"
         ),
     }
@@ -181,7 +181,7 @@ mod tests {
         }
     }
 
-    /// A process on a folder whose newest starts have these ids.
+    /// A process on a directory whose newest starts have these ids.
     fn started(storage: u128, last: u64, ids: &[u64]) -> ProcessIdentity {
         let starts = StartHistory::new(last, ids.to_vec()).unwrap();
         ProcessIdentity {
@@ -243,7 +243,7 @@ mod tests {
         // An earlier release sends only the number of starts.
         assert_eq!(check(&shown(7, 9, 3)), fenced);
         assert_eq!(check(&shown(7, 9, 5)), None);
-        // This folder began to record its starts later than the start that was seen.
+        // This directory began to record its starts later than the start that was seen.
         assert_eq!(check(&started(7, 9, &[19])), None);
     }
 

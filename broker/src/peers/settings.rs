@@ -26,9 +26,9 @@ pub struct Member {
     pub name: String,
     /// Host and port on which it accepts other brokers.
     pub address: String,
-    /// The id of its data folder; `None`: the first one that the broker presents is accepted.
+    /// The id of its data directory; `None`: the first one that the broker presents is accepted.
     pub storage: Option<StorageId>,
-    /// Its replica of group 0, if known. It changes whenever the broker's data folder is replaced.
+    /// Its replica of group 0, if known. It changes whenever the broker's data directory is replaced.
     pub replica: Option<ReplicaId>,
 }
 
@@ -41,9 +41,9 @@ pub struct Config {
     pub me: BrokerId,
     /// This broker's name.
     pub name: String,
-    /// The id of this broker's data folder.
+    /// The id of this broker's data directory.
     pub storage: StorageId,
-    /// The starts of that folder; the last one is that of this process.
+    /// The starts of that directory; the last one is that of this process.
     pub starts: StartHistory,
     /// The feature level of the cluster, as far as it is known, and the newest one that this broker
     /// supports.
@@ -65,7 +65,7 @@ pub struct Environment {
     pub clock: Arc<dyn Clock>,
     /// Hybrid time, for greetings.
     pub now: Arc<dyn Fn() -> HybridTime + Send + Sync>,
-    /// The persisted starts of the other brokers' data folders.
+    /// The persisted starts of the other brokers' data directories.
     pub known: Arc<KnownStarts>,
     /// Random bits, for the jitter between attempts to connect.
     pub entropy: Arc<dyn Fn() -> u128 + Send + Sync>,

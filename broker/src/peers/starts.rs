@@ -1,4 +1,4 @@
-//! Receives the starts of a peer's data folder and persists the newest.
+//! Receives the starts of a peer's data directory and persists the newest.
 
 use std::sync::Arc;
 
@@ -28,8 +28,8 @@ pub(crate) async fn receive(
     Ok(Some(PeerStarts::decode_frame(&frame.header, &frame.body)?))
 }
 
-/// Persists the newest known start of a broker's data folder. Must complete before the two brokers
-/// exchange messages: this broker then refuses an older copy of that folder even after a restart.
+/// Persists the newest known start of a broker's data directory. Must complete before the two brokers
+/// exchange messages: this broker then refuses an older copy of that directory even after a restart.
 pub(crate) async fn remember(known: &Arc<KnownStarts>, broker: BrokerId, start: KnownStart) {
     let (sender, receiver) = oneshot::channel();
     let (volume, known) = (Arc::clone(known.volume()), Arc::clone(known));

@@ -39,7 +39,7 @@ pub struct PeerState {
     pub clock_offset_us: i64,
     /// The largest possible error of the offset; `u64::MAX` before the first probe.
     pub clock_error_us: u64,
-    /// The peer's wall clock, in microseconds since 1970, at the zero of this broker's monotonic clock.
+    /// The peer's wall clock, in microseconds since the Unix epoch, at the zero of this broker's monotonic clock.
     /// Unlike the offset it stays valid when this broker's wall clock is set. The arithmetic wraps.
     pub clock_origin_us: u64,
     /// Why one of the two brokers rejects the other, if one does.
@@ -50,7 +50,7 @@ pub struct PeerState {
     pub feature_level_max: u16,
     /// The peer rejects this broker because its member list does not contain it.
     pub denies_membership: bool,
-    /// The peer rejects this process for good: a newer one has replaced it, or its data folder is an older
+    /// The peer rejects this process for good: a newer one has replaced it, or its data directory is an older
     /// copy.
     pub fences: bool,
 }

@@ -24,7 +24,7 @@ pub struct GroupSpec {
     pub voters: Vec<ReplicaId>,
     /// The current replicas and their brokers, the preferred leader first.
     pub holders: Vec<(ReplicaId, BrokerId)>,
-    /// The replica's folder.
+    /// The replica's directory.
     pub dir: PathBuf,
     /// Limits of a segment.
     pub log: LogConfig,

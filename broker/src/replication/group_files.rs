@@ -44,7 +44,7 @@ pub(super) struct GroupFiles {
     pub(super) reader: LogReader,
     pub(super) checkpoints: CheckpointStore,
     pub(super) durability: Durability,
-    /// The folder has the mark that the log may have unflushed writes.
+    /// The directory has the mark that the log may have unflushed writes.
     marked_unflushed: AtomicBool,
 }
 
@@ -91,7 +91,7 @@ impl GroupFiles {
         }
     }
 
-    /// Marks the folder before the first write that a power cut may undo although it is acknowledged.
+    /// Marks the directory before the first write that a power cut may undo although it is acknowledged.
     pub(super) fn mark_unflushed(&self) -> Result<(), WriteError> {
         let weak = matches!(self.durability, Durability::Interval(_));
         if weak && !self.marked_unflushed.load(Ordering::Relaxed) {

@@ -17,17 +17,17 @@ pub enum OpenError {
     Log {
         /// The group.
         group: GroupId,
-        /// Its folder.
+        /// Its directory.
         dir: PathBuf,
         /// The error of the storage.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The folder holds another replica.
+    /// The directory holds another replica.
     #[error("{} holds replica {found:?}, not {wanted:?}; it belongs to another group or broker", dir.display())]
     Identity {
-        /// The folder.
+        /// The directory.
         dir: PathBuf,
-        /// The replica in the folder.
+        /// The replica in the directory.
         found: LogIdentity,
         /// The replica to open.
         wanted: LogIdentity,
@@ -37,7 +37,7 @@ pub enum OpenError {
     State {
         /// The group.
         group: GroupId,
-        /// Its folder.
+        /// Its directory.
         dir: PathBuf,
         /// What is wrong.
         why: String,
@@ -52,7 +52,7 @@ pub enum OpenError {
         group: GroupId,
         /// The replica.
         replica: ReplicaId,
-        /// Its folder.
+        /// Its directory.
         dir: PathBuf,
     },
     /// The group is open already.

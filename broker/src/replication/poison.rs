@@ -8,7 +8,7 @@ use quorate_storage::WriteError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {error}; restart the broker", path.display())]
 pub struct Poison {
-    /// The file or folder of the failed operation.
+    /// The file or directory of the failed operation.
     pub path: PathBuf,
     /// The error.
     pub error: String,

@@ -110,10 +110,10 @@ fn context(spec: &GroupSpec) -> Context<'_> {
     }
 }
 
-/// The file without which a folder holds no log.
+/// The file without which a directory holds no log.
 const IDENTITY: &str = "replica.json";
 
-/// Removes a folder with its files, if it exists. The identity goes first, so that a crash leaves a folder without a
+/// Removes a directory with its files, if it exists. The identity goes first, so that a crash leaves a directory without a
 /// log, not a damaged log.
 pub(super) fn remove_all(storage: &dyn Storage, dir: &Path) -> std::io::Result<()> {
     if !storage.exists(dir)? {

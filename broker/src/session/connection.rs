@@ -356,7 +356,7 @@ impl Session {
         self.service.clock().monotonic()
     }
 
-    /// Microseconds since 1970.
+    /// Microseconds since the Unix epoch.
     pub(super) fn now_micros(&self) -> u64 {
         self.service.clock().now_micros()
     }

@@ -50,7 +50,7 @@ pub(super) struct SubscriptionFilter {
 pub(super) struct FilteredPage {
     /// The offset after it.
     pub(super) next: Offset,
-    /// When its last batch was appended, in microseconds since 1970.
+    /// When its last batch was appended, in microseconds since the Unix epoch.
     pub(super) appended_micros: u64,
     /// The batches with a record that is sent.
     pub(super) matching: Vec<RecordBatch>,

@@ -137,7 +137,7 @@ struct SubscribeStream<'a> {
 /// What to record of a page once it is sent.
 struct SentPage {
     next: Offset,
-    /// When its last batch was appended, since 1970.
+    /// When its last batch was appended, since the Unix epoch.
     appended_micros: u64,
     traces: Vec<Trace>,
 }

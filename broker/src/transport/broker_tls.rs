@@ -1,4 +1,4 @@
-//! This broker's certificates and authorities, which can be replaced while it runs.
+//! This broker's certificates and CAs, which can be replaced while it runs.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -110,7 +110,7 @@ impl BrokerTls {
         }
     }
 
-    /// When this broker's certificate and the intermediate authorities after it are valid, since 1970.
+    /// When this broker's certificate and the intermediate CAs after it are valid, since the Unix epoch.
     #[must_use]
     pub fn validity(&self) -> RangeInclusive<Duration> {
         self.current().validity.clone()

@@ -34,7 +34,7 @@ pub struct Connection {
     shared: Arc<SharedConnection>,
     principal: Principal,
     not_after: Duration,
-    /// When the certificate was issued, since 1970.
+    /// When the certificate was issued, since the Unix epoch.
     issued: Duration,
     serial: Box<str>,
     batch_bytes_max: u32,
@@ -93,7 +93,7 @@ impl Connection {
         self.shared.quinn.remote_address()
     }
 
-    /// The last moment the client's certificate is valid, since 1970.
+    /// The last moment the client's certificate is valid, since the Unix epoch.
     #[must_use]
     pub const fn certificate_not_after(&self) -> Duration {
         self.not_after

@@ -1,7 +1,7 @@
 //! The peer plane's endpoint: brokers listen and dial on one socket, and both sides authenticate.
 //!
 //! Invariant: the endpoint returns a connection only if the other side's certificate comes from the
-//! peer authority and names a broker of this cluster. A dialled connection must name the broker
+//! peer CA and names a broker of this cluster. A dialled connection must name the broker
 //! that was dialled.
 
 use std::fmt;

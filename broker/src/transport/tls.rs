@@ -187,7 +187,7 @@ impl BrokerIdentity {
         })
     }
 
-    /// When the certificate and the intermediate authorities after it are valid, since 1970.
+    /// When the certificate and the intermediate CAs after it are valid, since the Unix epoch.
     pub(crate) fn validity(&self) -> RangeInclusive<Duration> {
         let parsed = self
             .chain

@@ -26,16 +26,16 @@ use crate::auth::Principal;
 use crate::auth::Role;
 use crate::auth::TrustDomain;
 
-/// The verifier of the accepting side: every connection needs a certificate of the right authority.
+/// The verifier of the accepting side: every connection needs a certificate of the right CA.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
-    /// The authority of the plane.
+    /// The CA of the plane.
     pub(crate) chains: ChainVerifier,
     /// On the client plane, the authority of brokers: their HTTP gateways connect there.
     pub(crate) brokers: Option<BrokerAuthority>,
 }
 
-/// The authority of brokers, for connections of brokers to the client plane.
+/// The CA of brokers, for connections of brokers to the client plane.
 #[derive(Debug)]
 pub(crate) struct BrokerAuthority {
     pub(crate) cluster: TrustDomain,
@@ -43,8 +43,8 @@ pub(crate) struct BrokerAuthority {
 }
 
 impl ClientVerifier {
-    /// The authority that must have issued this certificate. It depends on the role in the
-    /// certificate, so that the authority of clients cannot issue certificates of brokers, and the
+    /// The CA that must have issued this certificate. It depends on the role in the
+    /// certificate, so that the CA of clients cannot issue certificates of brokers, and the
     /// other way round.
     fn authority(&self, leaf: &CertificateDer<'_>) -> &ChainVerifier {
         match &self.brokers {

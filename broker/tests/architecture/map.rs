@@ -8,7 +8,7 @@ fn map() -> String {
     std::fs::read_to_string(source::workspace().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md")
 }
 
-/// Folders directly below `folder` that hold Rust code.
+/// Directories directly below `folder` that hold Rust code.
 fn modules(folder: &str) -> Vec<String> {
     let mut found: Vec<_> = source::files(folder)
         .iter()

@@ -28,7 +28,7 @@ fn is_broken(page: &Path, link: &str) -> bool {
     let (file, heading) = link.split_once('#').unwrap_or((link, ""));
     let target = match file {
         "" => page.to_owned(),
-        file => page.parent().expect("a folder").join(file),
+        file => page.parent().expect("a directory").join(file),
     };
     if heading.is_empty() || target.extension().is_none_or(|kind| kind != "md") {
         return !target.exists();

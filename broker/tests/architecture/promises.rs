@@ -56,7 +56,7 @@ fn named(text: &str) -> BTreeSet<String> {
 }
 
 fn collect(folder: &Path, tests: &mut BTreeSet<String>) {
-    for entry in std::fs::read_dir(folder).expect("a folder of the workspace") {
+    for entry in std::fs::read_dir(folder).expect("a directory of the workspace") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             collect(&path, tests);

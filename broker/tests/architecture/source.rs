@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::path::PathBuf;
 
-/// The folders whose code ships.
+/// The directories whose code ships.
 pub(crate) const CRATES: [&str; 14] = [
     "protocol", "pem", "net", "storage", "broker", "sdk", "ffi", "json", "certs", "checker",
     "bench", "gateway", "cli", "testing",
@@ -29,7 +29,7 @@ pub(crate) fn workspace() -> PathBuf {
         .to_path_buf()
 }
 
-/// All `.rs` files below `folder` of the workspace but those of `tests` folders, in a fixed order.
+/// All `.rs` files below `folder` of the workspace but those of `tests` directories, in a fixed order.
 pub(crate) fn files(folder: &str) -> Vec<Source> {
     let mut found = Vec::new();
     collect(&workspace().join(folder), "rs", &["tests"], &mut found);

@@ -39,7 +39,7 @@ use crate::world::within;
 /// Time between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The certificates, folders and sockets of all brokers. They outlive each run of a broker.
+/// The certificates, directories and sockets of all brokers. They outlive each run of a broker.
 pub(crate) struct Brokers {
     dir: TempDir,
     certificates: Initialised,

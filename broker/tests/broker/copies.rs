@@ -1,4 +1,4 @@
-//! Brokers that start on an older copy of their data folder.
+//! Brokers that start on an older copy of their data directory.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::brokers::Brokers;
 use crate::brokers::status_when;
 use crate::folder::copy;
 
-/// Starts a broker on a copy of its folder, as `--accept-copy` does. Returns why it does not get ready, if it ends.
+/// Starts a broker on a copy of its directory, as `--accept-copy` does. Returns why it does not get ready, if it ends.
 async fn start_on_copy(brokers: &Brokers, id: u16, copied: &Path) -> Result<(), String> {
     let folder = brokers.data_dir(id);
     fs::remove_dir_all(&folder).unwrap();
@@ -42,7 +42,7 @@ async fn broker_on_an_older_copy_ends_with_the_reason() {
         assert!(refused.contains("has lost entries"), "{refused}");
         assert!(refused.contains("quorate cluster replace"), "{refused}");
     }
-    // The others have seen a start that the other folder lacks.
+    // The others have seen a start that the other directory lacks.
     let refused = start_on_copy(&brokers, 3, &newest).await.unwrap_err();
     assert!(refused.contains("older copy"), "{refused}");
     assert!(refused.contains("quorate cluster replace"), "{refused}");

@@ -1,4 +1,4 @@
-//! How a broker starts if a file of its data folder is missing, empty, old, or of another broker:
+//! How a broker starts if a file of its data directory is missing, empty, old, or of another broker:
 //! the table in `docs/internals/storage.md`, row by row.
 
 use std::fs;
@@ -130,12 +130,12 @@ const ROWS: [Row; 13] = [
     },
 ];
 
-/// The data folder of a drained broker.
+/// The data directory of a drained broker.
 struct Folder {
     root: PathBuf,
-    /// The folder of the tested partition.
+    /// The directory of the tested partition.
     log: PathBuf,
-    /// The folder of the other partition.
+    /// The directory of the other partition.
     other: PathBuf,
     metadata: PathBuf,
 }
@@ -311,7 +311,7 @@ fn each_missing_or_old_file_has_its_documented_effect() {
     copy(&site.data_dir(), &older);
     live(&site, InitMode::Open, MORE);
     copy(&site.data_dir(), &newest);
-    // The folder of another broker, with the same files.
+    // The directory of another broker, with the same files.
     let stranger = Site::with(&[("node.id", "2")]);
     live(&stranger, InitMode::Init, 1);
     live(&stranger, InitMode::Open, 1);

@@ -89,7 +89,7 @@ async fn log_has_the_events_an_operator_needs() {
     client.raw.connection.close(7u32.into(), b"\x1b[31mred");
     within(client.raw.connection.closed()).await;
     within(broker.drain(Duration::from_secs(5))).await;
-    journal.find(&["INFO", "data folder initialised", "data"]);
+    journal.find(&["INFO", "data directory initialised", "data"]);
     journal.find(&["INFO", "recovered", "topics=0", "took="]);
     journal.find(&["INFO", "broker is ready", "cluster=", "127.0.0.1:"]);
     let connected = journal.find(&["INFO", "client connected", "spiffe://test/admin/admin"]);

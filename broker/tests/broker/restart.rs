@@ -80,7 +80,7 @@ fn drained_broker_restarts_with_all_records() {
     });
 }
 
-/// The largest segment file below a folder.
+/// The largest segment file below a directory.
 fn segment(folder: &Path) -> PathBuf {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];

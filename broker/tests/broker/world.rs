@@ -1,4 +1,4 @@
-//! A broker with certificates and a data folder, and its clients.
+//! A broker with certificates and a data directory, and its clients.
 
 use std::future::IntoFuture;
 use std::net::SocketAddr;
@@ -45,7 +45,7 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
         .unwrap()
 }
 
-/// The certificates and the folder of a broker. They outlive each run of it.
+/// The certificates and the directory of a broker. They outlive each run of it.
 #[derive(Clone)]
 pub(crate) struct Site {
     dir: Arc<TempDir>,
@@ -156,7 +156,7 @@ impl Site {
         now()
     }
 
-    /// The folder with the cluster's authorities.
+    /// The directory with the cluster's CAs.
     pub(crate) fn authorities(&self) -> &std::path::Path {
         &self.certificates.dir
     }

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 
 const NAME: &str = "quorate";
-/// The first line of the script for zsh: it makes zsh load the script from a folder of completions.
+/// The first line of the script for zsh: it makes zsh load the script from a directory of completions.
 const ZSH_HEAD: &str = "#compdef quorate\n";
 /// A zsh that reads the script itself may not have started its completion.
 const ZSH_START: &str = "(( $+functions[compdef] )) || { autoload -U compinit && compinit -i; }\n";

@@ -45,7 +45,7 @@ const TOKEN_BYTES_MAX: u64 = 64 * 1024;
 pub(crate) struct Arguments {
     /// Token that `quorate cert token` has printed; `-` reads it from standard input
     token: String,
-    /// Folder for the new files [default: a folder named after the cluster, beside the contexts; for a broker /etc/quorate]
+    /// Directory for the new files [default: a directory named after the cluster, beside the contexts; for a broker /etc/quorate]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Name of the new context [default: the name of the cluster, none with --out; for a broker CLUSTER-admin]
@@ -98,8 +98,8 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     };
     let token = JoinToken::parse(&text).map_err(|error| Failure::usage(error.to_string()))?;
     let cluster = token.cluster();
-    let cluster = cluster
-        .ok_or_else(|| Failure::usage("the join token has no authority of a Quorate cluster"))?;
+    let cluster =
+        cluster.ok_or_else(|| Failure::usage("the join token has no CA of a Quorate cluster"))?;
     if token.holder == "broker" {
         return join_as_broker(&token, &cluster, arguments, &invocation.output)
             .and_then(|joined| joined.print(&cluster, invocation));
@@ -126,7 +126,7 @@ fn join_as_program(
     // A token is used only once, so everything that can fail is checked first.
     if dir.join("key.pem").exists() {
         let message = format!("{} has a key.pem already", dir.display());
-        return Err(Failure::usage(message).with_help("choose another folder with --out"));
+        return Err(Failure::usage(message).with_help("choose another directory with --out"));
     }
     let servers = token.servers.clone();
     let settings = settings::of_context(&servers, &dir);

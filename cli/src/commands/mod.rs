@@ -1,4 +1,4 @@
-//! The commands; each has a file or a folder.
+//! The commands; each has a file or a directory.
 
 pub(crate) mod acl;
 pub(crate) mod audit;

@@ -119,7 +119,7 @@ impl BrokerProcess {
         self.gateway.clone()
     }
 
-    /// The data folder.
+    /// The data directory.
     pub(crate) const fn data_dir(&self) -> &PathBuf {
         &self.data_dir
     }
@@ -169,7 +169,7 @@ impl BrokerProcess {
         let ready = tokio::time::timeout(READY_WITHIN, wait_until_ready(&mut running.stdout));
         let problem = match ready.await {
             Ok(true) => {
-                // The data folder is initialized now.
+                // The data directory is initialized now.
                 self.arguments.retain(|argument| argument != "--init");
                 return Ok(());
             }

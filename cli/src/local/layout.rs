@@ -1,4 +1,4 @@
-//! The folder of a local cluster: certificates, configuration and data.
+//! The directory of a local cluster: certificates, configuration and data.
 
 use std::env;
 use std::fs;
@@ -32,14 +32,14 @@ pub(crate) const CLUSTER: &str = "dev";
 /// The principal of the first administrator.
 pub(crate) const ADMIN: &str = "admin/admin";
 const HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// The most folder names to try. Killed processes leave folders behind.
+/// The most directory names to try. Killed processes leave directories behind.
 const TEMPORARY_NAMES_MAX: u32 = 1000;
 /// Certificates that expire within this time are renewed before the start.
 const RENEWED_BEFORE: Duration = Duration::from_secs(24 * 3600);
 
 /// Locked while the cluster runs, so that a second one cannot change its files.
 const LOCK: &str = "dev.lock";
-/// A file that only the folder of a development cluster has.
+/// A file that only the directory of a development cluster has.
 const AUTHORITY: &str = "certs/peer-ca.pem";
 
 /// Whether brokers renew their certificates. Version 0.1 refuses the setting for it.
@@ -49,7 +49,7 @@ pub(crate) enum Renewal {
     Off,
 }
 
-/// The folder of a development cluster.
+/// The directory of a development cluster.
 #[derive(Debug)]
 pub(crate) struct Layout {
     root: PathBuf,
@@ -59,7 +59,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// Creates the files of a new cluster, in a temporary folder unless `data` names one. If `data` has a cluster, its
+    /// Creates the files of a new cluster, in a temporary directory unless `data` names one. If `data` has a cluster, its
     /// files are used.
     pub(crate) fn prepare(data: Option<PathBuf>, options: ClusterOptions) -> Result<Self, Failure> {
         let temporary = data.is_none();
@@ -108,27 +108,27 @@ impl Layout {
         &self.ports
     }
 
-    /// Whether the folder is removed when the cluster stops.
+    /// Whether the directory is removed when the cluster stops.
     pub(crate) const fn is_temporary(&self) -> bool {
         self.temporary
     }
 
-    /// Keeps the folder even if it is temporary.
+    /// Keeps the directory even if it is temporary.
     pub(crate) const fn keep(&mut self) {
         self.temporary = false;
     }
 
-    /// The folder.
+    /// The directory.
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// The folder with the administrator's certificate.
+    /// The directory with the administrator's certificate.
     pub(crate) fn admin(&self) -> PathBuf {
         self.authorities().join("admins/admin")
     }
 
-    /// The folder with a broker's certificate.
+    /// The directory with a broker's certificate.
     pub(crate) fn identity(&self, id: u16) -> PathBuf {
         self.authorities().join("brokers").join(name(id))
     }
@@ -161,7 +161,7 @@ impl Layout {
         self.root.join("gateway/tokens")
     }
 
-    /// The folder of login links.
+    /// The directory of login links.
     pub(crate) fn login_dir(&self) -> PathBuf {
         self.root.join("gateway/logins")
     }
@@ -209,7 +209,7 @@ impl Layout {
         Ok(client.await?)
     }
 
-    /// The data folder of a broker.
+    /// The data directory of a broker.
     pub(crate) fn data_dir(&self, id: u16) -> PathBuf {
         self.root.join(name(id)).join("data")
     }
@@ -298,7 +298,7 @@ impl Layout {
         Value::Array(self.ports.ids().map(peer).collect())
     }
 
-    /// Removes the folder if it is temporary.
+    /// Removes the directory if it is temporary.
     pub(crate) fn remove_if_temporary(&self) -> Result<(), Failure> {
         if !self.temporary {
             return Ok(());
@@ -392,7 +392,7 @@ fn hosts() -> Vec<String> {
     HOSTS.map(str::to_owned).to_vec()
 }
 
-/// Refuses a folder with other files.
+/// Refuses a directory with other files.
 fn refuse_foreign(root: &Path) -> Result<(), Failure> {
     let failed = |error| Failure::file("open", root, &error);
     for entry in fs::read_dir(root).map_err(failed)? {
@@ -421,7 +421,7 @@ fn lock(root: &Path) -> Result<File, Failure> {
     }
 }
 
-/// Creates a temporary folder that other users cannot read or replace.
+/// Creates a temporary directory that other users cannot read or replace.
 fn make_temporary_directory() -> Result<PathBuf, Failure> {
     let parent = env::temp_dir();
     let process = std::process::id();

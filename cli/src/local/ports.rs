@@ -175,7 +175,7 @@ impl ClusterPorts {
         let (shown, asked) = (root.display(), self.nodes());
         let held = counted(nodes, "broker");
         let message = format!("the cluster in {shown} has {held}, not {asked}");
-        Err(Failure::usage(message).with_help("omit --nodes, or use another folder with --data"))
+        Err(Failure::usage(message).with_help("omit --nodes, or use another directory with --data"))
     }
 }
 

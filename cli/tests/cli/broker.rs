@@ -11,7 +11,7 @@ use crate::process::JsonProcess;
 use crate::process::assert_keys;
 use crate::process::kill;
 
-/// A home folder with certificates and a configuration; the listeners use free ports.
+/// A home directory with certificates and a configuration; the listeners use free ports.
 pub(crate) fn home() -> Home {
     let home = Home::new();
     let arguments = [

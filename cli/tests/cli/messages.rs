@@ -30,7 +30,7 @@ const RECORD: [&str; 9] = [
     "broker",
 ];
 
-/// Starts a development cluster of one broker, which commands in this home folder use.
+/// Starts a development cluster of one broker, which commands in this home directory use.
 pub(crate) fn cluster(home: &Home) -> JsonProcess {
     let mut dev = JsonProcess::start(&mut home.command(&[
         "dev",

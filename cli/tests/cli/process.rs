@@ -1,4 +1,4 @@
-//! Runs `quorate` with a temporary home folder.
+//! Runs `quorate` with a temporary home directory.
 
 use std::io::BufRead;
 use std::io::BufReader;
@@ -19,7 +19,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A temporary home folder, with its own contexts and temporary files.
+/// A temporary home directory, with its own contexts and temporary files.
 pub(crate) struct Home {
     dir: TempDir,
 }
@@ -47,7 +47,7 @@ impl Home {
         self.path(name).display().to_string()
     }
 
-    /// The number of entries in the folder for temporary files.
+    /// The number of entries in the directory for temporary files.
     pub(crate) fn temporary_files(&self) -> usize {
         std::fs::read_dir(self.path("tmp")).unwrap().count()
     }
@@ -58,7 +58,7 @@ impl Home {
         command
     }
 
-    /// A command with this home folder and without inherited settings.
+    /// A command with this home directory and without inherited settings.
     pub(crate) fn program(&self, name: &str) -> Command {
         let mut command = Command::new(name);
         for (name, _) in std::env::vars_os() {

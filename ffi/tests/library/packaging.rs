@@ -74,7 +74,7 @@ fn install_updates_the_cache_of_the_loader() {
     let dir = support::scratch();
     let (prefix, tools) = (dir.path().join("installed"), dir.path().join("tools"));
     std::fs::create_dir(&tools).unwrap();
-    // Stands in for ldconfig: lists the library's folder, and notes each update of the cache.
+    // Stands in for ldconfig: lists the library's directory, and notes each update of the cache.
     let updates = dir.path().join("updates");
     let script = format!(
         "#!/bin/sh\ncase \"$*\" in\n*-v*) echo \"{}: (from a test)\" ;;\n*) echo x >> \"{}\" ;;\nesac\n",
@@ -90,7 +90,7 @@ fn install_updates_the_cache_of_the_loader() {
 
     run(install(&prefix).env("PATH", &path));
     assert_eq!(std::fs::read_to_string(&updates).unwrap(), "x\n");
-    // The loader does not search this folder, and a package is installed on another machine.
+    // The loader does not search this directory, and a package is installed on another machine.
     let elsewhere = dir.path().join("elsewhere");
     let said = run(install(&elsewhere).env("PATH", &path));
     assert!(said.contains("LD_LIBRARY_PATH"), "{said}");

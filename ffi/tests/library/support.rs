@@ -1,4 +1,4 @@
-//! Paths and commands for the tests: the source tree, the built library, temporary folders.
+//! Paths and commands for the tests: the source tree, the built library, temporary directories.
 
 use std::io::Write;
 use std::path::Path;
@@ -12,25 +12,25 @@ pub(crate) fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-/// A temporary folder; removed when the value is dropped.
+/// A temporary directory; removed when the value is dropped.
 pub(crate) fn scratch() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
-/// The output folder of this build, such as `target/debug`.
+/// The output directory of this build, such as `target/debug`.
 pub(crate) fn built() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     // target/<profile>/deps/<test>
     test.ancestors().nth(2).unwrap().to_path_buf()
 }
 
-/// A folder with `libquorate.so` and `libquorate.so.0`, as programs expect them.
+/// A directory with `libquorate.so` and `libquorate.so.0`, as programs expect them.
 pub(crate) struct Library {
     pub(crate) shared: PathBuf,
     _dir: TempDir,
 }
 
-/// Builds a package of the workspace with this test's profile and target folder.
+/// Builds a package of the workspace with this test's profile and target directory.
 pub(crate) fn build(package: &str) {
     let built = built();
     let mut cargo = Command::new(env!("CARGO"));

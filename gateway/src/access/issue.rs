@@ -16,7 +16,7 @@ use crate::access::tokens::hex;
 use crate::clock::since_1970;
 
 /// Creates a token for a principal such as `client/alice` and appends it to a token file. Every
-/// gateway that uses the file accepts the token within a second. `until` is the time since 1970 at
+/// gateway that uses the file accepts the token within a second. `until` is the time since the Unix epoch at
 /// which the token expires; `None`: it is valid until its line is removed.
 ///
 /// # Errors
@@ -31,11 +31,11 @@ pub fn add_token(file: &Path, principal: &str, until: Option<Duration>) -> io::R
 }
 
 /// Creates the token of a one-time link that logs a browser in as a principal such as `admin/root`.
-/// `until` is the time since 1970 at which the link expires. The link is
+/// `until` is the time since the Unix epoch at which the link expires. The link is
 /// `https://GATEWAY/login?token=TOKEN`.
 ///
 /// # Errors
-/// The folder of links cannot be created or written.
+/// The directory of links cannot be created or written.
 pub fn make_link(dir: &Path, principal: &str, until: Duration) -> io::Result<String> {
     let token = secret()?;
     files::make_private_dir(dir)?;

@@ -1,7 +1,7 @@
 //! One-time links that log a browser in.
 //!
 //! Each link is a file. Its name is the SHA-256 of the link's token; its text is `PRINCIPAL UNTIL`,
-//! with UNTIL in seconds since 1970. Using a link removes its file. Only one removal succeeds, so a
+//! with UNTIL in seconds since the Unix epoch. Using a link removes its file. Only one removal succeeds, so a
 //! link works once, whichever broker handles it.
 
 use std::io;
@@ -12,7 +12,7 @@ use crate::access::files;
 use crate::access::tokens::hash;
 use crate::access::tokens::hex;
 
-/// The folder that holds the links.
+/// The directory that holds the links.
 #[derive(Debug)]
 pub(crate) struct LoginLinks {
     dir: Option<PathBuf>,
@@ -24,7 +24,7 @@ impl LoginLinks {
     }
 
     /// Uses up the link and returns its principal; `None` if the link is unknown, used or expired.
-    /// `now` is the time since 1970.
+    /// `now` is the time since the Unix epoch.
     pub(super) fn redeem(&self, token: &str, now: Duration) -> io::Result<Option<String>> {
         let Some(dir) = &self.dir else {
             return Ok(None);

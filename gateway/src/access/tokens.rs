@@ -1,5 +1,5 @@
 //! Bearer tokens. A file holds their SHA-256, one per line, each with its principal and optionally
-//! the second since 1970 after which it is invalid.
+//! the second since the Unix epoch after which it is invalid.
 //!
 //! The file is read again when it changes, so tokens can be added and removed without a restart.
 
@@ -174,8 +174,9 @@ fn entry(line: &str, named: &NamedCaller<'_>) -> Result<(Hash, Caller), String> 
         (until, None) => until.map(str::parse).transpose(),
         _ => return Err("a line must not have more than three words".to_owned()),
     };
-    let until = until
-        .map_err(|_| "the third word must be the expiry time of the token in seconds since 1970")?;
+    let until = until.map_err(
+        |_| "the third word must be the expiry time of the token in seconds since the Unix epoch",
+    )?;
     // The error does not show the second word, which may be the token itself by mistake.
     let caller = named(principal)
         .map_err(|_| "the second word must be the token's principal: client/NAME or admin/NAME")?;
@@ -203,7 +204,7 @@ pub(super) fn hex(hash: &Hash) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// When a token was issued, since 1970. It begins with the seconds, in hexadecimal, and a dot; those of version 0.1 do not.
+/// When a token was issued, since the Unix epoch. It begins with the seconds, in hexadecimal, and a dot; those of version 0.1 do not.
 fn issue_time(token: &str) -> Option<Duration> {
     let (seconds, _) = token.split_once('.')?;
     u64::from_str_radix(seconds, 16)

@@ -45,7 +45,7 @@ struct GroupLine {
     group: GroupView,
     /// The age of the oldest record that is not settled.
     lag_seconds: Option<f64>,
-    /// Records that were set aside.
+    /// Records that were parked.
     aside: Option<u64>,
 }
 

@@ -49,7 +49,7 @@ pub struct GatewayCertificate<'a> {
     pub certificate: &'a [u8],
     /// The certificate's private key.
     pub key: &'a [u8],
-    /// The authorities that may issue client certificates.
+    /// The CAs that may issue client certificates.
     pub client_ca: &'a [u8],
 }
 

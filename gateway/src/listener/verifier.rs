@@ -18,10 +18,10 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::UnixTime;
 
-/// Accepts callers without a certificate, and certificates of one authority.
+/// Accepts callers without a certificate, and certificates of one CA.
 #[derive(Debug)]
 pub(crate) struct CallerVerifier {
-    /// The names of the authority's certificates. Browsers offer only client certificates that they
+    /// The names of the CA's certificates. Browsers offer only client certificates that they
     /// issued.
     names: Vec<DistinguishedName>,
     chains: ChainVerifier,

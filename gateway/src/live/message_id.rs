@@ -9,7 +9,7 @@ const VERSION_MASK: u128 = 0xf000 << 64;
 const VARIANT: u128 = 0x8000 << 48;
 const VARIANT_MASK: u128 = 0xc000 << 48;
 
-/// A new UUIDv7. `now` is the time since 1970. `None` if the operating system returns no random
+/// A new UUIDv7. `now` is the time since the Unix epoch. `None` if the operating system returns no random
 /// bytes.
 pub(super) fn fresh(now: Duration) -> Option<MessageId> {
     let mut random = [0; 16];

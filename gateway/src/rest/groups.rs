@@ -1,4 +1,4 @@
-//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups, and lists and drops what they have set aside.
+//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups, and lists and drops what they have parked.
 
 use std::str::FromStr;
 
@@ -172,7 +172,7 @@ fn address(field: &str, text: &str) -> Result<RecordAddress, Problem> {
         .map_err(|problem| Problem::invalid(format!("`{field}`: {problem}")))
 }
 
-/// Lists the records that the group has set aside.
+/// Lists the records that the group has parked.
 async fn aside(
     State(app): State<App>,
     caller: Caller,
@@ -198,7 +198,7 @@ struct RecordsToDrop {
     records: Vec<String>,
 }
 
-/// Counts records as done that the group has set aside.
+/// Counts records as done that the group has parked.
 async fn drop_aside(
     State(app): State<App>,
     caller: Caller,
@@ -321,7 +321,7 @@ async fn redrive_letters(
     Ok(if dry_run { letters.dry_run() } else { letters }.await?)
 }
 
-/// Delivers the records again that the group has set aside, or its dead letters.
+/// Delivers the records again that the group has parked, or its dead letters.
 async fn redrive(
     State(app): State<App>,
     caller: Caller,

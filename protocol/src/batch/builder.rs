@@ -36,7 +36,7 @@ pub struct RecordDraft<'a> {
     pub value: Option<&'a [u8]>,
     /// The headers: names with values, in order.
     pub headers: &'a [(&'a str, Option<&'a [u8]>)],
-    /// Time of the record by the producer's clock, in microseconds since 1970.
+    /// Time of the record by the producer's clock, in microseconds since the Unix epoch.
     pub timestamp_us: u64,
     /// The application's id of the message.
     pub id: Option<MessageId>,

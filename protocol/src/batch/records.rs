@@ -16,7 +16,7 @@ pub struct RecordView<'a> {
     pub key: Option<&'a [u8]>,
     /// The value.
     pub value: Option<&'a [u8]>,
-    /// Time of the record by the producer's clock, in microseconds since 1970.
+    /// Time of the record by the producer's clock, in microseconds since the Unix epoch.
     pub timestamp_us: u64,
     header_count: u64,
     header_bytes: &'a [u8],

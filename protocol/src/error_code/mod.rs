@@ -249,7 +249,7 @@ impl ErrorCode {
             ErrorClass::Local => {
                 matches!(self, Self::CONNECT | Self::WOULD_BLOCK | Self::WAIT_TIMEOUT)
             }
-            // The network was slow, or one of both sides had no processor time.
+            // The network was slow, or one of both sides had no CPU time.
             ErrorClass::Fault => matches!(self, Self::FRAME_TIMEOUT),
             ErrorClass::Success | ErrorClass::Auth | ErrorClass::Fenced => false,
         }

@@ -191,7 +191,7 @@ const TABLE: &[ErrorInfo] = table! {
         fix "Continue with the new assignment. The records are delivered again to the other member.";
     INCARNATION_FENCED: "another process runs with this broker id",
         cause "A newer process with the same broker id has connected to the cluster.",
-        fix "Stop one of the two, and give each broker its own id and data folder.";
+        fix "Stop one of the two, and give each broker its own id and data directory.";
     CONNECT: "the client could not reach any broker",
         cause "No address responded: a host or port is wrong, no broker is running, or a firewall blocks UDP.",
         fix "Check the addresses, that the broker is running, and that UDP packets reach its client port. Clients keep trying.";

@@ -66,7 +66,7 @@ operations! {
         /// Create a consumer group, or change its settings.
         SET_GROUP = 28: SetGroup(group_admin::SetGroup) -> group_admin::GroupSet,
             Change, ManageGroup, "group.alter", |r| Resource::group(&r.name);
-        /// The records that a consumer group has set aside in the partitions that the broker leads.
+        /// The records that a consumer group has parked in the partitions that the broker leads.
         LIST_ASIDE = 29: ListAside(group_admin::ListAside) -> group_admin::AsideList,
             Read, DescribeGroup, "list_aside", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Answers for records of a work queue, and leases that outlast their member.

@@ -47,11 +47,11 @@ pub struct PeerHello {
     pub cluster: Text<128>,
     /// The sender.
     pub broker: BrokerId,
-    /// Its data folder.
+    /// Its data directory.
     pub storage: StorageId,
     /// This run of the process.
     pub incarnation: u64,
-    /// How often its data folder was opened: a smaller number than seen before is an old copy.
+    /// How often its data directory was opened: a smaller number than seen before is an old copy.
     pub starts: u64,
     /// The broker that the sender wants to reach.
     pub expects: BrokerId,
@@ -76,7 +76,7 @@ pub struct PeerHelloAck {
     pub kinds: Bounded<(Kind, u16), 128>,
     /// The sender.
     pub broker: BrokerId,
-    /// Its data folder.
+    /// Its data directory.
     pub storage: StorageId,
     /// This run of its process.
     pub incarnation: u64,
@@ -88,8 +88,8 @@ pub struct PeerHelloAck {
     pub now: HybridTime,
 }
 
-/// The latest starts of a broker's data folder. Sent behind [`PeerHello`] and [`PeerHelloAck`] if their features have
-/// [`STARTS_FEATURE`], so that the receiver can detect an older copy of the folder.
+/// The latest starts of a broker's data directory. Sent behind [`PeerHello`] and [`PeerHelloAck`] if their features have
+/// [`STARTS_FEATURE`], so that the receiver can detect an older copy of the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStarts {
     /// The number of the last start.

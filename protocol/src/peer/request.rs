@@ -43,9 +43,9 @@ pub struct PeerStatus {
     pub version: Text<32>,
     /// Seconds since it started.
     pub uptime_s: u64,
-    /// Free bytes of the data folder's volume.
+    /// Free bytes of the data directory's volume.
     pub disk_free_bytes: u64,
-    /// When its certificate expires, in seconds since 1970.
+    /// When its certificate expires, in seconds since the Unix epoch.
     pub cert_not_after_s: u64,
     /// It is shutting down.
     pub draining: bool,
@@ -114,7 +114,7 @@ pub struct PeerMember {
     pub client_address: Text<256>,
     /// Host and port for brokers.
     pub peer_address: Text<256>,
-    /// Its data folder, once known.
+    /// Its data directory, once known.
     pub storage: Option<StorageId>,
     /// Its replica of the metadata group.
     pub replica: ReplicaId,
@@ -123,16 +123,16 @@ pub struct PeerMember {
 /// Asks for the receiver's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerClock {
-    /// The sender's time, in microseconds since 1970.
+    /// The sender's time, in microseconds since the Unix epoch.
     pub sent: u64,
 }
 
 /// The reply to [`PeerClock`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerClockReply {
-    /// When the request arrived, in microseconds since 1970.
+    /// When the request arrived, in microseconds since the Unix epoch.
     pub received_us: u64,
-    /// When the reply was sent, in microseconds since 1970.
+    /// When the reply was sent, in microseconds since the Unix epoch.
     pub replied_us: u64,
 }
 

@@ -139,7 +139,7 @@ class Admin:
     async def list_aside(
         self, group: str, *, topic: str | None = None, after: str | None = None, limit: int = 1024
     ) -> Json:
-        """A page of the records that a consumer group has set aside, with attempts and reasons.
+        """A page of the records that a consumer group has parked, with attempts and reasons.
 
         Args:
             group: its name.
@@ -155,9 +155,9 @@ class Admin:
         )
 
     async def drop_aside(self, group: str, *records: str) -> int:
-        """Counts records such as `jobs/0@17` as done that a consumer group has set aside.
+        """Counts records such as `jobs/0@17` as done that a consumer group has parked.
 
-        Returns their number. If one of them is not set aside, none is dropped.
+        Returns their number. If one of them is not parked, none is dropped.
         """
         named = b",".join(text(record, "record") for record in records)
         return await self._count(waiting.quorate_group_drop, text(group, "group"), named)
@@ -195,7 +195,7 @@ class Admin:
     async def redrive_group(
         self, group: str, *, topic: str | None = None, dry_run: bool = False
     ) -> int:
-        """Delivers the records again that a consumer group has set aside. Returns their number."""
+        """Delivers the records again that a consumer group has parked. Returns their number."""
         only = optional_text(topic, "topic")
         return await self._count(
             waiting.quorate_group_redrive, text(group, "group"), only, flag(dry_run, "dry_run")

@@ -16,7 +16,7 @@ Duration = Union[float, timedelta]
 PARTITION_MAX = 2**32 - 1
 OFFSET_MAX = 2**63 - 1
 COUNT_MAX = 2**31 - 1
-# A hundred years. As microseconds since 1970, such a time from now fits every field.
+# A hundred years. As microseconds since the Unix epoch, such a time from now fits every field.
 SECONDS_MAX = 100 * 365 * 86400
 
 

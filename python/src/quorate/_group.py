@@ -224,7 +224,7 @@ class Group(Opened):
 
         A record is done when the handler returns, unless it has answered the record itself. If the
         handler raises an exception, that is the reason of a failed attempt, and the record is
-        delivered again after the group's back-off; after `Reject`, it is set aside.
+        delivered again after the group's back-off; after `Reject`, it is parked.
 
         Unless the group is a work queue, the records of a partition are handled one after the
         other. If the task is cancelled, so are the handlers, and their records are delivered again.

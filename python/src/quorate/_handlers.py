@@ -16,7 +16,7 @@ logger = logging.getLogger("quorate")
 
 
 class Reject(Exception):
-    """Raised by a handler of `Group.run`: the record can never be handled and is set aside."""
+    """Raised by a handler of `Group.run`: the record can never be handled and is parked."""
 
 
 def check(function: object, what: str, *, awaited: bool) -> None:

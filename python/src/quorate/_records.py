@@ -36,7 +36,7 @@ class Receipt(NamedTuple):
     term: int | None
     """The term of the leader that appended the message."""
     timestamp_us: int | None
-    """When the leader appended the message, in microseconds since 1970."""
+    """When the leader appended the message, in microseconds since the Unix epoch."""
     level: Level
     """`quorum`: on the disks of a majority. `quorum-memory`: in the memory of a majority.
     `leader`: in the leader's log. `none`: sent, perhaps not received."""
@@ -75,7 +75,7 @@ class Record(NamedTuple):
     id: UUID | None
     """The message id, if it was published with one."""
     timestamp_us: int
-    """When the leader appended the record, in microseconds since 1970."""
+    """When the leader appended the record, in microseconds since the Unix epoch."""
     term: int
     """The term of the leader that appended the record."""
     hlc: int

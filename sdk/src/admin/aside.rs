@@ -1,4 +1,4 @@
-//! Lists and drops the records that a consumer group has set aside.
+//! Lists and drops the records that a consumer group has parked.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ use crate::connection::Link;
 use crate::error::Error;
 use crate::error::Result;
 
-/// The records that a consumer group has set aside and that are still in their topics.
+/// The records that a consumer group has parked and that are still in their topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AsideRecords {
@@ -49,7 +49,7 @@ impl AsideRecords {
     pub const PAGE_MAX: usize = 1_024;
 }
 
-/// A record that a consumer group has set aside.
+/// A record that a consumer group has parked.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct AsideRecord {
@@ -126,7 +126,7 @@ impl FromStr for RecordAddress {
 }
 
 impl Admin {
-    /// Returns the first 1,024 records that a consumer group has set aside, of one topic or of all.
+    /// Returns the first 1,024 records that a consumer group has parked, of one topic or of all.
     ///
     /// If this future is dropped, the request ends.
     ///
@@ -236,13 +236,13 @@ impl Admin {
         })
     }
 
-    /// Counts records as done that a consumer group has set aside: a redrive does not deliver them again. They stay in their topics.
+    /// Counts records as done that a consumer group has parked: a redrive does not deliver them again. They stay in their topics.
     /// Returns their number.
     ///
     /// If this future is dropped, the change may be made or not.
     ///
     /// # Errors
-    /// One of the records is not set aside ([`PreconditionFailed`](crate::ErrorKind::PreconditionFailed)), there is no such group,
+    /// One of the records is not parked ([`PreconditionFailed`](crate::ErrorKind::PreconditionFailed)), there is no such group,
     /// topic or partition, a partition has no leader, or this client is not authorized. All records are checked before the first is
     /// dropped; a later failure says how many were.
     pub async fn drop_aside(&self, name: &str, records: &[RecordAddress]) -> Result<u64> {

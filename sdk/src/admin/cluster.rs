@@ -103,9 +103,9 @@ pub struct BrokerStatus {
     pub clock_offset_us: i64,
     /// The possible error of `clock_offset_us`.
     pub clock_error: Duration,
-    /// Free bytes on the volume of its data folder.
+    /// Free bytes on the volume of its data directory.
     pub disk_free_bytes: u64,
-    /// When its certificate expires, in seconds since 1970.
+    /// When its certificate expires, in seconds since the Unix epoch.
     pub cert_not_after_s: u64,
     /// How long it has been running.
     pub uptime: Duration,

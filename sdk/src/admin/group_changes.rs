@@ -1,4 +1,4 @@
-//! Resets consumer groups, and delivers again what they have set aside.
+//! Resets consumer groups, and delivers again what they have parked.
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
@@ -57,7 +57,7 @@ impl Admin {
         }
     }
 
-    /// Delivers the records again that a consumer group has set aside, of one topic or of all. Returns their
+    /// Delivers the records again that a consumer group has parked, of one topic or of all. Returns their
     /// number.
     ///
     /// If this future is dropped, the change may be made or not.
@@ -69,7 +69,7 @@ impl Admin {
         self.redrive(name, topic, false).await
     }
 
-    /// Returns how many records a consumer group has set aside, of one topic or of all.
+    /// Returns how many records a consumer group has parked, of one topic or of all.
     ///
     /// If this future is dropped, the request ends.
     ///

@@ -115,7 +115,7 @@ pub struct GroupPartition {
     pub member: Option<MemberId>,
     /// Increases with each new owner.
     pub generation: Generation,
-    /// How many records were set aside and are still in the topic.
+    /// How many records were parked and are still in the topic.
     pub aside: u64,
     /// What the lag consists of. `None` unless the group is a work queue, and from brokers of version 0.2.
     pub jobs: Option<JobCounts>,

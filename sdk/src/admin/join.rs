@@ -41,7 +41,7 @@ pub struct NewJoinToken {
     pub expires: SystemTime,
     /// The certificate (PEM) for the key of the signing request. It can only join the cluster.
     pub certificate: String,
-    /// The authority (PEM) that issues the certificates of brokers.
+    /// The CA (PEM) that issues the certificates of brokers.
     pub ca: String,
 }
 
@@ -81,7 +81,7 @@ pub struct JoinedCluster {
     pub principal: String,
     /// Its certificate (PEM).
     pub certificate: String,
-    /// The authority (PEM) that issues the certificates of brokers.
+    /// The CA (PEM) that issues the certificates of brokers.
     pub ca: String,
 }
 

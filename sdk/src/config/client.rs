@@ -73,7 +73,7 @@ impl ClientOptions {
         OptionKey::new(
             "ca_file",
             "",
-            "certificates of the authorities that brokers are verified with",
+            "certificates of the CAs that brokers are verified with",
         ),
         OptionKey::new("cert_file", "", "this client's certificate"),
         OptionKey::new("key_file", "", "its private key"),

@@ -192,7 +192,7 @@ impl Control {
     }
 }
 
-/// The time from `now`, since 1970, to the last slot within `keepalive`.
+/// The time from `now`, since the Unix epoch, to the last slot within `keepalive`.
 fn ping_wait(now: Duration, keepalive: Duration) -> Duration {
     let over = (now + keepalive).as_nanos() % PING_SLOT.as_nanos();
     keepalive.saturating_sub(Duration::from_nanos_u128(over))

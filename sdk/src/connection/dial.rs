@@ -150,7 +150,7 @@ impl Dialer {
         identity.map_err(|error| self.with_origin(error))
     }
 
-    /// When this client's certificate is valid, since 1970.
+    /// When this client's certificate is valid, since the Unix epoch.
     pub(crate) async fn certificate_validity(&self) -> Result<RangeInclusive<Duration>> {
         Ok(self.identity().await?.validity.range())
     }

@@ -24,7 +24,7 @@ pub struct Environment {
     pub sockets: Sockets,
     /// The cryptography of TLS.
     pub crypto: Arc<CryptoProvider>,
-    /// Replaces the wall clock: returns microseconds since 1970.
+    /// Replaces the wall clock: returns microseconds since the Unix epoch.
     pub wall: Option<fn() -> u64>,
 }
 

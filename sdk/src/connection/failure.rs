@@ -110,7 +110,7 @@ fn by_broker(address: &str, code: u64, reason: &[u8]) -> Error {
         ),
         ALERT_UNKNOWN_CA => (
             ErrorCode::IDENTITY_REJECTED,
-            "this client's certificate comes from an authority the broker does not know",
+            "this client's certificate comes from a CA the broker does not know",
             "use a certificate of this cluster's client CA: quorate cert issue client NAME --ca DIR",
         ),
         ALERT_CERTIFICATE_REQUIRED => (
@@ -163,8 +163,8 @@ fn unaccepted(reason: &str) -> Explanation {
         return explained;
     }
     let why = match about_certificate {
-        Some("UnknownIssuer") => "it was issued by an authority that is not in client.ca_file",
-        Some("BadSignature") => "no authority in client.ca_file has signed it",
+        Some("UnknownIssuer") => "it was issued by a CA that is not in client.ca_file",
+        Some("BadSignature") => "no CA in client.ca_file has signed it",
         Some(other) => other,
         None => reason,
     };

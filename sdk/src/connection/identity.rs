@@ -1,4 +1,4 @@
-//! The identity of this client: its certificate, its private key, and the authority that brokers are
+//! The identity of this client: its certificate, its private key, and the CA that brokers are
 //! verified with.
 //!
 //! Invariant: a certificate names exactly one `spiffe://<cluster>/<role>/<name>`.

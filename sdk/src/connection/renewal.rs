@@ -67,10 +67,10 @@ impl CertificateFile {
         }
     }
 
-    /// Checks the new certificate and writes it. Returns until when it is valid, since 1970.
+    /// Checks the new certificate and writes it. Returns until when it is valid, since the Unix epoch.
     pub(crate) fn install(self, renewed: &CertificateRenewed) -> Result<Duration> {
         let not_after = self.check(renewed.certificate.as_str())?;
-        // First the authority: with the old certificate, both old and new brokers are accepted then.
+        // First the CA: with the old certificate, both old and new brokers are accepted then.
         let (certificate, peer_ca) = (renewed.certificate.as_str(), renewed.peer_ca.as_str());
         match self.place {
             Place::Disk {
@@ -118,7 +118,7 @@ impl CertificateFile {
     }
 }
 
-/// Adds the authority of the brokers to `client.ca_file`, unless it is there.
+/// Adds the CA of the brokers to `client.ca_file`, unless it is there.
 fn add_authority(ca_file: &Path, peer_ca: &str) -> Result<()> {
     let unreadable = |error: std::io::Error| unwritable(ca_file, &error);
     let text = fs::read(ca_file).map_err(unreadable)?;
@@ -130,7 +130,7 @@ fn add_authority(ca_file: &Path, peer_ca: &str) -> Result<()> {
         .map_err(unreadable)
 }
 
-/// The authorities in `text`, and another one. `None` if it is there.
+/// The CAs in `text`, and another one. `None` if it is there.
 fn with_authority(text: &[u8], added: &str) -> Option<String> {
     let known = quorate_pem::certificates(text).unwrap_or_default();
     let certificate = quorate_pem::certificate(added.as_bytes());
@@ -148,7 +148,7 @@ fn with_authority(text: &[u8], added: &str) -> Option<String> {
 fn unwritable(path: &Path, error: &std::io::Error) -> Error {
     let message = format!("cannot replace {}: {error}", path.display());
     Error::new(ErrorCode::IDENTITY_FILES, message).with_help(
-        "let this program write the file and its folder, or renew the certificate with \
+        "let this program write the file and its directory, or renew the certificate with \
          `quorate cert renew`",
     )
 }

@@ -16,7 +16,7 @@ use der::asn1::GeneralizedTime;
 use der::asn1::UtcTime;
 use rustls_pki_types::CertificateDer;
 
-/// When a certificate is valid, in seconds since 1970. Both ends are included.
+/// When a certificate is valid, in seconds since the Unix epoch. Both ends are included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Validity {
     not_before: i64,
@@ -46,7 +46,7 @@ impl Validity {
         })
     }
 
-    /// The first and the last moment, since 1970.
+    /// The first and the last moment, since the Unix epoch.
     pub(super) fn range(self) -> RangeInclusive<Duration> {
         let moment = |seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
         moment(self.not_before)..=moment(self.not_after)
@@ -122,7 +122,7 @@ pub fn renewal_help(role: &str, cert_file: Option<&Path>) -> String {
     }
 }
 
-/// A time in seconds since 1970.
+/// A time in seconds since the Unix epoch.
 fn read_time(reader: &mut SliceReader<'_>) -> der::Result<i64> {
     let since_1970 = match Tag::peek(reader)? {
         Tag::UtcTime => UtcTime::decode(reader)?.to_unix_duration(),

@@ -16,7 +16,7 @@ pub(super) struct FeedProgress {
     pub(super) accepted: bool,
     /// The end by offset, exclusive.
     pub(super) until: Offset,
-    /// The end by time, in microseconds since 1970, exclusive.
+    /// The end by time, in microseconds since the Unix epoch, exclusive.
     pub(super) until_us: u64,
     pub(super) tried: TriedLeader,
     /// Bytes received on the current stream.

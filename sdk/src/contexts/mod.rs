@@ -44,11 +44,11 @@ impl Contexts {
     /// exist, there are no contexts.
     ///
     /// # Errors
-    /// Neither folder is known, the file cannot be read, or it is not TOML.
+    /// Neither directory is known, the file cannot be read, or it is not TOML.
     pub fn load() -> Result<Self> {
         let file = default_file().ok_or_else(|| {
             Error::invalid(
-                "there is no folder for contexts: neither XDG_CONFIG_HOME nor HOME names one",
+                "there is no directory for contexts: neither XDG_CONFIG_HOME nor HOME names one",
             )
         })?;
         let text = match fs::read_to_string(&file) {

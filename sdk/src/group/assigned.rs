@@ -187,7 +187,7 @@ impl Assigned {
         (session.knows_failing_jobs, session.rtt) = (knows_failing_jobs, rtt);
     }
 
-    /// A broker has answered a sign of life that was sent at `sent`.
+    /// A broker has answered a heartbeat that was sent at `sent`.
     pub(super) fn confirm_session(&self, broker: BrokerId, sent: Duration) {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();

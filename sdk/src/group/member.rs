@@ -1,4 +1,4 @@
-//! The stream of a member with one broker: joins, gives signs of life, and settles records.
+//! The stream of a member with one broker: joins, sends heartbeats, and settles records.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl From<Error> for StreamEnd {
     }
 }
 
-/// When signs of life and settled records are sent.
+/// When heartbeats and settled records are sent.
 struct Schedule {
     ping_at: Duration,
     /// None while there is nothing to send.

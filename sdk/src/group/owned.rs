@@ -84,7 +84,7 @@ pub(super) struct OwnedPartition {
     pub(super) broker: BrokerId,
     /// The term in which that broker led the partition.
     pub(super) term: Term,
-    /// Until when the assignment holds if that broker does not confirm it any more. Later signs of life do
+    /// Until when the assignment holds if that broker does not confirm it any more. Later heartbeats do
     /// not extend it.
     pub(super) suspended_until: Option<Duration>,
     /// Whether records were missing that compaction has removed. They count as done, which the broker has to know.
@@ -130,7 +130,7 @@ impl Default for BrokerSession {
 }
 
 impl BrokerSession {
-    /// The broker has answered a sign of life that was sent at `sent`.
+    /// The broker has answered a heartbeat that was sent at `sent`.
     pub(super) fn confirm(&mut self, sent: Duration, session_time: Duration) {
         // The broker counts from when it received the sign; the rest is a margin for slow clocks.
         self.valid_until = self.valid_until.max(sent + session_time * 5 / 6);

@@ -143,7 +143,7 @@ impl GroupRecord {
     }
 
     /// The record could not be handled: it is delivered again after `delay`, or after the group's back-off. It
-    /// is set aside after `group.retry_attempts_max` attempts.
+    /// is parked after `group.retry_attempts_max` attempts.
     pub fn nack(self, delay: Option<Duration>) {
         self.nack_because("the program asked for another attempt", delay);
     }
@@ -159,7 +159,7 @@ impl GroupRecord {
         });
     }
 
-    /// The record can never be handled: it is set aside and not delivered again.
+    /// The record can never be handled: it is parked and not delivered again.
     pub fn reject(mut self, reason: &str) {
         let reason = reason.to_owned();
         self.answer(Answer::Reject { reason });

@@ -110,7 +110,7 @@ impl SettleRecords {
         )
     }
 
-    /// The record can never be handled: it is set aside and not delivered again.
+    /// The record can never be handled: it is parked and not delivered again.
     pub fn reject(self, receipt: LoanReceipt, reason: &str) -> Self {
         let (reject, delay, reason) = (true, None, reason.to_owned());
         self.add(

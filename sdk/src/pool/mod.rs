@@ -336,7 +336,7 @@ impl Pool {
         renewing.next().cloned()
     }
 
-    /// When this client's certificate is valid, since 1970.
+    /// When this client's certificate is valid, since the Unix epoch.
     pub(crate) async fn certificate_validity(&self) -> Result<RangeInclusive<Duration>> {
         self.dialer.certificate_validity().await
     }

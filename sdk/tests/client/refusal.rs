@@ -57,7 +57,7 @@ async fn client_of_another_cluster_is_refused() {
 async fn certificate_of_an_unknown_authority_is_refused() {
     let files = BrokerFiles::new();
     let broker = files.start().await;
-    // Another authority for a cluster of the same name.
+    // Another CA for a cluster of the same name.
     let other = BrokerFiles::named("test");
     let forged = &other.certificates.admin;
     let builder = Client::builder()

@@ -1,4 +1,4 @@
-//! A broker with real certificates and a real data folder, and clients for it.
+//! A broker with real certificates and a real data directory, and clients for it.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ pub(crate) async fn within<F: Future>(future: F) -> F::Output {
         .expect("the future completes in time")
 }
 
-/// Certificates, settings and a data folder, which several brokers can use one after the other.
+/// Certificates, settings and a data directory, which several brokers can use one after the other.
 #[derive(Clone)]
 pub(crate) struct BrokerFiles {
     dir: Arc<TempDir>,
@@ -112,7 +112,7 @@ impl BrokerFiles {
         within(started).await.unwrap()
     }
 
-    /// Issues a certificate for a client. The clock of the authority is ahead by this much.
+    /// Issues a certificate for a client. The clock of the CA is ahead by this much.
     pub(crate) fn issue(&self, name: &str, ahead: Duration) -> Issued {
         let authority = Authority::load(&self.certificates.dir).unwrap();
         let request = IssueRequest {

@@ -140,7 +140,7 @@ pub(crate) fn each_key(
 }
 
 impl KeyIndex {
-    /// An index of the records from `start` on, with files in this folder.
+    /// An index of the records from `start` on, with files in this directory.
     pub(crate) fn new(
         name: &'static str,
         (storage, dir): (&Arc<dyn Storage>, &Path),

@@ -54,7 +54,7 @@ mod tests {
     use crate::file::IoPool;
     use crate::file::Storage;
 
-    /// The names of the files in a folder that this process has open.
+    /// The names of the files in a directory that this process has open.
     fn open_files(dir: &Path) -> Vec<String> {
         let handles = fs::read_dir("/proc/self/fd").unwrap();
         let targets = handles.filter_map(|handle| fs::read_link(handle.ok()?.path()).ok());

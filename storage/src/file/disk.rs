@@ -32,7 +32,7 @@ use super::thread_pool::ThreadPool;
 const FLUSH_THREADS_MAX: usize = 16;
 const READ_THREADS_MAX: usize = 4;
 const BACKGROUND_THREADS_MAX: usize = 1;
-/// Folders that stay open, so that closing one makes it possible to open another.
+/// Directories that stay open, so that closing one makes it possible to open another.
 const SPARE_FOLDERS_MAX: usize = 8;
 /// The file with the kernel's boot id.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -66,7 +66,7 @@ impl DiskStorage {
         ThreadPool::wait_idle([&self.flush, &self.read, &self.background]);
     }
 
-    /// Opens a folder, if necessary instead of a spare one. Without this, a process with too many open files
+    /// Opens a directory, if necessary instead of a spare one. Without this, a process with too many open files
     /// could not flush the names that it has changed.
     fn open_folder<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
         loop {
@@ -185,7 +185,7 @@ impl Storage for DiskStorage {
     }
 }
 
-/// Describes an entry of a folder, unless another thread has removed it since the folder was read.
+/// Describes an entry of a directory, unless another thread has removed it since the directory was read.
 fn existing(entry: &fs::DirEntry) -> io::Result<Option<DirEntry>> {
     let about = match entry.metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -147,7 +147,7 @@ pub trait Storage: Debug + Send + Sync {
     /// The error of the operating system.
     fn exists(&self, path: &Path) -> io::Result<bool>;
 
-    /// When a file was created, in nanoseconds since 1970; `None` if the file system does not record it. A copy of a file has
+    /// When a file was created, in nanoseconds since the Unix epoch; `None` if the file system does not record it. A copy of a file has
     /// another time.
     fn created(&self, path: &Path) -> Option<u64>;
 

@@ -245,7 +245,7 @@ impl LogReader {
         Ok(entries)
     }
 
-    /// The first offset of the first batch appended at or after a time, in microseconds since 1970; the end
+    /// The first offset of the first batch appended at or after a time, in microseconds since the Unix epoch; the end
     /// of the log if there is none. May wait for the device.
     ///
     /// # Errors

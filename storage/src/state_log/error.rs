@@ -19,14 +19,14 @@ pub enum StateLogError {
         /// What is wrong with the file.
         why: &'static str,
     },
-    /// The file is missing, and with it the votes of the replicas in this data folder.
-    #[error("{} is missing, and with it the votes of this broker; restore the whole data folder, or replace this broker's storage", path.display())]
+    /// The file is missing, and with it the votes of the replicas in this data directory.
+    #[error("{} is missing, and with it the votes of this broker; restore the whole data directory, or replace this broker's storage", path.display())]
     Missing {
         /// The file.
         path: PathBuf,
     },
-    /// The file is an older copy or belongs to another data folder, so votes may be missing from it.
-    #[error("{}: {why}; restore the whole data folder, or replace this broker's storage", path.display())]
+    /// The file is an older copy or belongs to another data directory, so votes may be missing from it.
+    #[error("{}: {why}; restore the whole data directory, or replace this broker's storage", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,

@@ -1,4 +1,4 @@
-//! Where a state log is, and the check that it belongs to its data folder and is not an older copy.
+//! Where a state log is, and the check that it belongs to its data directory and is not an older copy.
 
 use std::path::PathBuf;
 
@@ -16,14 +16,14 @@ use crate::starts::StartHistory;
 /// the vote. No real replica has this number.
 const STAMP: ReplicaId = ReplicaId::new(u64::MAX);
 
-/// What a data folder requires of its state logs.
+/// What a data directory requires of its state logs.
 #[derive(Clone, Debug)]
 pub struct StateLogExpectation {
-    /// The starts of the folder. The current one stamps the state log when it opens it.
+    /// The starts of the directory. The current one stamps the state log when it opens it.
     pub(crate) starts: StartHistory,
     /// The oldest start that the state log may be from; 0 if there is no limit.
     pub(crate) confirmed: u64,
-    /// Whether the folder holds replicas, so that the state log must exist.
+    /// Whether the directory holds replicas, so that the state log must exist.
     pub(crate) used: bool,
 }
 
@@ -32,7 +32,7 @@ pub struct StateLogExpectation {
 pub struct StateLogLocation {
     /// Path of the file.
     pub path: PathBuf,
-    /// The requirements of its data folder; `None` accepts any state log, and creates a missing one.
+    /// The requirements of its data directory; `None` accepts any state log, and creates a missing one.
     pub expected: Option<StateLogExpectation>,
 }
 
@@ -44,7 +44,7 @@ impl From<PathBuf> for StateLogLocation {
 }
 
 impl StateLogLocation {
-    /// Fails if the file must not be created because its folder holds replicas.
+    /// Fails if the file must not be created because its directory holds replicas.
     pub(crate) fn check_missing(&self) -> Result<(), StateLogError> {
         match self.expected.as_ref().is_some_and(|expected| expected.used) {
             true => Err(StateLogError::Missing {
@@ -54,7 +54,7 @@ impl StateLogLocation {
         }
     }
 
-    /// Checks that the file belongs to this folder and is not an older copy, and stamps it with the current
+    /// Checks that the file belongs to this directory and is not an older copy, and stamps it with the current
     /// start.
     pub(crate) fn check(&self, states: &mut HardStates) -> Result<(), StateLogError> {
         let Some(expected) = &self.expected else {
@@ -71,18 +71,18 @@ impl StateLogLocation {
         match stamp {
             None if expected.confirmed > 0 => {
                 return Err(foreign(
-                    "it is older than the other files of this data folder",
+                    "it is older than the other files of this data directory",
                 ));
             }
             None => {}
             Some(stamp) if expected.starts.includes(stamp) == Some(false) => {
                 return Err(foreign(
-                    "it belongs to another data folder, or is newer than storage.json",
+                    "it belongs to another data directory, or is newer than storage.json",
                 ));
             }
             Some(stamp) if stamp.number < expected.confirmed => {
                 return Err(foreign(
-                    "it is older than the other files of this data folder",
+                    "it is older than the other files of this data directory",
                 ));
             }
             Some(_) => {}

@@ -77,11 +77,11 @@ impl StateLog {
         Self::open_at(storage, &path.to_owned().into())
     }
 
-    /// As [`open`](Self::open), but also checks that the file belongs to its data folder and is not an older
+    /// As [`open`](Self::open), but also checks that the file belongs to its data directory and is not an older
     /// copy.
     ///
     /// # Errors
-    /// The file is missing or damaged, older than the folder or of another folder, or the operating system
+    /// The file is missing or damaged, older than the directory or of another directory, or the operating system
     /// reports an error.
     pub fn open_at(
         storage: &Arc<dyn Storage>,

@@ -21,7 +21,7 @@ use quorate_storage::SimulatedStorage;
 
 fn main() {
     let topic = std::env::args().nth(1).expect("usage: broker TOPIC");
-    let dir = tempfile::tempdir().expect("a folder for certificates");
+    let dir = tempfile::tempdir().expect("a directory for certificates");
     let environment = Environment {
         storage: Arc::new(SimulatedStorage::inline()),
         ..Environment::machine()

@@ -1,4 +1,4 @@
-//! Fuzzes the state log, which holds the votes, and the identity file of a data folder.
+//! Fuzzes the state log, which holds the votes, and the identity file of a data directory.
 
 use std::path::Path;
 use std::sync::Arc;

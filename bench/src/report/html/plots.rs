@@ -15,7 +15,7 @@ use crate::report::html::quantiles::by_quantile;
 use crate::report::html::quantiles::distribution;
 use crate::report::html::rivals;
 
-/// The kernel counts processor time in steps of 10 ms, so rates over shorter intervals than this are inaccurate.
+/// The kernel counts CPU time in steps of 10 ms, so rates over shorter intervals than this are inaccurate.
 const SHORTEST_S: f64 = 0.3;
 
 /// A line's name, its colour, and its value in each second.
@@ -124,7 +124,7 @@ fn over_time(series: &[Second], (name, colour, value): SeriesSpec) -> Option<Cha
         })
 }
 
-/// Processor time between two samples, in percent of a core.
+/// CPU time between two samples, in percent of a core.
 fn processes(processes: &[Usage]) -> Chart {
     let busy = |process: &Usage| {
         let pairs = process.series.iter().zip(process.series.iter().skip(1));
@@ -137,7 +137,7 @@ fn processes(processes: &[Usage]) -> Chart {
     };
     let lines = by_process(processes, busy);
     Chart {
-        title: "Processor time",
+        title: "CPU time",
         note: "in percent of a core",
         x: time_axis(&lines),
         y: linear_axis(&lines, ValueUnit::Percent),

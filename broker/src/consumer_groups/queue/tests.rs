@@ -307,7 +307,7 @@ impl World {
         self.set_partitions();
     }
 
-    /// The member is done with some records, hands others on, and fails with these; `true`: they are set aside.
+    /// The member is done with some records, hands others on, and fails with these; `true`: they are parked.
     fn handle_some(&mut self, at: usize) -> Vec<(Place, bool)> {
         let held: Vec<Place> = self.clients[at].held.iter().copied().collect();
         let ordered = self.order == GroupOrder::Key;
@@ -322,7 +322,7 @@ impl World {
             match self.random(4) {
                 0 => self.handle(at, place),
                 1 if self.random(3) == 0 => {
-                    // Records that are set aside and delivered again are not in order.
+                    // Records that are parked and delivered again are not in order.
                     failed.push((place, !ordered && self.random(2) == 0));
                 }
                 2 if self.random(3) == 0 => {

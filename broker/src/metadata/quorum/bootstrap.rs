@@ -50,7 +50,7 @@ const FIRST_WAIT_LOG: Duration = Duration::from_secs(1);
 /// Time between later log messages about the same wait.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How this broker opens group 0. Its log is created only if the data folder never held a group and
+/// How this broker opens group 0. Its log is created only if the data directory never held a group and
 /// this broker's replica has never voted (`has_voted`).
 pub(crate) fn group_spec(
     config: &Config,
@@ -152,7 +152,7 @@ async fn is_superseded(directory: &BrokerDirectory, epoch: u64) -> bool {
     false
 }
 
-/// Resolves when this broker cannot get ready on its data folder, however long it waits. Cancel safe.
+/// Resolves when this broker cannot get ready on its data directory, however long it waits. Cancel safe.
 pub(crate) async fn start_failure(environment: &Environment) -> MetadataStartError {
     let mut halted = environment.replication.halted();
     let halted = async {

@@ -146,8 +146,8 @@ async fn raise(proposer: &Proposer, level: u16) {
     }
 }
 
-/// Passes the feature level on to the connections and to the data folder whenever it rises. `known`: the
-/// level in the data folder.
+/// Passes the feature level on to the connections and to the data directory whenever it rises. `known`: the
+/// level in the data directory.
 pub(crate) async fn publish_level(
     mut known: u16,
     directory: BrokerDirectory,
@@ -168,7 +168,7 @@ pub(crate) async fn publish_level(
         let (disk, data_dir) = (Arc::clone(&storage), data_dir.clone());
         let save = move || {
             if let Err(error) = save_feature_level(disk.as_ref(), &data_dir, level) {
-                tracing::warn!(%error, "could not write the feature level to the data folder");
+                tracing::warn!(%error, "could not write the feature level to the data directory");
             }
         };
         storage.submit(IoPool::Background, Box::new(save));

@@ -1,6 +1,6 @@
 //! Opens and removes this broker's replicas to match the topology.
 //!
-//! A new replica is reported as created before clients can publish to it. If its folder is missing
+//! A new replica is reported as created before clients can publish to it. If its directory is missing
 //! later, the broker therefore knows that records were lost.
 
 use std::collections::BTreeMap;
@@ -268,10 +268,10 @@ impl LocalReplicas {
         match self.registry.unknown_folders(&known.collect()) {
             Ok(folders) => {
                 for folder in folders {
-                    tracing::warn!(folder = %folder.display(), "unknown folder in the data folder; ignoring it");
+                    tracing::warn!(folder = %folder.display(), "unknown directory in the data directory; ignoring it");
                 }
             }
-            Err(error) => tracing::warn!(%error, "cannot list the folders of groups"),
+            Err(error) => tracing::warn!(%error, "cannot list the directories of groups"),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::partition::codec::Writer;
 /// The rules before the trial, and when they hold again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AccessTrial {
-    /// Microseconds since 1970.
+    /// Microseconds since the Unix epoch.
     pub(crate) until_us: u64,
     pub(crate) before: Arc<AccessRules>,
 }

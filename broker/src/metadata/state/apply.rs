@@ -334,7 +334,7 @@ impl State {
             .is_some_and(|known| known != registration.storage)
         {
             let detail = format!(
-                "broker {id} has a different data folder than before: bring back the old one, or \
+                "broker {id} has a different data directory than before: bring back the old one, or \
                  run `quorate cluster replace {id}` and start it with --replace"
             );
             return Err(MetadataError::new(ErrorCode::NOT_MEMBER, detail));

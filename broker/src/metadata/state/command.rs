@@ -76,7 +76,7 @@ const GATEWAY: u8 = 27;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CommandId {
     pub(crate) broker: BrokerId,
-    /// How many times the broker's data folder was opened.
+    /// How many times the broker's data directory was opened.
     pub(crate) incarnation: u64,
     /// Increases with each command of an incarnation.
     pub(crate) sequence: u64,
@@ -126,7 +126,7 @@ pub(crate) enum Command {
     },
     /// Gives the cluster its id. Does nothing if it has one. Needs feature level 3.
     SetClusterId(ClusterId),
-    /// Records the name, addresses and data folder of a member.
+    /// Records the name, addresses and data directory of a member.
     RegisterBroker {
         id: BrokerId,
         registration: Registration,

@@ -37,7 +37,7 @@ pub struct ConsumerGroup {
     pub id: ConsumerGroupId,
     /// The group's name.
     pub name: String,
-    /// When the group was created, in microseconds since 1970.
+    /// When the group was created, in microseconds since the Unix epoch.
     pub created_us: u64,
     /// What all members share.
     pub settings: GroupSettings,

@@ -14,7 +14,7 @@ const TEXT_BYTES_MAX: usize = 256;
 /// One change, as its author requested it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryEntry {
-    /// Microseconds since 1970.
+    /// Microseconds since the Unix epoch.
     pub time_us: u64,
     /// The author, such as `admin/alice`.
     pub principal: String,

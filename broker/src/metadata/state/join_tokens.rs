@@ -22,7 +22,7 @@ pub(crate) struct JoinToken {
     pub(crate) id: u64,
     /// The role and name that the holder gets, such as `client/billing`.
     pub(crate) principal: String,
-    /// Until when it is valid, in microseconds since 1970.
+    /// Until when it is valid, in microseconds since the Unix epoch.
     pub(crate) expires_us: u64,
     /// The lifetime of the certificates, in seconds; 0 = the default of the role.
     pub(crate) lifetime_s: u32,
@@ -38,7 +38,7 @@ pub(crate) struct JoinToken {
 pub(crate) enum JoinTokenCommand {
     Create {
         token: JoinToken,
-        /// The time of the command, in microseconds since 1970.
+        /// The time of the command, in microseconds since the Unix epoch.
         now_us: u64,
     },
     /// A program uses a token for this key.

@@ -1,7 +1,7 @@
 //! The file `level`: the cluster's feature level, for a start that has not read any metadata yet.
 //!
 //! Written when the level rises above 1. With it, a version that does not support the level refuses the data
-//! folder before it opens a log.
+//! directory before it opens a log.
 //!
 //! The file has the level on two lines. If they differ, a byte has changed on the disk, and the level may be wrong.
 
@@ -16,7 +16,7 @@ use quorate_storage::write_file;
 const FILE: &str = "level";
 const BYTES_MAX: usize = 64;
 
-/// Reads the feature level of a data folder. A missing or damaged file counts as the oldest level: the metadata
+/// Reads the feature level of a data directory. A missing or damaged file counts as the oldest level: the metadata
 /// has the true one. Blocks on the disk.
 ///
 /// # Errors
@@ -31,7 +31,7 @@ pub fn load_feature_level(storage: &dyn Storage, data_dir: &Path) -> io::Result<
     Ok(level.unwrap_or(*FEATURE_LEVELS.start()))
 }
 
-/// Writes the feature level of a data folder durably. Blocks on the disk.
+/// Writes the feature level of a data directory durably. Blocks on the disk.
 pub(in crate::metadata) fn save_feature_level(
     storage: &dyn Storage,
     data_dir: &Path,

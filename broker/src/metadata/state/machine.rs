@@ -73,7 +73,7 @@ impl CommandReply {
 pub(crate) struct AppliedMetadata {
     /// The applied state.
     pub(crate) state: RwLock<State>,
-    /// The cluster's feature level. Until the log is applied, the one in the data folder.
+    /// The cluster's feature level. Until the log is applied, the one in the data directory.
     feature_level: watch::Sender<u16>,
     /// The topology of that state.
     pub(crate) topology: watch::Sender<Arc<Topology>>,

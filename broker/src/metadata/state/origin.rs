@@ -100,13 +100,13 @@ impl ClusterOrigin {
         brokers.zip(self.replicas.iter().copied())
     }
 
-    /// The path of the file in a data folder.
+    /// The path of the file in a data directory.
     #[must_use]
     pub fn path(data_dir: &Path) -> PathBuf {
         data_dir.join(FILE)
     }
 
-    /// Reads the file of a data folder, if there is one. Blocks on the disk.
+    /// Reads the file of a data directory, if there is one. Blocks on the disk.
     ///
     /// # Errors
     /// The file cannot be read, or it is damaged.

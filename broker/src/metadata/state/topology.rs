@@ -58,7 +58,7 @@ pub struct BrokerRecord {
     pub peer_address: String,
     /// The broker's replica of group 0.
     pub replica: ReplicaId,
-    /// The id of the broker's data folder. Recorded at its first registration; only a replacement
+    /// The id of the broker's data directory. Recorded at its first registration; only a replacement
     /// changes it.
     pub storage: Option<StorageId>,
     /// The broker is to give up its leaderships.
@@ -76,7 +76,7 @@ pub struct Registration {
     pub client_address: String,
     /// The address for other brokers.
     pub peer_address: String,
-    /// The id of the broker's data folder.
+    /// The id of the broker's data directory.
     pub storage: StorageId,
 }
 

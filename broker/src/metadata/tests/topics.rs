@@ -171,7 +171,7 @@ fn recreated_topic_has_a_new_id_and_no_records() {
         assert_eq!(delete(&broker, "orders").await, Ok(()));
         assert!(
             !storage.exists(&folder).unwrap(),
-            "the folder of a deleted topic is removed"
+            "the directory of a deleted topic is removed"
         );
         assert!(broker.registry.get(first, PartitionId::new(0)).is_none());
         let late = publish(&partition, draft(first, 3, &values(0..1), false))

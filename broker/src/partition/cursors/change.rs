@@ -31,13 +31,13 @@ pub(super) const REASON_BYTES_MAX: usize = 200;
 /// How long a work queue waits before it delivers a record again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct RetryDelay {
-    /// When the record failed, in microseconds since 1970, by the clock of the leader at that time.
+    /// When the record failed, in microseconds since the Unix epoch, by the clock of the leader at that time.
     pub(crate) since_us: u64,
     pub(crate) delay_ms: u64,
 }
 
 impl RetryDelay {
-    /// What is left of the delay. `wall` is the time since 1970. A clock that was ahead when the record failed
+    /// What is left of the delay. `wall` is the time since the Unix epoch. A clock that was ahead when the record failed
     /// makes it begin anew, and never longer.
     pub(crate) fn left(self, wall: Duration) -> Duration {
         let elapsed = wall.saturating_sub(Duration::from_micros(self.since_us));
@@ -81,7 +81,7 @@ pub(crate) enum CursorChange {
     },
     /// A member may have records of a work queue, until it is silent for its session time; 0 = no more.
     Hold { member: MemberId, session_ms: u32 },
-    /// The records that were set aside are not settled any more. An owner has to be assigned again once it has
+    /// The records that were parked are not settled any more. An owner has to be assigned again once it has
     /// finished what it has begun.
     Reopen,
     /// The group continues at another offset, and the owner has to be assigned again.

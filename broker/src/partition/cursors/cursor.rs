@@ -36,7 +36,7 @@ pub(crate) struct GroupCursor {
     open: OffsetSet,
     /// Records that are not settled and whose handling has failed.
     failed: BTreeMap<Offset, FailedAttempts>,
-    /// Records that were set aside. They count as settled.
+    /// Records that were parked. They count as settled.
     aside: OffsetSet,
     /// The members that may have records of a work queue, and how long they may be silent, in milliseconds.
     holders: BTreeMap<MemberId, u32>,
@@ -118,12 +118,12 @@ impl GroupCursor {
         self.failed.len() >= FAILED_MAX
     }
 
-    /// The number of records that were set aside.
+    /// The number of records that were parked.
     pub(crate) fn aside(&self) -> u64 {
         self.aside.len()
     }
 
-    /// The records that were set aside.
+    /// The records that were parked.
     pub(crate) fn aside_ranges(&self) -> impl Iterator<Item = (Offset, Offset)> + '_ {
         self.aside.ranges()
     }

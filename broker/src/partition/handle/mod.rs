@@ -79,7 +79,7 @@ struct PartitionInner {
     cursors: Arc<SharedCursors>,
     /// Maintained while this broker leads the partition.
     segment_ages: Mutex<SegmentAges>,
-    /// The records that were appended before this time are hidden, because they have expired. In microseconds since 1970.
+    /// The records that were appended before this time are hidden, because they have expired. In microseconds since the Unix epoch.
     hidden_before: AtomicU64,
     subscribers: Arc<Subscribers>,
     metrics: PartitionMetrics,

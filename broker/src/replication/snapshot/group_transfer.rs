@@ -27,7 +27,7 @@ pub(in crate::replication) struct GroupTransfer {
     pub(super) status: watch::Receiver<GroupStatus>,
     /// Cancelled when the group closes.
     pub(super) stop: CancellationToken,
-    /// All tasks that use the group's folder for a transfer.
+    /// All tasks that use the group's directory for a transfer.
     pub(super) tasks: TaskTracker,
     /// Held by the one task that may change the staged files.
     pub(super) staging_lock: Arc<tokio::sync::Mutex<()>>,

@@ -45,7 +45,7 @@ pub(super) struct Reopened<M> {
 }
 
 /// Swaps the files and opens the replica. On a full disk the replica is opened with its old files. Blocks on the disk;
-/// nothing else may use the replica's folder.
+/// nothing else may use the replica's directory.
 pub(super) fn swap_and_reopen<M: StateMachine>(
     io: &IoScheduler<M>,
     transfer: &GroupTransfer,
@@ -129,7 +129,7 @@ fn of_volume(path: PathBuf, source: &std::io::Error) -> SwapFailure {
     SwapFailure::Volume(Poison { path, error })
 }
 
-/// Waits until no earlier work uses the group's folder.
+/// Waits until no earlier work uses the group's directory.
 pub(super) async fn wait_until_idle<M: StateMachine>(
     io: &Arc<IoScheduler<M>>,
     transfer: &GroupTransfer,

@@ -113,7 +113,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         self.groups.lock().insert(group, Arc::new(transfer));
     }
 
-    /// Removes a group that is about to close. When this returns, no transfer uses its folder.
+    /// Removes a group that is about to close. When this returns, no transfer uses its directory.
     pub(in crate::replication) async fn close(&self, group: GroupId) {
         let transfer = self.groups.lock().remove(&group);
         if let Some(transfer) = transfer {

@@ -78,7 +78,7 @@ pub(super) struct Sim {
     pub(super) nodes: BTreeMap<u64, Node>,
     pub(super) lanes: BTreeMap<(u64, u64, Lane), VecDeque<PeerMessage>>,
     pub(super) installs: Vec<(u64, Install)>,
-    /// The folder of the staged files of each receiver.
+    /// The directory of the staged files of each receiver.
     staged: BTreeMap<u64, PathBuf>,
     stagings: u64,
     /// Term and digest of each committed entry. The first replica that commits or applies an entry sets them.

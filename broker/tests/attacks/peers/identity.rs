@@ -239,7 +239,7 @@ async fn peer_with_an_older_start_number_is_refused() {
     };
     let (code, text) = reject(&cluster, &old).await;
     assert_eq!(code, ErrorCode::INCARNATION_FENCED);
-    assert!(text.contains("copy of its data folder"), "{text}");
+    assert!(text.contains("copy of its data directory"), "{text}");
 }
 
 #[tokio::test]
@@ -261,10 +261,10 @@ async fn refusal_of_an_unknown_data_folder_names_the_remedy() {
     let emptied = cluster.start(2);
     let told = emptied.refusal(1).await;
     assert!(told.contains("quorate cluster replace 2"), "{told}");
-    // Broker 1 refuses the new data folder too.
+    // Broker 1 refuses the new data directory too.
     let own = node.refusal(2).await;
     assert!(own.contains("quorate cluster replace 2"), "{own}");
-    // Once the record of the old folder is cleared, the new one is accepted.
+    // Once the record of the old directory is cleared, the new one is accepted.
     node.peers.set_members(cluster.members(&[1, 2]));
     emptied.wait_until_up(1).await;
     node.wait_until_up(2).await;

@@ -72,7 +72,7 @@ use crate::world::dial_from;
 use crate::world::material;
 use crate::world::within;
 
-/// The authorities and the broker addresses of a cluster.
+/// The CAs and the broker addresses of a cluster.
 pub(super) struct Cluster {
     pub(super) peers: Authority,
     pub(super) clients: Authority,

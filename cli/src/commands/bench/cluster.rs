@@ -19,7 +19,7 @@ const BATCHES_IN_FLIGHT: u64 = 16;
 /// The largest datagram that clients and brokers use on loopback.
 const DATAGRAM_BYTES: u16 = 16_384;
 
-/// Brokers as child processes on free ports, with their data in the folder for temporary files.
+/// Brokers as child processes on free ports, with their data in the directory for temporary files.
 #[derive(Debug)]
 pub(super) struct BenchCluster {
     layout: Layout,

@@ -19,7 +19,7 @@ pub(crate) struct Arguments {
     /// Name of the cluster; it is part of every identity
     #[arg(long, value_name = "NAME")]
     cluster: String,
-    /// Folder for the CAs and certificates
+    /// Directory for the CAs and certificates
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
     /// Broker name and the hosts at which it is reached, such as `broker-1=b1.example.com,192.0.2.10`; may be repeated
@@ -69,7 +69,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<(), F
     for issued in made.brokers.iter().chain([&made.admin]) {
         output.line(format_args!("  {}", issued::summary(issued)))?;
     }
-    output.note("store peer-ca.key and client-ca.key offline, or name the folder in `authority.dir` of each broker: then \
+    output.note("store peer-ca.key and client-ca.key offline, or name the directory in `authority.dir` of each broker: then \
          certificates are renewed by themselves");
     Ok(())
 }

@@ -23,10 +23,10 @@ pub(crate) struct Arguments {
     role: Role,
     /// Name of the broker, client, administrator or gateway
     name: String,
-    /// Folder that `quorate cert init` created
+    /// Directory that `quorate cert init` created
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
-    /// Folder for the new files [default: in the CA folder, such as clients/NAME]
+    /// Directory for the new files [default: in the CA directory, such as clients/NAME]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Host name or address at which the broker is reached; required for brokers, may be repeated

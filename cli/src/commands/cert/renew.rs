@@ -27,7 +27,7 @@ const RETRY_PART: u32 = 10;
 /// Arguments of `cert renew`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Folder with ca.pem, cert.pem and key.pem [default: the files of the context]
+    /// Directory with ca.pem, cert.pem and key.pem [default: the files of the context]
     #[arg(value_name = "DIR")]
     dir: Option<PathBuf>,
     /// A shorter lifetime than before, such as 12h; later certificates are as short

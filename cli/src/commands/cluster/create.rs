@@ -22,7 +22,7 @@ use crate::settings;
 pub(crate) struct Arguments {
     /// Name of the cluster; it is part of every identity
     name: String,
-    /// Folder for configuration, certificates and authorities [default: /etc/quorate]
+    /// Directory for configuration, certificates and CAs [default: /etc/quorate]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Begin without access rules: a client may do only what an administrator allows it [default: every client may do everything]
@@ -44,7 +44,7 @@ struct CreateOutput<'a> {
     gateway: Option<String>,
 }
 
-/// Creates authorities, configuration and a context. Starts the broker if its service is installed.
+/// Creates CAs, configuration and a context. Starts the broker if its service is installed.
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let (name, machine) = (arguments.name.as_str(), &arguments.machine);
     let folders = machine.folders(arguments.dir.as_deref())?;

@@ -1,4 +1,4 @@
-//! `quorate cluster init`: creates the data folder of an initial broker.
+//! `quorate cluster init`: creates the data directory of an initial broker.
 
 use std::path::PathBuf;
 
@@ -27,7 +27,7 @@ struct Initialised<'a> {
     brokers: Vec<u16>,
 }
 
-/// Creates the data folder without starting the broker.
+/// Creates the data directory without starting the broker.
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let config = serve::load(Some(&arguments.config), invocation)?;
     serve::check_files(&config)?;
@@ -53,7 +53,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let others = config.peers.iter().filter(|peer| peer.id != node.id);
     let others: Vec<_> = others.map(|peer| peer.name.as_str()).collect();
     output.line(format_args!(
-        "created the data folder of {name}: {data_dir}"
+        "created the data directory of {name}: {data_dir}"
     ))?;
     let file = arguments.config.display();
     output.note(format_args!("start it with: quorate serve --config {file}"));

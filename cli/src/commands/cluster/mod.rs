@@ -22,7 +22,7 @@ use crate::logging;
 pub(crate) enum Command {
     /// Prepare the first broker of a new cluster on this machine
     Create(create::Arguments),
-    /// Create the data folder of an initial broker
+    /// Create the data directory of an initial broker
     Init(init::Arguments),
     /// Show brokers, partitions and alarms; exit status 1 if a partition or the metadata has no leader
     Status(status::Arguments),

@@ -101,7 +101,7 @@ impl Arguments {
     }
 }
 
-/// The path as it is valid in every folder.
+/// The path as it is valid in every directory.
 fn everywhere(file: &Path) -> Result<String, Failure> {
     let path = absolute(file).map_err(|error| Failure::file("find", file, &error))?;
     let path = path.into_os_string().into_string();

@@ -21,7 +21,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "LOW..HIGH", value_parser = processing_step::busy_time)]
     #[arg(conflicts_with_all = ["messages", "rate"])]
     pub(super) work: Option<RangeInclusive<Duration>>,
-    /// Keep the brokers' data and logs, and print their folder
+    /// Keep the brokers' data and logs, and print their directory
     #[arg(long)]
     pub(super) keep: bool,
 }

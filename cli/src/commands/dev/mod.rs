@@ -46,7 +46,7 @@ pub(crate) struct Arguments {
     /// free ports [default: 4747, or as in --data]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
-    /// Keep data and certificates in this folder, and use them again at the next start [default: a temporary folder]
+    /// Keep data and certificates in this directory, and use them again at the next start [default: a temporary folder]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Restart a broker this long after it died; 0 = never

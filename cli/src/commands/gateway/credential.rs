@@ -28,7 +28,7 @@ pub(super) fn principal(text: &str) -> Result<String, String> {
     }
 }
 
-/// The time at which `ttl` ends, also as time since 1970-01-01.
+/// The time at which `ttl` ends, also as time since the Unix epoch.
 pub(super) fn expiry(ttl: Duration) -> (SystemTime, Duration) {
     let until = clock::wall() + ttl;
     (until, until.duration_since(UNIX_EPOCH).unwrap_or_default())

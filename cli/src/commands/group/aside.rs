@@ -1,4 +1,4 @@
-//! `quorate group aside NAME`: lists the messages that a consumer group has set aside.
+//! `quorate group aside NAME`: lists the messages that a consumer group has parked.
 
 use std::num::NonZeroUsize;
 

@@ -1,4 +1,4 @@
-//! `quorate group drop NAME RECORD...`: counts messages as done that a consumer group has set aside.
+//! `quorate group drop NAME RECORD...`: counts messages as done that a consumer group has parked.
 
 use quorate::RecordAddress;
 use quorate_json::DropView;

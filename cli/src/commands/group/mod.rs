@@ -28,11 +28,11 @@ pub(crate) enum Command {
     Set(configure::Arguments),
     /// Let a group continue at another position; its members may be connected
     Reset(reset::Arguments),
-    /// List the messages that a group has set aside, with attempts and reasons
+    /// List the messages that a group has parked, with attempts and reasons
     Aside(aside::Arguments),
-    /// Deliver the messages again that the group has set aside, or its dead letters
+    /// Deliver the messages again that the group has parked, or its dead letters
     Redrive(redrive::Arguments),
-    /// Count messages as done that the group has set aside
+    /// Count messages as done that the group has parked
     Drop(drop::Arguments),
     /// Delete a group and its positions
     Delete(delete::Arguments),

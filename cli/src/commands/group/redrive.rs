@@ -1,4 +1,4 @@
-//! `quorate group redrive NAME`: delivers the messages again that a consumer group has set aside, or its dead letters.
+//! `quorate group redrive NAME`: delivers the messages again that a consumer group has parked, or its dead letters.
 
 use quorate::Client;
 use quorate::ErrorKind;

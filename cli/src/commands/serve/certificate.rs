@@ -22,15 +22,15 @@ use crate::output::Output;
 const GROUP_WRITE: u32 = 0o020;
 const OTHERS: u32 = 0o007;
 
-/// Whether the start issues this broker's certificate with the authorities in `authority.dir`, because there is none or it
-/// has expired. Also checks these authorities.
+/// Whether the start issues this broker's certificate with the CAs in `authority.dir`, because there is none or it
+/// has expired. Also checks these CAs.
 pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
     let Some(folder) = &config.authority_dir else {
         return Ok(false);
     };
     let unusable = |error: String| {
         let failure = Failure::identity(error);
-        failure.with_help("authority.dir names the folder that `quorate cert init` created")
+        failure.with_help("authority.dir names the directory that `quorate cert init` created")
     };
     let authorities = config.tls.read_authorities();
     let (peer_cas, client_cas) = authorities.map_err(|error| unusable(error.to_string()))?;
@@ -115,7 +115,7 @@ fn issue_certificate(config: &Config, output: &Output) -> Result<(), Failure> {
 }
 
 /// Checks that the files exist and belong together, that the certificate names this broker, and that a development CA
-/// is used on loopback only. Runs before the data folder is opened, so that a wrong certificate leaves no files there.
+/// is used on loopback only. Runs before the data directory is opened, so that a wrong certificate leaves no files there.
 pub(crate) fn check_files(config: &Config) -> Result<(), Failure> {
     if certificate_is_pending(config)? {
         return Ok(());

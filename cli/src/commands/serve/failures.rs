@@ -53,11 +53,11 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
         error if error.is_temporary() => Failure::local(message)
             .with_help("free some space, or raise the quota or limit in the message, then start again"),
         error if error.is_copied_folder() => Failure::local(message).with_help(
-            "start the broker on the original folder; if that is lost, run `quorate cluster replace` for this broker and start \
+            "start the broker on the original directory; if that is lost, run `quorate cluster replace` for this broker and start \
              it with --replace, or with --accept-copy if it acknowledged nothing after the copy was made",
         ),
         StartError::DataDir(_) | StartError::Io { .. } => Failure::local(message)
-            .with_help("repair the folder in the message, or set another node.data_dir"),
+            .with_help("repair the directory in the message, or set another node.data_dir"),
         _ => Failure::local(message)
             .with_help("see the message and the log, repair the cause, then start again"),
     }

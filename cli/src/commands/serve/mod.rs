@@ -70,7 +70,7 @@ pub(crate) struct Arguments {
     /// As --init until this time, later as --replace. The manifests of version 0.2 have it
     #[arg(long, hide = true, value_name = "TIME", value_parser = values::time, conflicts_with_all = ["init", "replace"])]
     found_until: Option<SystemTime>,
-    /// Start on a copy of the data folder that was made before the broker had shut down, if the original is lost and nothing
+    /// Start on a copy of the data directory that was made before the broker had shut down, if the original is lost and nothing
     /// was acknowledged after the copy
     #[arg(long, conflicts_with_all = ["init", "replace"])]
     accept_copy: bool,

@@ -66,7 +66,7 @@ async fn join(settings: &Settings, arguments: &Arguments) -> Result<(Client, Gro
     };
     let joining = client.group(&arguments.topic).topics([&arguments.topic]);
     let joining = joining.set("group.order", &arguments.order);
-    // The death of a member counts as a failed attempt, and no record may be set aside.
+    // The death of a member counts as a failed attempt, and no record may be parked.
     let joining = joining.set("group.retry_attempts_max", "0");
     let group = retry(joining.session_timeout(SESSION)).await?;
     Ok((client, group))

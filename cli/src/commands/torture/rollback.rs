@@ -14,7 +14,7 @@ use crate::local::BrokerProcess;
 /// Copies of the brokers' data.
 #[derive(Debug)]
 pub(super) struct DataCopies {
-    /// Pairs of data folder and copy.
+    /// Pairs of data directory and copy.
     folders: Vec<[PathBuf; 2]>,
 }
 
@@ -45,7 +45,7 @@ impl DataCopies {
     }
 }
 
-/// By this file a broker recognises that its data folder is a copy, and refuses it.
+/// By this file a broker recognises that its data directory is a copy, and refuses it.
 const LAST_START: &str = "last_start.json";
 
 fn kill_all(injector: &FaultInjector) -> InjectedFault {

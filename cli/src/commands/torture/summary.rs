@@ -41,7 +41,7 @@ pub(super) struct Summary {
     violations: Vec<String>,
     /// The error that stopped the test, if one did.
     failure: Option<String>,
-    /// The folder of data and logs, if they were kept.
+    /// The directory of data and logs, if they were kept.
     pub(super) data: Option<String>,
 }
 

@@ -4,9 +4,9 @@
         client = await cluster.client()
         await client.publish("orders", "3 apples")
 
-Each cluster has its own ports, and its own data in a temporary folder. It ends with the block, and
-also if the tests are killed. `quorate.testing.blocking.Cluster` has the same methods for programs
-without an event loop.
+Each cluster has its own ports, and its own data in a temporary directory. It ends with the block,
+and also if the tests are killed. `quorate.testing.blocking.Cluster` has the same methods for
+programs without an event loop.
 
 The variable `QUORATE_BIN` names the `quorate` program; without it, the one on the `PATH` runs.
 """

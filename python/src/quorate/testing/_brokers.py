@@ -113,7 +113,7 @@ class Brokers:
         self._wait(ids, lambda state: isinstance(state, int))
 
     def close(self) -> None:
-        """Kills all brokers and removes the folder. Closing again does nothing."""
+        """Kills all brokers and removes the directory. Closing again does nothing."""
         self.close_input()
         self._supervisor.wait()
         assert self._supervisor.stdout is not None

@@ -1,11 +1,11 @@
 """Runs the brokers of a test cluster, as a process of its own.
 
-Brokers and their folder have to go also if the tests are killed, and only another process can do
+Brokers and their directory have to go also if the tests are killed, and only another process can do
 that then. Its input is a pipe from the tests, which the kernel closes when they end in any way.
 
 Each line of the input is a broker's id and the command that starts it, or null to kill it. The
 output has the id and a state: `starting`, what the broker itself prints when it is ready, or its
-exit status. The first line is the path of the folder.
+exit status. The first line is the path of the directory.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 //! The dead-letter topic of a group: it gets a copy of each record that the group would set aside.
 //!
-//! The record is done once the copy is stored. Without a receipt, it is set aside.
+//! The record is done once the copy is stored. Without a receipt, it is parked.
 
 use std::sync::Arc;
 

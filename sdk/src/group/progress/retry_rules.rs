@@ -8,7 +8,7 @@ use quorate_protocol::retry_wait;
 /// What happens to a record whose handling fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RetryRules {
-    /// After how many attempts a record is set aside; 0 = never.
+    /// After how many attempts a record is parked; 0 = never.
     pub(crate) attempts_max: u32,
     pub(crate) backoff: Duration,
     pub(crate) order: GroupOrder,

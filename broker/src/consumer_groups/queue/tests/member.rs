@@ -29,7 +29,7 @@ pub(super) struct FakeMember {
     pub(super) handed_on: BTreeSet<Place>,
     /// How many attempts have failed for records that the member has.
     pub(super) failed: BTreeMap<Place, u32>,
-    /// Failures that no leader has confirmed; `true`: the record is set aside.
+    /// Failures that no leader has confirmed; `true`: the record is parked.
     pub(super) unconfirmed: BTreeMap<Place, bool>,
     /// The records of the request that has no answer.
     pub(super) sent: Option<(u64, BTreeSet<Place>)>,

@@ -11,7 +11,7 @@ pub(super) enum ModelStep {
     Thaw(usize),
     /// Another broker leads; these members still reach the old leader for a while.
     Failover(Vec<usize>),
-    /// Opens the records again that were set aside.
+    /// Opens the records again that were parked.
     Redrive,
     Wait(u32),
 }
