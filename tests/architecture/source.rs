@@ -5,8 +5,20 @@ use std::path::PathBuf;
 
 /// The directories whose code ships.
 pub(crate) const CRATES: [&str; 14] = [
-    "protocol", "pem", "net", "storage", "broker", "sdk", "ffi", "json", "certs", "checker",
-    "bench", "gateway", "cli", "testing",
+    "protocol",
+    "internal/pem",
+    "internal/net",
+    "storage",
+    "broker",
+    "sdk",
+    "ffi",
+    "internal/json",
+    "certs",
+    "internal/checker",
+    "bench",
+    "gateway",
+    "cli",
+    "sdk/testing",
 ];
 
 pub(crate) struct Source {

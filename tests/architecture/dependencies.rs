@@ -10,8 +10,8 @@ use crate::source;
 /// Which of our crates each crate may name in its normal dependencies.
 const DIRECTIONS: [(&str, &[&str]); 14] = [
     ("protocol", &[]),
-    ("pem", &[]),
-    ("net", &[]),
+    ("internal/pem", &[]),
+    ("internal/net", &[]),
     ("storage", &["quorate-protocol"]),
     (
         "broker",
@@ -25,9 +25,9 @@ const DIRECTIONS: [(&str, &[&str]); 14] = [
     ),
     ("sdk", &["quorate-net", "quorate-pem", "quorate-protocol"]),
     ("ffi", &["quorate", "quorate-json"]),
-    ("json", &["quorate"]),
+    ("internal/json", &["quorate"]),
     ("certs", &["quorate-pem"]),
-    ("checker", &["quorate", "quorate-protocol"]),
+    ("internal/checker", &["quorate", "quorate-protocol"]),
     ("bench", &["quorate", "quorate-net"]),
     (
         "gateway",
@@ -40,7 +40,7 @@ const DIRECTIONS: [(&str, &[&str]); 14] = [
         ],
     ),
     (
-        "testing",
+        "sdk/testing",
         &[
             "quorate",
             "quorate-broker",

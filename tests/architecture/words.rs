@@ -10,7 +10,7 @@ const VAGUE_COMMENTS_MAX: usize = 10;
 const METAPHORS: [&str; 6] = ["room", "rooms", "floor", "floors", "roof", "hearsay"];
 
 /// These tests name the words that they look for.
-const EXEMPT: &str = "broker/tests/architecture/";
+const EXEMPT: &str = "tests/architecture/";
 /// Its table of rules has wrong examples.
 const RULES: &str = "CONTRIBUTING.md";
 
