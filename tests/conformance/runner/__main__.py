@@ -43,7 +43,7 @@ def parse_arguments(clients: list[Client]) -> argparse.Namespace:
     add("--jobs", type=int, default=6, help="scenarios of each client at a time")
     add("--repeat", type=int, default=1, help="play each so often, to find rare failures")
     add("--verbose", action="store_true", help="also print each scenario that passes")
-    add("--check", action="store_true", help="only check the coverage and docs/reference/clients.md")
+    add("--check", action="store_true", help="only check the coverage and its page")
     return parser.parse_args()
 
 
@@ -140,7 +140,7 @@ def main() -> int:
     arguments = parse_arguments(clients)
     problems = list(gaps(scenarios, clients))
     if not page.is_current(scenarios, clients):
-        problems += ["docs/reference/clients.md is stale: UPDATE_CLIENTS=1 tests/conformance/run --check"]
+        problems += ["clients.md is stale: UPDATE_CLIENTS=1 tests/conformance/run --check"]
     for problem in problems:
         print(problem)
     if arguments.check:
