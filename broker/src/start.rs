@@ -1,6 +1,7 @@
 //! Starts the parts of a broker in order: data directory, groups, metadata, sessions, listener.
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::Weak;
 use std::time::Duration;
@@ -84,12 +85,15 @@ impl Broker {
     ///
     /// # Errors
     /// What failed, where, and what to do about it.
-    pub async fn start(
+    // An `async fn` and the tasks that it spawns are compiled in the caller's crate, with that crate's
+    // optimization level. Behind `dyn` they are compiled here.
+    #[inline(never)]
+    pub fn start(
         config: Config,
         mode: InitMode,
         environment: Environment,
-    ) -> Result<Self, StartError> {
-        Box::pin(start(config, mode, environment)).await
+    ) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send>> {
+        Box::pin(start(config, mode, environment))
     }
 }
 

@@ -14,6 +14,7 @@ mod wire;
 
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -65,7 +66,15 @@ struct RoleAssignment {
 ///
 /// # Errors
 /// The coordinator sent an invalid message. An error of the run itself is reported to the coordinator.
-pub async fn run_skeleton_process(stream: UnixStream) -> Result<(), BenchError> {
+// Behind `dyn` the load is compiled in this crate, which is optimized for speed, and not in the caller's.
+#[inline(never)]
+pub fn run_skeleton_process(
+    stream: UnixStream,
+) -> Pin<Box<dyn Future<Output = Result<(), BenchError>>>> {
+    Box::pin(play_role(stream))
+}
+
+async fn play_role(stream: UnixStream) -> Result<(), BenchError> {
     let channel = Channel::new(stream);
     let Channel {
         mut reader,

@@ -2,6 +2,7 @@
 //! coordinator names.
 
 use std::os::unix::net::UnixStream;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +45,13 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The coordinator sent an invalid message. An error of the run itself is reported to the coordinator.
-pub async fn run_worker(stream: UnixStream) -> Result<(), BenchError> {
+// Behind `dyn` the load is compiled in this crate, which is optimized for speed, and not in the caller's.
+#[inline(never)]
+pub fn run_worker(stream: UnixStream) -> Pin<Box<dyn Future<Output = Result<(), BenchError>>>> {
+    Box::pin(serve_coordinator(stream))
+}
+
+async fn serve_coordinator(stream: UnixStream) -> Result<(), BenchError> {
     machine::allow_open_files();
     let channel = Channel::new(stream);
     let Channel {
