@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import ctypes
 import re
+import runpy
 import struct
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,91 +17,56 @@ import quorate.blocking
 from quorate import _abi
 from quorate._library import quick, waiting
 
-_HEADER = (Path(__file__).parents[2] / "include" / "quorate.h").read_text()
-_CODE = re.sub(r"/\*.*?\*/|//[^\n]*", "", _HEADER, flags=re.DOTALL)
-
-_SCALARS = {
-    "int32_t": ctypes.c_int32,
-    "quorate_status_t": ctypes.c_int32,
-    "uint8_t": ctypes.c_uint8,
-    "uint32_t": ctypes.c_uint32,
-    "uint64_t": ctypes.c_uint64,
-    "int64_t": ctypes.c_int64,
-    "size_t": ctypes.c_size_t,
-    "ptrdiff_t": ctypes.c_ssize_t,
-    "void": None,
-}
+_GENERATOR = runpy.run_path(str(Path(__file__).parents[1] / "generate_abi.py"))
+_HEADER: Path = _GENERATOR["HEADER"]
 
 
-def _accepts(declared: Any, c_type: str) -> bool:
-    """Whether a ctypes declaration fits a type of the header."""
-    c_type = re.sub(r"\b(const|struct)\b", "", c_type)
-    c_type = "".join(c_type.split())
-    if not c_type.endswith("*"):
-        return declared is _SCALARS[c_type]
-    target = c_type[:-1]
-    if declared is ctypes.c_char_p:
-        return target == "char"
-    if declared is ctypes.c_void_p:
-        return True
-    # A typed pointer: to a number, a text or a handle.
-    pointed = declared._type_
-    return pointed is _SCALARS.get(target) or (target.endswith("*") and _accepts(pointed, target))
+def test_python_abi_is_fresh() -> None:
+    fresh = _GENERATOR["MODULE"].read_text() == _GENERATOR["generate"]()
+    assert fresh, "python/src/quorate/_abi.py is stale: run cargo xtask generate python-abi"
 
 
-def _functions() -> dict[str, tuple[str, list[str]]]:
-    found = {}
-    for result, name, arguments in re.findall(
-        r"^((?:const )?(?:struct )?\w+ \*?)(quorate_\w+)\(((?:[^()]|\([^()]*\))*)\);", _CODE, re.M
-    ):
-        parts = [] if arguments == "void" else arguments.split(",")
-        found[name] = (result, [re.sub(r"\w+\s*$", "", part) for part in parts])
-    return found
+def test_every_function_of_the_header_is_declared() -> None:
+    code = re.sub(r"/\*.*?\*/", "", _HEADER.read_text(), flags=re.DOTALL)
+    assert set(re.findall(r"(quorate_\w+)\(", code)) == _abi.FUNCTIONS.keys()
 
 
-def test_functions_have_the_types_of_the_header() -> None:
-    functions = _functions()
-    assert len(functions) > 50
-    for name, (result, arguments) in {**_abi.QUICK, **_abi.WAITING}.items():
-        c_result, c_arguments = functions[name]
-        assert _accepts(result, c_result), f"{name} returns {c_result}"
-        assert len(arguments) == len(c_arguments), name
-        for declared, c_type in zip(arguments, c_arguments):
-            assert _accepts(declared, c_type), f"{name}: {declared} for {c_type}"
+def _claims() -> Iterator[str]:
+    """What the declarations assume, as constant expressions of C."""
+    for name, value in vars(_abi).items():
+        if isinstance(value, int):
+            yield f"QUORATE_{name} == {value}{'U' * (value > 0)}"
+        elif isinstance(value, type) and issubclass(value, ctypes.Structure):
+            c_name = f"quorate{re.sub('(?=[A-Z])', '_', name).lower()}_t"
+            yield f"sizeof({c_name}) == {ctypes.sizeof(value)}"
+            for field, *_ in value._fields_:
+                yield f"offsetof({c_name}, {field}) == {getattr(value, field).offset}"
+                yield f"sizeof((({c_name} *)0)->{field}) == {getattr(value, field).size}"
 
 
-@pytest.mark.parametrize(
-    ("name", "structure"),
-    [
-        ("header", _abi.Header),
-        ("message", _abi.Message),
-        ("delivery", _abi.Delivery),
-        ("record", _abi.Record),
-        ("notice", _abi.Notice),
-    ],
-)
-def test_structures_have_the_fields_of_the_header(
-    name: str, structure: type[ctypes.Structure]
-) -> None:
-    body = re.search(rf"typedef struct quorate_{name}_t {{(.*?)}}", _CODE, re.DOTALL)
-    assert body is not None
-    fields = re.findall(r"([\w ]+?[\s*]+)(\w+)(\[\d+\])?;", body[1])
-    declared = [(field[0], field[1]) for field in structure._fields_]
-    assert [field for field, _ in declared] == [field for _, field, _ in fields]
-    for (field, c_type), (in_header, _, length) in zip(declared, fields):
-        if length:
-            assert ctypes.sizeof(c_type) == int(length[1:-1]), field
-        else:
-            assert _accepts(c_type, in_header.strip()), f"{field}: {c_type} for {in_header}"
+def _calls() -> Iterator[str]:
+    """Calls with the declared argument types. The compiler refuses a lossy conversion."""
+
+    def c_type(declared: Any) -> str:
+        if declared in (ctypes.c_char_p, ctypes.c_void_p) or hasattr(declared, "contents"):
+            return "void *"
+        return f"{'u' * (declared(-1).value > 0)}int{8 * ctypes.sizeof(declared)}_t"
+
+    for name, (result, arguments) in _abi.FUNCTIONS.items():
+        parameters = ", ".join(f"{c_type(one)} a{at}" for at, one in enumerate(arguments))
+        call = f"{name}({', '.join(f'a{at}' for at in range(len(arguments)))})"
+        returned = "void" if result is None else f"const {c_type(result)}"
+        body = call if result is None else f"return {call}"
+        yield f"{returned} call_{name}({parameters or 'void'}) {{ {body}; }}"
 
 
-def test_constants_have_the_values_of_the_header() -> None:
-    constants = dict(re.findall(r"#define QUORATE_(\w+) \(?(-?\w+)\)?$", _CODE, re.M))
-    checked = [name for name in vars(_abi) if name.isupper() and name in constants]
-    assert len(checked) >= 15
-    for name in checked:
-        text = constants[name].replace("UINT64_MAX", str(2**64 - 1))
-        assert getattr(_abi, name) == int(text, 0), name
+def test_c_compiler_agrees_with_the_declarations() -> None:
+    claims = [f'_Static_assert({claim}, "{claim}");' for claim in _claims()]
+    assert len(claims) > 150
+    source = "\n".join([f'#include "{_HEADER}"', *claims, *_calls()])
+    command = ["cc", "-fsyntax-only", "-Wconversion", "-Werror", "-xc", "-"]
+    compiled = subprocess.run(command, input=source, capture_output=True, text=True)
+    assert compiled.returncode == 0, compiled.stderr
 
 
 @pytest.mark.parametrize(

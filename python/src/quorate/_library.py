@@ -36,8 +36,8 @@ def _load() -> tuple[ctypes.PyDLL, ctypes.CDLL]:
             f"{' '.join(platform.libc_ver()) or 'this C library'}: {error}; "
             "install the wheel for this machine"
         ) from error
-    for library, functions in ((quick, _abi.QUICK), (waiting, _abi.WAITING)):
-        for name, (result, arguments) in functions.items():
+    for library in (quick, waiting):
+        for name, (result, arguments) in _abi.FUNCTIONS.items():
             try:
                 function = getattr(library, name)
             except AttributeError as error:
@@ -52,7 +52,8 @@ def _load() -> tuple[ctypes.PyDLL, ctypes.CDLL]:
     return quick, waiting
 
 
-# `quick` keeps Python's global lock during a call, `waiting` releases it.
+# `quick` is for functions that return at once. It holds the GIL, which is faster than releasing it
+# and serializes the calls on a batch. `waiting` releases the GIL, for calls that may block.
 quick, waiting = _load()
 
 
