@@ -8,7 +8,7 @@ usage() {
   exit 2
 }
 
-prefix= libdir= destdir= profile=release
+prefix='' libdir='' destdir='' profile=release
 while [ $# -gt 0 ]; do
   [ $# -ge 2 ] || usage
   case "$1" in

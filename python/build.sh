@@ -10,7 +10,7 @@
 # PYTHON names the interpreter, which needs pip or hatchling. Prints the path of the wheel.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-profile=release library= out=$here/dist
+profile=release library='' out=$here/dist
 
 fail() {
   echo "build.sh: $1" >&2
@@ -72,5 +72,6 @@ else
     --wheel-dir "$work/wheel" "$here" >&2
 fi
 mkdir -p "$out"
-mv "$work"/wheel/*.whl "$out"
-(cd "$out" && ls -t "$PWD"/quorate-*.whl | head -n 1)
+wheel=$(basename "$work"/wheel/*.whl)
+mv "$work/wheel/$wheel" "$out"
+echo "$out/$wheel"

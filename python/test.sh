@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs a wheel into an empty environment and runs lints, types and tests against a real broker.
+# Installs a wheel into an empty environment and runs the tests against a real broker.
 #
 #   python/test.sh [--library FILE] [--broker FILE] [PYTEST OPTIONS]
 #
@@ -25,64 +25,29 @@ for file in "$library" "$broker"; do
 done
 
 work=$(mktemp -d)
-running=()
-finish() {
-  for group in "${running[@]}"; do
-    kill -- "-$group" 2>/dev/null || true
-  done
-  rm -rf "$work"
-}
-trap finish EXIT
+tests=
+# The tests run in a process group of their own, so that none of their processes outlives this script.
+trap '[ -z "$tests" ] || kill -- "-$tests" 2>/dev/null || true; rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
 unset PYTHONPATH QUORATE_LIBRARY
 export PYTHONDONTWRITEBYTECODE=1
 
-# environment NAME: an empty environment. install NAME ARGUMENTS: installs packages there.
-environment() {
-  "${PYTHON:-python3}" -m venv --without-pip "$work/$1"
-}
-install() {
-  "${PYTHON:-python3}" -m pip --python "$work/$1/bin/python" install --quiet \
-    --disable-pip-version-check --no-compile "${@:2}"
-}
-# start NAME COMMAND...: runs a command beside others, in a group of its own that ends with this script.
-start() {
-  set -m
-  "${@:2}" >"$work/$1.log" 2>&1 &
-  set +m
-  running+=($!)
-}
-
-environment venv
+"${PYTHON:-python3}" -m venv --without-pip "$work/venv"
 python=$work/venv/bin/python
-
-# Lints and types only read files, so they run beside the tests.
-check() {
-  cd "$here"
-  environment lint
-  install lint -r requirements-lint.txt
-  "$work/lint/bin/ruff" check --no-cache .
-  "$work/lint/bin/ruff" format --no-cache --check .
-  "$work/lint/bin/mypy" --cache-dir /dev/null --python-executable "$python"
-  for directory in tests/conformance tests/kubernetes packaging; do
-    cd "$here/../$directory"
-    "$work/lint/bin/ruff" check --no-cache .
-    "$work/lint/bin/ruff" format --no-cache --check .
-    "$work/lint/bin/mypy" --cache-dir /dev/null
-  done
+pip_install() {
+  "${PYTHON:-python3}" -m pip --python "$python" install --quiet --disable-pip-version-check --no-compile "$@"
 }
-install venv -r "$here/requirements-test.txt"
-start check check
+pip_install -r "$here/requirements-test.txt"
 PYTHON=$python "$here/build.sh" --library "$library" --out "$work/wheel" >/dev/null
-install venv --no-deps --no-index "$work"/wheel/*.whl
+pip_install --no-deps --no-index "$work"/wheel/*.whl
 
-# The tests mostly wait for brokers, so there are more processes than processors.
-export QUORATE_BIN=$broker
-start tests "$python" -m pytest --rootdir "$here" -c "$here/pyproject.toml" -n 4 "$@" "$here/tests"
+# The tests mostly wait for brokers, so there are more processes than cores.
+set -m
+QUORATE_BIN=$broker "$python" -m pytest --rootdir "$here" -c "$here/pyproject.toml" -n 4 "$@" "$here/tests" >"$work/log" 2>&1 &
+tests=$!
+set +m
 result=0
-for group in "${running[@]}"; do
-  wait "$group" || result=1
-done
-running=()
-cat "$work/check.log" "$work/tests.log"
+wait "$tests" || result=1
+tests=
+cat "$work/log"
 exit "$result"

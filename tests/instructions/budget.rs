@@ -13,7 +13,7 @@ const TOLERANCE_PERCENT: f64 = 5.0;
 const HEAD: &str = "\
 # Instructions per unit of each hot path; at most 5 % more are allowed. Checked by
 #   cargo test --config tests/simulation/optimised.toml --workspace --bench instructions
-# and updated by the same command with UPDATE_BUDGETS=1. A commit that raises a budget must say why.
+# and updated by `cargo xtask generate budgets`. A commit that raises a budget must say why.
 ";
 
 /// The budgets by name.
@@ -48,7 +48,7 @@ impl Budgets {
         let (name, unit) = (path.name, path.unit);
         let Some(budget) = self.of(path) else {
             return Some(format!(
-                "{name} has no budget in {}: add it with UPDATE_BUDGETS=1",
+                "{name} has no budget in {}: run cargo xtask generate budgets",
                 file().display()
             ));
         };
@@ -57,7 +57,7 @@ impl Budgets {
             format!(
                 "{name} takes {count:.0} instructions for {unit}, {change:.1} % more than its budget of {budget:.0}.\n\
                  Reduce the instructions, or raise the budget if the additional work is justified: \
-                 run this again with UPDATE_BUDGETS=1 and give the reason in the commit."
+                 run cargo xtask generate budgets and give the reason in the commit."
             )
         })
     }

@@ -44,7 +44,7 @@ fn main() -> Outcome<ExitCode> {
         println!("{}", budgets.line(path, count));
         counted.push((path, count));
     }
-    if std::env::var_os("UPDATE_BUDGETS").is_some() {
+    if std::env::var_os("QUORATE_GENERATE").is_some() {
         return budget::save(&counted).map(|()| ExitCode::SUCCESS);
     }
     let violations: Vec<_> = counted

@@ -466,15 +466,15 @@ mod tests {
     }
 
     #[test]
-    fn documented_example_is_up_to_date() {
+    fn example_config_is_fresh() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/quorate.toml");
-        if std::env::var_os("UPDATE_CONFIG_EXAMPLE").is_some() {
+        if std::env::var_os("QUORATE_GENERATE").is_some() {
             fs::write(&path, example_toml()).unwrap();
         }
         let committed = fs::read_to_string(&path).unwrap();
         assert!(
             committed == example_toml(),
-            "docs/reference/quorate.toml is stale: run with UPDATE_CONFIG_EXAMPLE=1"
+            "docs/reference/quorate.toml is stale: run cargo xtask generate config"
         );
     }
 

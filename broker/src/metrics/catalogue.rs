@@ -283,16 +283,16 @@ mod tests {
     }
 
     #[test]
-    fn metrics_are_documented() {
+    fn metrics_table_is_fresh() {
         let (path, table) = (document("README.md"), table(&Metrics::default()));
         let text = std::fs::read_to_string(&path).unwrap();
         let (before, current) = text.split_once("-->\n\n").unwrap();
-        if std::env::var_os("UPDATE_METRICS").is_some() {
+        if std::env::var_os("QUORATE_GENERATE").is_some() {
             std::fs::write(&path, format!("{before}-->\n\n{table}")).unwrap();
         } else {
             assert!(
                 current == table,
-                "the table is stale: run with UPDATE_METRICS=1"
+                "the table is stale: run cargo xtask generate metrics"
             );
         }
     }

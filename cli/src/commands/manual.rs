@@ -14,7 +14,7 @@ use crate::invocation::Invocation;
 
 const INTRODUCTION: &str = "# Commands
 
-<!-- Generated: quorate manual > docs/reference/commands.md -->
+<!-- Generated: cargo xtask generate commands -->
 
 Every command and option of `quorate`. `quorate COMMAND --help` prints the same, and the Debian package has it as man pages, such
 as `man quorate-topic-create`. [Exit codes](../operations/logs.md) are the same for all commands.
@@ -115,10 +115,12 @@ mod tests {
     #[test]
     fn command_reference_is_fresh() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
-        let page = std::fs::read_to_string(page).unwrap();
+        if std::env::var_os("QUORATE_GENERATE").is_some() {
+            std::fs::write(page, markdown()).unwrap();
+        }
         assert!(
-            page == markdown(),
-            "run: quorate manual > docs/reference/commands.md"
+            std::fs::read_to_string(page).unwrap() == markdown(),
+            "docs/reference/commands.md is stale: run cargo xtask generate commands"
         );
     }
 

@@ -269,7 +269,7 @@ fn compatibility_variables_configure_the_gateway() {
 }
 
 #[test]
-fn examples_in_the_documentation_match_real_output() {
+fn http_page_is_fresh() {
     if !has(&["curl", "websocat"]) {
         return;
     }
@@ -281,13 +281,14 @@ fn examples_in_the_documentation_match_real_output() {
     let mut dev = JsonProcess::start(&mut home.command(&dev));
     dev.event("ready");
     let happened = run_examples(&home, &lines);
-    if std::env::var_os("UPDATE_HTTP_DOCUMENT").is_some() {
+    let told: Vec<_> = lines.iter().map(|line| shape(line)).collect();
+    let found: Vec<_> = happened.iter().map(|line| shape(line)).collect();
+    // Ids and times differ in each run, so a page that is fresh is left as it is.
+    if told != found && std::env::var_os("QUORATE_GENERATE").is_some() {
         std::fs::write(document(), rewritten(&text, &happened)).unwrap();
         return;
     }
-    let told: Vec<_> = lines.iter().map(|line| shape(line)).collect();
-    let found: Vec<_> = happened.iter().map(|line| shape(line)).collect();
-    assert_eq!(told, found, "run with UPDATE_HTTP_DOCUMENT=1");
+    assert_eq!(told, found, "run cargo xtask generate http");
 }
 
 /// The document with the outputs of this run.

@@ -85,15 +85,15 @@ fn code_in_hex(line: &str) -> Option<String> {
 }
 
 #[test]
-fn the_header_is_fresh() {
+fn header_is_fresh() {
     let header = generated();
-    if std::env::var_os("UPDATE_HEADER").is_some() {
+    if std::env::var_os("QUORATE_GENERATE").is_some() {
         std::fs::write(path(), &header).unwrap();
     }
     let committed = std::fs::read_to_string(path()).unwrap_or_default();
     assert!(
         header == committed,
-        "include/quorate.h differs from ffi/src; update it: UPDATE_HEADER=1 cargo test -p quorate-ffi is_fresh"
+        "include/quorate.h is stale: run cargo xtask generate header"
     );
 }
 

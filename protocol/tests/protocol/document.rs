@@ -1,6 +1,6 @@
 //! The tables in `docs/reference/protocol.md` are generated from the source.
 //!
-//! With `UPDATE_PROTOCOL_DOC=1`, the test rewrites the text between the markers.
+//! `cargo xtask generate protocol` rewrites the text between the markers.
 
 use std::fmt::Write;
 use std::fs;
@@ -160,7 +160,7 @@ fn errors() -> String {
 }
 
 #[test]
-fn tables_in_the_document_match_the_source() {
+fn protocol_page_is_fresh() {
     let stored = fs::read_to_string(document()).unwrap();
     let mut expected = stored.clone();
     for (name, table) in [
@@ -175,12 +175,12 @@ fn tables_in_the_document_match_the_source() {
         let (_, after) = rest.split_once(&close).unwrap();
         expected = format!("{before}{open}{table}{close}{after}");
     }
-    if std::env::var_os("UPDATE_PROTOCOL_DOC").is_some() {
+    if std::env::var_os("QUORATE_GENERATE").is_some() {
         fs::write(document(), &expected).unwrap();
         return;
     }
     assert!(
         stored == expected,
-        "docs/reference/protocol.md is stale: run `UPDATE_PROTOCOL_DOC=1 cargo test -p quorate-protocol`"
+        "docs/reference/protocol.md is stale: run cargo xtask generate protocol"
     );
 }

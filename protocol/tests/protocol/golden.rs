@@ -1,6 +1,6 @@
 //! Every version can decode the bytes that earlier versions wrote.
 //!
-//! `tests/wire` holds a smallest and a largest value of each layout. `QUORATE_ADD_WIRE_FILES=1`
+//! `tests/wire` holds a smallest and a largest value of each layout. `cargo xtask generate golden`
 //! adds missing files; an existing file is never changed.
 
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ fn folder() -> PathBuf {
 /// The bytes of the file of a case; adds a missing file first if that was requested.
 fn stored(case: &Case) -> Vec<u8> {
     let path = folder().join(format!("{}.bin", case.name));
-    if std::env::var_os("QUORATE_ADD_WIRE_FILES").is_some() && !path.exists() {
+    if std::env::var_os("QUORATE_GENERATE").is_some() && !path.exists() {
         for (extension, content) in [("bin", &case.bytes[..]), ("txt", case.text.as_bytes())] {
             let mut file = fs::File::create_new(path.with_extension(extension)).unwrap();
             file.write_all(content).unwrap();
@@ -46,7 +46,7 @@ fn stored(case: &Case) -> Vec<u8> {
     }
     assert!(
         path.with_extension("txt").exists(),
-        "{} has no text file",
+        "{} has no text file; for a new case, run cargo xtask generate golden",
         case.name
     );
     fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))

@@ -101,14 +101,14 @@ mod tests {
     }
 
     #[test]
-    fn options_are_documented() {
-        if std::env::var_os("UPDATE_OPTIONS").is_some() {
+    fn client_options_page_is_fresh() {
+        if std::env::var_os("QUORATE_GENERATE").is_some() {
             fs::write(PAGE, page()).unwrap();
         }
         let current = fs::read_to_string(PAGE).unwrap_or_default();
         assert!(
             current == page(),
-            "docs/reference/client-options.md is out of date: UPDATE_OPTIONS=1 cargo test --workspace options_are_documented"
+            "docs/reference/client-options.md is stale: run cargo xtask generate client-options"
         );
     }
 

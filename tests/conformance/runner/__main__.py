@@ -139,8 +139,8 @@ def main() -> int:
     scenarios, clients = load_scenarios(), load_clients()
     arguments = parse_arguments(clients)
     problems = list(gaps(scenarios, clients))
-    if not page.is_current(scenarios, clients):
-        problems += ["clients.md is stale: UPDATE_CLIENTS=1 tests/conformance/run --check"]
+    if not page.is_fresh(scenarios, clients):
+        problems += ["docs/reference/clients.md is stale: run cargo xtask generate clients"]
     for problem in problems:
         print(problem)
     if arguments.check:

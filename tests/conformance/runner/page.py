@@ -6,7 +6,7 @@ from itertools import groupby
 from runner.scenario import ROOT, Client, Scenario
 
 PAGE = ROOT / "docs/reference/clients.md"
-MARKER = "<!-- The rest is generated: UPDATE_CLIENTS=1 tests/conformance/run --check -->\n"
+MARKER = "<!-- The rest is generated: cargo xtask generate clients -->\n"
 
 
 def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
@@ -39,9 +39,9 @@ def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
     return "\n".join(lines) + "\n"
 
 
-def is_current(scenarios: list[Scenario], clients: list[Client]) -> bool:
-    """Compares the page with the suite. With UPDATE_CLIENTS, rewrites it first."""
+def is_fresh(scenarios: list[Scenario], clients: list[Client]) -> bool:
+    """Compares the page with the suite. With QUORATE_GENERATE, rewrites it first."""
     page = PAGE.read_text().partition(MARKER)[0] + MARKER + _tables(scenarios, clients)
-    if os.environ.get("UPDATE_CLIENTS"):
+    if os.environ.get("QUORATE_GENERATE"):
         PAGE.write_text(page)
     return PAGE.read_text() == page

@@ -1,6 +1,6 @@
 //! Commands and checkpoints of group 0 have the bytes that earlier versions wrote.
 //!
-//! `QUORATE_ADD_GOLDEN_FILES=1` adds missing files; an existing file is never changed.
+//! `cargo xtask generate golden` adds missing files; an existing file is never changed.
 
 use std::fs;
 use std::path::PathBuf;
@@ -45,10 +45,11 @@ use crate::metadata::state::topic_change::TopicChange;
 fn stored(name: &str, bytes: &[u8]) -> Vec<u8> {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/metadata/tests/golden");
     let path = folder.join(format!("{name}.bin"));
-    if std::env::var_os("QUORATE_ADD_GOLDEN_FILES").is_some() && !path.exists() {
+    if std::env::var_os("QUORATE_GENERATE").is_some() && !path.exists() {
         fs::write(&path, bytes).unwrap();
     }
-    fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    let advice = "for a new case, run cargo xtask generate golden";
+    fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}; {advice}", path.display()))
 }
 
 fn create(id: u128, name: &str) -> Command {

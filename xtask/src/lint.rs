@@ -1,0 +1,185 @@
+//! `cargo xtask lint`: the static checks of CI.
+
+use std::env;
+use std::fs;
+use std::io::Read;
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::task;
+use crate::task::Result;
+use crate::task::Task;
+
+/// The fast ones come first.
+pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
+    Task {
+        name: "fmt",
+        about: "rustfmt",
+        action: || task::run(&mut task::command("cargo", "fmt --all --check")),
+    },
+    Task {
+        name: "shell",
+        about: "shellcheck, on every shell script",
+        action: || run_if_installed(task::command("shellcheck", "").args(shell_scripts()?)),
+    },
+    Task {
+        name: "alerts",
+        about: "promtool, on the alert rules",
+        action: || {
+            run_if_installed(&mut task::command(
+                "promtool",
+                "test rules tests/alerts.yml",
+            ))
+        },
+    },
+    Task {
+        name: "deny",
+        about: "cargo-deny: licences, banned crates and sources",
+        action: || {
+            let arguments = "--locked check licenses bans sources";
+            run_if_installed(&mut task::command("cargo-deny", arguments))
+        },
+    },
+    Task {
+        name: "fuzz-lock",
+        about: "that tests/fuzz/Cargo.lock is up to date",
+        action: || {
+            let arguments = "tree --quiet --locked --manifest-path tests/fuzz/Cargo.toml --depth 0";
+            task::run(&mut task::command("cargo", arguments))
+        },
+    },
+    Task {
+        name: "python",
+        about: "ruff and mypy, which pip installs in target/python-lint",
+        action: python,
+    },
+    Task {
+        name: "clippy",
+        about: "clippy, on all targets",
+        action: || {
+            let arguments =
+                "clippy --workspace --all-targets --features rivals --locked -- -D warnings";
+            task::run(&mut task::command("cargo", arguments))
+        },
+    },
+    Task {
+        name: "doc",
+        about: "rustdoc",
+        action: || {
+            let arguments = "doc --workspace --features rivals --no-deps --locked --quiet";
+            task::run(task::command("cargo", arguments).env("RUSTDOCFLAGS", "-D warnings"))
+        },
+    },
+];
+
+/// The directories that are searched for shell scripts.
+const SHELL_DIRECTORIES: [&str; 5] = [".ci", "ffi", "packaging", "python", "tests"];
+/// Each has a `pyproject.toml` that configures ruff and mypy.
+const PYTHON_PROJECTS: [&str; 4] = [
+    "python",
+    "tests/conformance",
+    "tests/kubernetes",
+    "packaging",
+];
+
+pub(crate) fn run(names: &[&str]) -> Result {
+    let lints = match names {
+        [] => LINTS.iter().collect(),
+        _ => task::select(LINTS.iter(), names)?,
+    };
+    for lint in lints {
+        println!("== lint {}", lint.name);
+        (lint.action)()?;
+    }
+    Ok(())
+}
+
+/// Runs a tool that a developer's machine may lack. Where `CI` is set, a missing tool is an error.
+fn run_if_installed(command: &mut Command) -> Result {
+    let tool = command.get_program();
+    let path = env::var_os("PATH").unwrap_or_default();
+    if env::split_paths(&path).any(|directory| directory.join(tool).is_file()) {
+        return task::run(command);
+    }
+    let missing = format!("{} is missing; .ci/tools installs it", tool.display());
+    if env::var_os("CI").is_some_and(|value| !value.is_empty()) {
+        return Err(missing.into());
+    }
+    println!("NOT RUN: {missing}");
+    Ok(())
+}
+
+/// The files whose first line names `sh` or `bash`, relative to the root.
+fn shell_scripts() -> Result<Vec<PathBuf>> {
+    let mut directories = Vec::from(SHELL_DIRECTORIES.map(|name| task::root().join(name)));
+    let mut scripts = Vec::new();
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            let name = entry.file_name();
+            if name == "target" || name.as_encoded_bytes().starts_with(b".") {
+                continue;
+            }
+            let path = entry.path();
+            if entry.file_type()?.is_dir() {
+                directories.push(path);
+            } else if path.is_file() && is_shell_script(&path)? {
+                scripts.push(path.strip_prefix(task::root())?.to_owned());
+            }
+        }
+    }
+    scripts.sort();
+    Ok(scripts)
+}
+
+fn is_shell_script(path: &Path) -> Result<bool> {
+    let mut start = Vec::new();
+    fs::File::open(path)?.take(64).read_to_end(&mut start)?;
+    let start = String::from_utf8_lossy(&start);
+    let first_line = start.lines().next().unwrap_or_default();
+    Ok(first_line.starts_with("#!") && first_line.ends_with("sh"))
+}
+
+fn python() -> Result {
+    let environment = task::target_dir().join("python-lint");
+    let interpreter = environment.join("bin/python");
+    task::run(task::python("-m venv --without-pip").arg(&environment))?;
+    // mypy also checks the tests, so it needs the packages that they import.
+    task::run(
+        task::python("-m pip --python")
+            .arg(&interpreter)
+            .args(["install", "--quiet", "--disable-pip-version-check"])
+            .args(["-r", "python/requirements-lint.txt"])
+            .args(["-r", "python/requirements-test.txt"])
+            .env_remove("PYTHONPATH"),
+    )?;
+    for project in PYTHON_PROJECTS {
+        println!("{project}:");
+        for arguments in [
+            "-m ruff check --no-cache .",
+            "-m ruff format --no-cache --check .",
+            "-m mypy --cache-dir /dev/null",
+        ] {
+            task::run(
+                task::command(&interpreter, arguments)
+                    .current_dir(task::root().join(project))
+                    .env_remove("PYTHONPATH"),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shell_scripts_are_found_by_their_first_line() {
+        let scripts = shell_scripts().unwrap();
+        let has = |path: &str| scripts.contains(&PathBuf::from(path));
+        assert!(has(".ci/run") && has("packaging/deb/postinst") && has("python/test.sh"));
+        assert!(!has("packaging/notices.py"));
+    }
+}

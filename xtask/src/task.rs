@@ -1,0 +1,95 @@
+//! Named tasks, and the commands that they run.
+
+use std::env;
+use std::ffi::OsStr;
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
+use std::process::ExitStatus;
+
+pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// A generator, a linter or a kind of package.
+pub(crate) struct Task<A> {
+    pub(crate) name: &'static str,
+    /// The description in `--help`.
+    pub(crate) about: &'static str,
+    pub(crate) action: A,
+}
+
+/// The lines of `--help` for these tasks.
+pub(crate) fn list<A>(tasks: &[Task<A>]) -> String {
+    tasks
+        .iter()
+        .map(|task| format!("    {:16}{}\n", task.name, task.about))
+        .collect()
+}
+
+/// The tasks with these names, in the order of `tasks`. An unknown name is an error.
+pub(crate) fn select<'a, A>(
+    tasks: impl Iterator<Item = &'a Task<A>> + Clone,
+    names: &[&str],
+) -> Result<Vec<&'a Task<A>>> {
+    let known: Vec<_> = tasks.clone().map(|task| task.name).collect();
+    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+        return Err(format!("unknown name `{name}`; expected {}", known.join(", ")).into());
+    }
+    Ok(tasks.filter(|task| names.contains(&task.name)).collect())
+}
+
+/// The root of the repository.
+pub(crate) fn root() -> &'static Path {
+    let xtask = Path::new(env!("CARGO_MANIFEST_DIR"));
+    xtask.parent().unwrap_or(xtask)
+}
+
+/// Cargo's output directory.
+pub(crate) fn target_dir() -> PathBuf {
+    root().join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+}
+
+/// A command that runs in the root of the repository. `arguments` are split at spaces.
+pub(crate) fn command(program: impl AsRef<OsStr>, arguments: &str) -> Command {
+    let mut command = Command::new(program);
+    command.args(arguments.split_whitespace());
+    command.current_dir(root());
+    // `cargo run` sets these for this crate. Build scripts such as that of `ring` watch them, so a
+    // nested cargo would rebuild their crates.
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    command
+}
+
+/// The Python interpreter: `PYTHON` if it is set, as in the scripts of this repository.
+pub(crate) fn python(arguments: &str) -> Command {
+    let program = env::var_os("PYTHON").unwrap_or_else(|| "python3".into());
+    command(program, arguments)
+}
+
+/// Runs a command with the standard streams of this process, and fails if it does.
+pub(crate) fn run(command: &mut Command) -> Result {
+    let status = command.status();
+    check(&describe(command), status)
+}
+
+/// Turns a failure to start, or an exit status other than 0, into an error that names the command.
+pub(crate) fn check(description: &str, status: std::io::Result<ExitStatus>) -> Result {
+    match status {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!("`{description}` failed with {status}").into()),
+        Err(error) => Err(format!("cannot run `{description}`: {error}").into()),
+    }
+}
+
+/// The command line, for error messages.
+pub(crate) fn describe(command: &Command) -> String {
+    let words: Vec<_> = std::iter::once(command.get_program())
+        .chain(command.get_args())
+        .map(OsStr::to_string_lossy)
+        .collect();
+    words.join(" ")
+}
