@@ -4,11 +4,11 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 usage() {
-  echo "usage: ffi/install.sh --prefix DIR [--libdir DIR] [--destdir DIR] [--profile dev|release]" >&2
+  echo "usage: ffi/install.sh --prefix DIR [--libdir DIR] [--destdir DIR] [--profile dev|release|dist]" >&2
   exit 2
 }
 
-prefix='' libdir='' destdir='' profile=release
+prefix='' libdir='' destdir='' profile=dist
 while [ $# -gt 0 ]; do
   [ $# -ge 2 ] || usage
   case "$1" in

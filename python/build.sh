@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # Builds libquorate and a wheel that contains it.
 #
-#   python/build.sh [--profile dev|release] [--library FILE] [--out FOLDER]
+#   python/build.sh [--profile dev|release|dist] [--library FILE] [--out DIR]
 #
-# --profile  how to build the library; default: release
+# --profile  how to build the library; default: dist
 # --library  pack this library instead of building one
 # --out      where to put the wheel; default: python/dist
 #
 # PYTHON names the interpreter, which needs pip or hatchling. Prints the path of the wheel.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-profile=release library='' out=$here/dist
+profile=dist library='' out=$here/dist
 
 fail() {
   echo "build.sh: $1" >&2
@@ -30,12 +30,12 @@ done
 
 if [ -z "$library" ]; then
   case $profile in
-    dev) folder=debug ;;
-    release) folder=release ;;
-    *) fail "--profile is $profile; it must be dev or release" ;;
+    dev) directory=debug ;;
+    release | dist) directory=$profile ;;
+    *) fail "--profile is $profile; it must be dev, release or dist" ;;
   esac
   (cd "$here/.." && cargo build --locked --profile "$profile" -p quorate-ffi >&2)
-  library=$(cd "$here/.." && realpath "${CARGO_TARGET_DIR:-target}")/$folder/libquorate.so
+  library=$(cd "$here/.." && realpath "${CARGO_TARGET_DIR:-target}")/$directory/libquorate.so
 fi
 [ -f "$library" ] || fail "$library does not exist"
 
