@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import ctypes
 import json
-from typing import TYPE_CHECKING, Any, Callable, TypeVar
+from typing import Any, Callable, TypeVar
 
 from quorate import _arguments, _errors, _options
 from quorate._arguments import flag, optional_text, text
+from quorate._base_client import BaseClient
 from quorate._library import quick, waiting
-
-if TYPE_CHECKING:
-    from quorate._client import Client
 
 Json = dict[str, Any]
 T = TypeVar("T")
@@ -25,7 +23,7 @@ class Admin:
     find out.
     """
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: BaseClient) -> None:
         self._client = client
 
     async def create_topic(

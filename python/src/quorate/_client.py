@@ -6,7 +6,6 @@ import asyncio
 import ctypes
 import math
 import warnings
-import weakref
 from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from datetime import datetime
@@ -15,23 +14,23 @@ from typing import Any, Literal
 from quorate import _abi, _arguments, _errors, _options
 from quorate._admin import Admin, Json, described
 from quorate._arguments import Duration
+from quorate._base_client import BaseClient
 from quorate._group import Group, Listener
 from quorate._library import waiting
 from quorate._message import Columns, Data, Headers, Id, Message, Packed, as_bytes, encode
-from quorate._opened import CLOSE_SECONDS, INTERRUPTED_SECONDS, Opened
+from quorate._opened import CLOSE_SECONDS, INTERRUPTED_SECONDS
 from quorate._options import Position, Value
 from quorate._producer import Producer
 from quorate._records import Receipt, Record, receipt, taken_records
 from quorate._subscription import Read, Subscription
 from quorate._table import Table
-from quorate._workers import Workers
 
 _IDENTITY = ("servers", "ca_file", "cert_file", "key_file")
 # The default of `expect_newest`, which tells a caller's None from no argument.
 _NO_CONDITION: Any = ...
 
 
-class Client(Opened):
+class Client(BaseClient):
     """A client of one cluster: `async with quorate.Client() as client`.
 
     Without arguments it connects as the `quorate` command does: with the context in use and the
@@ -50,8 +49,6 @@ class Client(Opened):
         options: other options of the section `client`, such as `connect_timeout_ms=2000`.
     """
 
-    _what = "client"
-
     def __init__(
         self,
         context: str | None = None,
@@ -67,8 +64,6 @@ class Client(Opened):
         self._context = context
         named = dict(zip(_IDENTITY, (servers, ca_file, cert_file, key_file)))
         self._options = {**_options.of_section("client", {**named, **options}), **(settings or {})}
-        self._workers = Workers()
-        self._children: weakref.WeakSet[Opened] = weakref.WeakSet()
         # Events that came after their loop was cancelled.
         self._untaken_events: deque[Json] = deque()
 

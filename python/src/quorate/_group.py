@@ -9,20 +9,18 @@ import weakref
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Callable, Union
+from typing import Any, Callable, Union
 
 from quorate import _arguments, _errors, _handlers, _options
-from quorate._admin import Json, taken_json
+from quorate._admin import Admin, Json, taken_json
 from quorate._arguments import Duration
+from quorate._base_client import BaseClient
 from quorate._consumer import Reader
 from quorate._group_record import GroupRecord, OpenBatch, PartitionNotice
 from quorate._handlers import logger
 from quorate._library import quick, waiting
 from quorate._opened import Opened
 from quorate._unanswered import give_back_if_skipped, record_of_failure
-
-if TYPE_CHECKING:
-    from quorate._client import Client
 
 Handler = Callable[[GroupRecord], Union[Awaitable[object], object]]
 Listener = Callable[[PartitionNotice], Union[Awaitable[object], object]]
@@ -49,7 +47,7 @@ class Group(Opened):
 
     def __init__(
         self,
-        client: Client,
+        client: BaseClient,
         name: str,
         topics: Sequence[str],
         options: dict[str, _options.Value],
@@ -430,12 +428,12 @@ def _log_inherited(group: str, handle: int) -> None:
             logger.info("%s is inherited", text)
 
 
-async def _check_topics(client: Client, group: str, topics: Sequence[str]) -> None:
+async def _check_topics(client: BaseClient, group: str, topics: Sequence[str]) -> None:
     """Warns of topics that do not exist, since the member waits for them."""
     for topic in topics:
         try:
             if "*" not in topic:
-                await client.admin.describe_topic(topic)
+                await Admin(client).describe_topic(topic)
         except _errors.UnknownTopicError:
             logger.warning("group %s: the topic %s does not exist; waiting for it", group, topic)
         except _errors.Error as error:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import ctypes
 import math
-from typing import TYPE_CHECKING, Any, Callable, Literal, NamedTuple, TypeVar
+from typing import Any, Callable, Literal, NamedTuple, Protocol, TypeVar
 
 from quorate import _abi, _arguments, _errors
 from quorate._arguments import Duration
+from quorate._base_client import BaseClient
 from quorate._library import quick, waiting
 from quorate._records import Record, decode
-
-if TYPE_CHECKING:
-    from quorate._group import Group
 
 R = TypeVar("R", bound="GroupRecord")
 
@@ -35,6 +33,16 @@ class PartitionNotice(NamedTuple):
     partition: int
 
 
+class BatchOwner(Protocol):
+    """What a batch needs from the `Group` that returned it."""
+
+    _client: BaseClient
+
+    def _drop(self, batch: int) -> None: ...
+
+    def _refuse_if_inherited(self) -> None: ...
+
+
 class OpenBatch:
     """A batch of the library: a notice, or records of which some have no answer.
 
@@ -43,7 +51,7 @@ class OpenBatch:
 
     __slots__ = ("__weakref__", "group", "handle", "unanswered")
 
-    def __init__(self, group: Group, handle: int) -> None:
+    def __init__(self, group: BatchOwner, handle: int) -> None:
         self.group = group
         self.handle: int | None = handle
         self.unanswered = set(range(quick.quorate_batch_len(handle)))

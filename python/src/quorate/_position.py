@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from quorate._records import Record
+from quorate._records import Record
 
 # "p1-" and a UUID.
 _TOPIC_LENGTH = 39

@@ -11,10 +11,11 @@ from array import array
 from collections import deque
 from collections.abc import Iterable
 from datetime import datetime
-from typing import TYPE_CHECKING, Callable, Literal, NamedTuple, overload
+from typing import Callable, Literal, NamedTuple, overload
 
 from quorate import _abi, _arguments, _errors, _options
 from quorate._arguments import Duration
+from quorate._base_client import BaseClient
 from quorate._errors import Error, Outcome
 from quorate._intake import Intake
 from quorate._library import quick, waiting
@@ -22,9 +23,6 @@ from quorate._message import Data, Encoded, Headers, Id, Message, as_bytes, enco
 from quorate._opened import CLOSE_SECONDS, INTERRUPTED_SECONDS, Opened
 from quorate._parcel import MESSAGES_MAX, Bulk, Parcel, Result, Singles
 from quorate._records import LEVELS, Receipt, receipt
-
-if TYPE_CHECKING:
-    from quorate._client import Client
 
 _REPORTS_MAX = 2048
 _REPORT = struct.Struct(_abi.DELIVERY_FORMAT)
@@ -54,7 +52,7 @@ class Producer(Opened):
 
     _what = "producer"
 
-    def __init__(self, client: Client, topic: str, options: dict[str, _options.Value]) -> None:
+    def __init__(self, client: BaseClient, topic: str, options: dict[str, _options.Value]) -> None:
         super().__init__()
         self.topic = topic
         self._client = client

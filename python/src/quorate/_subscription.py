@@ -6,18 +6,16 @@ import asyncio
 import ctypes
 from collections.abc import AsyncIterator, Generator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from quorate import _arguments, _errors, _options
 from quorate._arguments import Duration
+from quorate._base_client import BaseClient
 from quorate._consumer import Reader
 from quorate._library import quick, waiting
 from quorate._opened import Opened
 from quorate._position import SubscriptionPosition
 from quorate._records import Record, decode
-
-if TYPE_CHECKING:
-    from quorate._client import Client
 
 # The most records that are taken at once; decoding them delays the event loop.
 RECORDS_MAX = 1000
@@ -32,7 +30,7 @@ class Subscription(Opened):
 
     _what = "subscription"
 
-    def __init__(self, client: Client, topic: str, options: dict[str, _options.Value]) -> None:
+    def __init__(self, client: BaseClient, topic: str, options: dict[str, _options.Value]) -> None:
         super().__init__()
         self.topic = topic
         self._client = client
@@ -188,7 +186,7 @@ class Read:
     `await` returns one `Page`; `async for` goes through all records of the range.
     """
 
-    def __init__(self, client: Client, topic: str, options: dict[str, _options.Value]) -> None:
+    def __init__(self, client: BaseClient, topic: str, options: dict[str, _options.Value]) -> None:
         self._client = client
         self._topic = topic
         self._options = options

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import ctypes
-from typing import TYPE_CHECKING
 
 from quorate import _arguments, _errors
 from quorate._arguments import Duration
+from quorate._base_client import BaseClient
 from quorate._consumer import Reader
 from quorate._library import quick, waiting
 from quorate._message import Data, as_bytes
 from quorate._opened import Opened
 from quorate._records import Record, taken_records
-
-if TYPE_CHECKING:
-    from quorate._client import Client
 
 
 class Table(Opened):
@@ -26,7 +23,7 @@ class Table(Opened):
 
     _what = "table"
 
-    def __init__(self, client: Client, topic: str) -> None:
+    def __init__(self, client: BaseClient, topic: str) -> None:
         super().__init__()
         self.topic = topic
         self._client = client
