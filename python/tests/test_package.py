@@ -15,13 +15,13 @@ _PACKAGE = Path(quorate.__file__).parent
 _MACHINE_OFFSET = 18
 
 
-def _import(folder: Path, library: Path | None) -> str:
+def _import(directory: Path, library: Path | None) -> str:
     """What `import quorate` prints with another library in the package."""
-    copy = folder / "quorate"
+    copy = directory / "quorate"
     shutil.copytree(_PACKAGE, copy, ignore=shutil.ignore_patterns("*.so", "__pycache__"))
     if library is not None:
         shutil.copy(library, copy / "libquorate.so")
-    program = f"import sys; sys.path.insert(0, {str(folder)!r}); import quorate"
+    program = f"import sys; sys.path.insert(0, {str(directory)!r}); import quorate"
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert ended.returncode == 1
     return ended.stderr.splitlines()[-1]

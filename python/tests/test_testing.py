@@ -15,7 +15,7 @@ import quorate
 from quorate.testing import Cluster, blocking
 
 
-def _processes(folder: Path) -> list[str]:
+def _processes(directory: Path) -> list[str]:
     """The command lines that name files of a cluster."""
     lines = []
     for file in Path("/proc").glob("[0-9]*/cmdline"):
@@ -24,10 +24,10 @@ def _processes(folder: Path) -> list[str]:
         except (FileNotFoundError, ProcessLookupError):
             # This process has ended meanwhile.
             continue
-    return [line for line in lines if str(folder) in line]
+    return [line for line in lines if str(directory) in line]
 
 
-def _folder(cluster: Cluster | blocking.Cluster) -> Path:
+def _directory(cluster: Cluster | blocking.Cluster) -> Path:
     return Path(cluster.environment["XDG_CONFIG_HOME"]).parent
 
 
@@ -42,7 +42,7 @@ def test_cluster_goes_on_without_one_of_three_brokers() -> None:
                 assert (await client.publish("orders", str(id))).offset == id
                 await cluster.restart(id)
             await cluster.kill()
-            assert len(_processes(_folder(cluster))) == 0
+            assert len(_processes(_directory(cluster))) == 0
             await cluster.restart()
             records = client.subscribe("orders", start="earliest", until="tail")
             assert [record.text() async for record in records] == ["0", "1", "2", "3"]
@@ -51,18 +51,18 @@ def test_cluster_goes_on_without_one_of_three_brokers() -> None:
 
 
 def test_nothing_remains_after_an_exception() -> None:
-    folders = []
+    directories = []
 
     async def fail() -> None:
         async with Cluster() as cluster:
-            folders.append(_folder(cluster))
+            directories.append(_directory(cluster))
             await (await cluster.client()).publish("orders", "3 apples")
-            assert len(_processes(folders[-1])) == 1
+            assert len(_processes(directories[-1])) == 1
             raise LookupError("a test fails")
 
     def fail_without_loop() -> None:
         with blocking.Cluster() as cluster:
-            folders.append(_folder(cluster))
+            directories.append(_directory(cluster))
             cluster.client().publish("orders", "3 apples")
             cluster.kill(1)
             cluster.restart(1)
@@ -73,10 +73,10 @@ def test_nothing_remains_after_an_exception() -> None:
         asyncio.run(fail())
     with pytest.raises(LookupError):
         fail_without_loop()
-    assert len(folders) == 2
-    for folder in folders:
-        assert not folder.exists()
-        assert _processes(folder) == []
+    assert len(directories) == 2
+    for directory in directories:
+        assert not directory.exists()
+        assert _processes(directory) == []
 
 
 def test_nothing_remains_after_a_killed_test() -> None:
@@ -91,23 +91,23 @@ with Cluster() as cluster:
         [sys.executable, "-c", program], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     ) as tests:
         assert tests.stdout is not None
-        folder = Path(tests.stdout.readline()).parent
-        assert len(_processes(folder)) == 1
+        directory = Path(tests.stdout.readline()).parent
+        assert len(_processes(directory)) == 1
         tests.kill()
         # The process that removes the cluster shares this output, which ends when both have ended.
         assert tests.communicate(timeout=30)[1] == ""
-    assert not folder.exists()
-    assert _processes(folder) == []
+    assert not directory.exists()
+    assert _processes(directory) == []
 
 
 def test_forked_child_keeps_no_cluster_running() -> None:
     ours, theirs = multiprocessing.Pipe()
     child = multiprocessing.get_context("fork").Process(target=Connection.recv, args=(theirs,))
     with blocking.Cluster() as cluster:
-        folder = _folder(cluster)
+        directory = _directory(cluster)
         child.start()
         assert cluster.client().publish("orders", "3 apples").offset == 0
-    assert not folder.exists()
+    assert not directory.exists()
     assert child.is_alive()
     ours.send("end")
     child.join()

@@ -71,8 +71,13 @@ class Admin:
 
         def alter(client: int) -> Json:
             with _options.config(named) as config:
-                function, name = waiting.quorate_topic_alter, text(topic, "topic")
-                return described(function, client, name, config.handle, flag(dry_run, "dry_run"))
+                return request_json(
+                    waiting.quorate_topic_alter,
+                    client,
+                    text(topic, "topic"),
+                    config.handle,
+                    flag(dry_run, "dry_run"),
+                )
 
         return await self._run(alter)
 
@@ -101,12 +106,12 @@ class Admin:
             dry_run: only return what would be deleted.
         """
         start = text(_options.position(before), "before")
-        place = -1
+        number = -1
         if partition is not None:
-            place = _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
+            number = _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
         function = waiting.quorate_topic_delete_records
         return await self._json(
-            function, text(topic, "topic"), start, place, flag(dry_run, "dry_run")
+            function, text(topic, "topic"), start, number, flag(dry_run, "dry_run")
         )
 
     async def list_topics(self) -> list[Json]:
@@ -230,7 +235,7 @@ class Admin:
 
         def configure(client: int) -> Json:
             with _options.config(named) as config:
-                return described(function, client, text(group, "group"), config.handle)
+                return request_json(function, client, text(group, "group"), config.handle)
 
         return await self._run(configure)
 
@@ -240,20 +245,20 @@ class Admin:
         return await self._client._workers.run(lambda: work(handle))
 
     async def _json(self, function: Any, *arguments: object) -> Json:
-        return await self._run(lambda client: described(function, client, *arguments))
+        return await self._run(lambda client: request_json(function, client, *arguments))
 
 
-def described(function: Any, *arguments: object) -> Json:
+def request_json(function: Any, *arguments: object) -> Json:
     """Calls a function of the library that waits for a broker and returns JSON."""
-    return taken_json(function, *arguments, -1)
+    return call_json(function, *arguments, -1)
 
 
-def taken_json(function: Any, *arguments: object) -> Json:
+def call_json(function: Any, *arguments: object) -> Json:
     """Calls a function of the library that returns JSON in its last argument."""
-    lent = ctypes.c_void_p()
-    _errors.check(function(*arguments, ctypes.byref(lent)))
+    pointer = ctypes.c_void_p()
+    _errors.check(function(*arguments, ctypes.byref(pointer)))
     try:
-        described: Json = json.loads(ctypes.string_at(lent))
-        return described
+        parsed: Json = json.loads(ctypes.string_at(pointer))
+        return parsed
     finally:
-        quick.quorate_string_free(lent)
+        quick.quorate_string_free(pointer)

@@ -12,16 +12,16 @@ from datetime import datetime
 from typing import Any, Literal
 
 from quorate import _abi, _arguments, _errors, _options
-from quorate._admin import Admin, Json, described
+from quorate._admin import Admin, Json, request_json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
 from quorate._group import Group, Listener
 from quorate._library import waiting
 from quorate._message import Columns, Data, Headers, Id, Message, Packed, as_bytes, encode
-from quorate._opened import CLOSE_SECONDS, INTERRUPTED_SECONDS
 from quorate._options import Position, Value
 from quorate._producer import Producer
-from quorate._records import Receipt, Record, receipt, taken_records
+from quorate._records import Receipt, Record, call_records, receipt
+from quorate._resource import CLOSE_SECONDS, INTERRUPTED_SECONDS
 from quorate._subscription import Read, Subscription
 from quorate._table import Table
 
@@ -65,7 +65,7 @@ class Client(BaseClient):
         named = dict(zip(_IDENTITY, (servers, ca_file, cert_file, key_file)))
         self._options = {**_options.of_section("client", {**named, **options}), **(settings or {})}
         # Events that came after their loop was cancelled.
-        self._untaken_events: deque[Json] = deque()
+        self._undelivered_events: deque[Json] = deque()
 
     @property
     def admin(self) -> Admin:
@@ -147,11 +147,12 @@ class Client(BaseClient):
 
         Takes into account everything that was acknowledged before the call.
         """
-        name, wanted = _arguments.text(topic, "topic"), as_bytes(key, "key")
+        name = _arguments.text(topic, "topic")
+        wanted = as_bytes(key, "key")
         await self._ensure_open()
         client = self._check()
         found = await self._workers.run(
-            lambda: taken_records(waiting.quorate_get, client, name, wanted, len(wanted), -1)
+            lambda: call_records(waiting.quorate_get, client, name, wanted, len(wanted), -1)
         )
         return found[0] if found else None
 
@@ -240,22 +241,22 @@ class Client(BaseClient):
         await self._ensure_open()
         client = self._check()
         while True:
-            while self._untaken_events:
-                yield self._untaken_events.popleft()
+            while self._undelivered_events:
+                yield self._undelivered_events.popleft()
             try:
                 event = await self._workers.run(
-                    lambda: described(waiting.quorate_next_event, client),
-                    dispose=self._untaken_events.append,
+                    lambda: request_json(waiting.quorate_next_event, client),
+                    dispose=self._undelivered_events.append,
                 )
             except _errors.ClosedError:
                 return
             yield event
 
-    def _blame(self, error: BaseException) -> None:
+    def _record_failure(self, error: BaseException) -> None:
         for child in list(self._children):
-            child._blame(error)
+            child._record_failure(error)
 
-    async def _leave(self, *, interrupted: bool) -> None:
+    async def _close_on_exit(self, *, interrupted: bool) -> None:
         # Each message has its delivery timeout, which a quota extends.
         await self.close(INTERRUPTED_SECONDS if interrupted else math.inf)
 

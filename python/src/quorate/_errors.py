@@ -39,9 +39,9 @@ class Error(Exception):
 
     def copy(self, outcome: Outcome) -> Error:
         """The same failure of another operation."""
-        made = type(self)(*self.args)
-        made.__dict__.update(self.__dict__, outcome=outcome)
-        return made
+        instance = type(self)(*self.args)
+        instance.__dict__.update(self.__dict__, outcome=outcome)
+        return instance
 
     def __str__(self) -> str:
         text = f"{self.code} {self.kind}: {self.message}"
@@ -147,14 +147,14 @@ def error(
     if not message:
         explained: bytes = quick.quorate_strerror(status)
         message = explained.decode()
-    made = _CLASSES.get(kind, Error)(message)
-    made.code = f"QRT-{-status:04X}"
-    made.kind = kind
-    made.message = message
-    made.help = help
-    made.outcome = outcome
-    made.retryable = bool(quick.quorate_status_retryable(status))
-    return made
+    instance = _CLASSES.get(kind, Error)(message)
+    instance.code = f"QRT-{-status:04X}"
+    instance.kind = kind
+    instance.message = message
+    instance.help = help
+    instance.outcome = outcome
+    instance.retryable = bool(quick.quorate_status_retryable(status))
+    return instance
 
 
 def last_error() -> Error:

@@ -12,15 +12,15 @@ from contextlib import contextmanager, suppress
 from typing import Any, Callable, Union
 
 from quorate import _arguments, _errors, _handlers, _options
-from quorate._admin import Admin, Json, taken_json
+from quorate._admin import Admin, Json, call_json
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
-from quorate._consumer import Reader
-from quorate._group_record import GroupRecord, OpenBatch, PartitionNotice
+from quorate._group_record import GroupRecord, PartitionNotice, PendingBatch
 from quorate._handlers import logger
 from quorate._library import quick, waiting
-from quorate._opened import Opened
-from quorate._unanswered import give_back_if_skipped, record_of_failure
+from quorate._poller import Poller
+from quorate._resource import Resource
+from quorate._unanswered import nack_if_skipped, record_of_failure
 
 Handler = Callable[[GroupRecord], Union[Awaitable[object], object]]
 Listener = Callable[[PartitionNotice], Union[Awaitable[object], object]]
@@ -36,14 +36,14 @@ _RECORDS_PER_TURN = 50
 _DROP_SECONDS = 0.5
 
 
-class Group(Opened):
+class Group(Resource):
     """A member of a consumer group. `Client.group` creates it.
 
     Iterate it with `async for` and answer each record, or pass a handler to `run`. An exception
     that leaves `async with` counts as a failed attempt of the record that was being handled.
     """
 
-    _what = "group"
+    _kind = "group"
 
     def __init__(
         self,
@@ -62,16 +62,16 @@ class Group(Opened):
         self._options = options
         self._on_assigned, self._on_revoked = listeners
         self._check_listeners(awaited=True)
-        self._reader: Reader | None = None
+        self._poller: Poller | None = None
         self._taken = 0
         self._stopped = False
         # The batch that the program got last, until it asks for the next one.
-        self._latest: Callable[[], OpenBatch | None] | None = None
+        self._latest: Callable[[], PendingBatch | None] | None = None
         # A notice whose callback has not returned, for the next call that asks for records.
-        self._unfinished: OpenBatch | None = None
+        self._unconfirmed_notice: PendingBatch | None = None
         # Batches that the program has dropped without an answer.
         self._dropped: deque[int] = deque()
-        self._spares_dropped = False
+        self._dropped_did_not_fail = False
         self._topic_check: asyncio.Future[None] | None = None
 
     def _name(self) -> str:
@@ -89,7 +89,8 @@ class Group(Opened):
         client = self._client._check()
 
         def join() -> int:
-            handle, names = ctypes.c_void_p(), (ctypes.c_char_p * len(topics))(*topics)
+            handle = ctypes.c_void_p()
+            names = (ctypes.c_char_p * len(topics))(*topics)
             with _options.config(self._options) as config:
                 _errors.check(
                     waiting.quorate_group_join(
@@ -101,9 +102,9 @@ class Group(Opened):
             return handle.value or 0
 
         handle = await self._client._workers.run(join, dispose=_close)
-        self._reader = Reader(quick.quorate_consumer_event_fd(handle))
+        self._poller = Poller(quick.quorate_consumer_event_fd(handle))
         if self._stopped:
-            self._reader.close()
+            self._poller.close()
         self._client._children.add(self)
         _log_inherited(self.name, handle)
         self._topic_check = asyncio.ensure_future(
@@ -143,7 +144,7 @@ class Group(Opened):
             yield batch.records(GroupRecord)
             batch.free()
 
-    async def _records(self, count: int, timeout: float | None) -> OpenBatch | None:
+    async def _records(self, count: int, timeout: float | None) -> PendingBatch | None:
         """The next batch with records. Calls the callbacks for the notices before it."""
         while (batch := await self._take(count, timeout)) is not None:
             if batch.unanswered:
@@ -151,32 +152,32 @@ class Group(Opened):
             await self._notify(batch)
         return None
 
-    async def _take(self, count: int | None, timeout: float | None) -> OpenBatch | None:
+    async def _take(self, count: int | None, timeout: float | None) -> PendingBatch | None:
         """Records or a notice. Without a count, one record that depends on no unanswered one."""
         self._refuse_if_inherited()
         self._latest = None
         self._fail_dropped()
-        if self._reader is None:
+        if self._poller is None:
             await self._ensure_open()
-            assert self._reader is not None
+            assert self._poller is not None
         self._taken += 1
         if self._taken % _RECORDS_PER_TURN == 0:
             await asyncio.sleep(0)
-        if self._reader.closed:
+        if self._poller.closed:
             return None
-        if self._unfinished is not None:
-            batch, self._unfinished = self._unfinished, None
+        if self._unconfirmed_notice is not None:
+            batch, self._unconfirmed_notice = self._unconfirmed_notice, None
             return batch
         consumer = self._check()
         if count is None:
             taken = ctypes.c_void_p()
             take = quick.quorate_consumer_next_independent
-            await self._reader.call(lambda: take(consumer, 0, ctypes.byref(taken)), timeout)
-            return None if taken.value is None else OpenBatch(self, taken.value)
-        handle = await self._reader.batch(consumer, count, timeout)
+            await self._poller.call(lambda: take(consumer, 0, ctypes.byref(taken)), timeout)
+            return None if taken.value is None else PendingBatch(self, taken.value)
+        handle = await self._poller.batch(consumer, count, timeout)
         if handle is None:
             return None
-        batch = OpenBatch(self, handle)
+        batch = PendingBatch(self, handle)
         self._latest = weakref.ref(batch)
         return batch
 
@@ -195,23 +196,23 @@ class Group(Opened):
             while self._dropped:
                 quick.quorate_batch_free(self._dropped.popleft())
 
-    def _call_listener(self, batch: OpenBatch) -> object:
+    def _call_listener(self, batch: PendingBatch) -> object:
         notice = batch.notice()
         assert notice is not None
         listener = self._on_assigned if notice.change == "assigned" else self._on_revoked
         return None if listener is None else listener(notice)
 
-    async def _notify(self, batch: OpenBatch) -> None:
+    async def _notify(self, batch: PendingBatch) -> None:
         with self._confirming(batch):
             result = await _handlers.awaited(self._call_listener(batch))
             _handlers.check_result(result, "the callback")
 
     @contextmanager
-    def _confirming(self, batch: OpenBatch) -> Iterator[None]:
+    def _confirming(self, batch: PendingBatch) -> Iterator[None]:
         try:
             yield
         except BaseException:
-            self._unfinished = batch
+            self._unconfirmed_notice = batch
             raise
         batch.free()
 
@@ -256,24 +257,24 @@ class Group(Opened):
         self,
         kind: type[GroupRecord],
         handle: Callable[[Any], Awaitable[None]],
-        notify: Callable[[OpenBatch], Awaitable[None]],
+        notify: Callable[[PendingBatch], Awaitable[None]],
         parallel: int,
         ending: asyncio.Event,
     ) -> None:
         """An exception of `handle` or `notify` stops the member, and is raised after the others."""
         await self._ensure_open()
-        ordered = self._described()["order"] == "partition"
+        ordered = self._assignment_json()["order"] == "partition"
         # A handler may go on after its answer, when the library has the next record already.
-        turns: defaultdict[tuple[str, int], asyncio.Lock] = defaultdict(asyncio.Lock)
+        partition_locks: defaultdict[tuple[str, int], asyncio.Lock] = defaultdict(asyncio.Lock)
 
-        async def work_on(batch: OpenBatch) -> None:
+        async def work_on(batch: PendingBatch) -> None:
             if not batch.unanswered:
                 return await notify(batch)
             (record,) = batch.records(kind)
             try:
                 if not ordered:
                     return await handle(record)
-                async with turns[record.topic, record.partition]:
+                async with partition_locks[record.topic, record.partition]:
                     return await handle(record)
             finally:
                 # A traceback may keep the record for a long time.
@@ -309,8 +310,8 @@ class Group(Opened):
         self._refuse_if_inherited()
         # The member may be about to join.
         self._stopped = True
-        if self._reader is not None:
-            self._reader.close_from_any_thread()
+        if self._poller is not None:
+            self._poller.close_from_any_thread()
 
     # The member's state
 
@@ -335,24 +336,24 @@ class Group(Opened):
     def assignment(self) -> dict[tuple[str, int], int]:
         """Topic and number of each partition that this member owns, with the offset of its first
         record that is not done."""
-        owned = self._described()["partitions"]
+        owned = self._assignment_json()["partitions"]
         return {(one["topic"], one["partition"]): one["offset"] for one in owned}
 
     @property
     def inherited(self) -> list[Json]:
         """The settings of the group that this member has not asked for, or that have no effect for
         it, each with `name`, `value` and perhaps `ignored_because`."""
-        return list(self._described()["inherited"])
+        return list(self._assignment_json()["inherited"])
 
-    def _described(self) -> Json:
-        return taken_json(quick.quorate_consumer_assignment, self._open_handle())
+    def _assignment_json(self) -> Json:
+        return call_json(quick.quorate_consumer_assignment, self._open_handle())
 
     # Closing
 
-    def _blame(self, error: BaseException) -> None:
+    def _record_failure(self, error: BaseException) -> None:
         # An interrupt and a cancellation are no fault of a record.
         if not isinstance(error, (Exception, SystemExit)):
-            self._spares_dropped = True
+            self._dropped_did_not_fail = True
             return
         if self._handle is None:
             return
@@ -365,7 +366,7 @@ class Group(Opened):
                 record.nack(why=error)
             elif latest is not None and latest.unanswered:
                 latest.fail(min(latest.unanswered), error)
-        self._spares_dropped = record is not None or latest is not None
+        self._dropped_did_not_fail = record is not None or latest is not None
 
     async def close(self) -> None:
         """Stores what was acknowledged and leaves the group; other members get its partitions.
@@ -380,18 +381,18 @@ class Group(Opened):
         await self._end(lambda handle: waiting.quorate_consumer_leave(handle, _CLOSE_MS))
 
     async def _end(self, end: Callable[[int], object]) -> None:
-        handle = self._give_up_handle()
-        if handle is not None and self._reader is not None:
-            self._reader.close()
+        handle = self._take_handle()
+        if handle is not None and self._poller is not None:
+            self._poller.close()
             self._client._children.discard(self)
-            if not self._spares_dropped:
+            if not self._dropped_did_not_fail:
                 self._fail_dropped()
             if self._topic_check is not None:
                 self._topic_check.cancel()
             try:
                 await asyncio.shield(self._client._workers.run(lambda: end(handle), urgent=True))
             finally:
-                self._unfinished = None
+                self._unconfirmed_notice = None
                 self._fail_dropped()
 
     def __del__(self) -> None:
@@ -409,7 +410,7 @@ class _Iteration:
         return self
 
     def __anext__(self) -> Coroutine[Any, Any, GroupRecord]:
-        give_back_if_skipped(self._latest, sys._getframe(1))
+        nack_if_skipped(self._latest, sys._getframe(1))
         return self._next()
 
     async def _next(self) -> GroupRecord:
@@ -420,7 +421,7 @@ class _Iteration:
 
 def _log_inherited(group: str, handle: int) -> None:
     """Names the settings that a new member has from its group."""
-    for setting in taken_json(quick.quorate_consumer_assignment, handle)["inherited"]:
+    for setting in call_json(quick.quorate_consumer_assignment, handle)["inherited"]:
         text = f"group {group}: group.{setting['name']} = {setting['value']}"
         if reason := setting.get("ignored_because"):
             logger.warning("%s has no effect for this member: %s", text, reason)

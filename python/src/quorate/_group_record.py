@@ -43,7 +43,7 @@ class BatchOwner(Protocol):
     def _refuse_if_inherited(self) -> None: ...
 
 
-class OpenBatch:
+class PendingBatch:
     """A batch of the library: a notice, or records of which some have no answer.
 
     Freeing it confirms the notice, and counts a failed attempt for each record without an answer.
@@ -122,7 +122,7 @@ class GroupRecord(Record):
     may come from any thread. Pickling makes a `Record` of it, since only this process can answer.
     """
 
-    _batch: OpenBatch
+    _batch: PendingBatch
     _index: int
     _is_acking = False
     _has_copies = False
@@ -191,7 +191,7 @@ class GroupRecord(Record):
         self._batch.group._refuse_if_inherited()
         return bool(quick.quorate_batch_is_owned_at(self._batch.handle, self._index))
 
-    def _open(self) -> OpenBatch:
+    def _open(self) -> PendingBatch:
         if self.is_answered:
             raise _errors.error(
                 _abi.E_INVALID_ARGUMENT, f"the record {self.place} was answered before"

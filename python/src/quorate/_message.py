@@ -48,7 +48,7 @@ class Message(NamedTuple):
     deliver_at: datetime | None = None
 
 
-class Details(NamedTuple):
+class OptionalFields(NamedTuple):
     """What few messages have."""
 
     headers: list[tuple[bytes, bytes]]
@@ -60,7 +60,7 @@ class Details(NamedTuple):
 
 
 # Value, key and details. Everything is immutable, because the message is copied later.
-Encoded = tuple[Optional[bytes], Optional[bytes], Optional[Details]]
+Encoded = tuple[Optional[bytes], Optional[bytes], Optional[OptionalFields]]
 
 
 def as_bytes(part: Data, what: str) -> bytes:
@@ -123,7 +123,7 @@ def encode(message: Message) -> Encoded:
     if partition is not None:
         partition = _arguments.integer(partition, "partition", 0, _arguments.PARTITION_MAX)
     named = headers.items() if isinstance(headers, Mapping) else headers or ()
-    details = Details(
+    details = OptionalFields(
         list(map(_header, named)),
         None if id is None else message_id(id).bytes,
         partition,
@@ -154,7 +154,7 @@ class Columns(NamedTuple):
 
     values: list[bytes | None]
     keys: list[bytes | None]
-    details: list[Details | None]
+    details: list[OptionalFields | None]
 
     def add(self, message: Encoded) -> None:
         """Adds a message."""
@@ -211,7 +211,7 @@ class Packed:
         self._messages[word + 1 :: _WORDS] = lengths
         self._kept.append(joined)
 
-    def _details(self, index: int, details: Details) -> None:
+    def _details(self, index: int, details: OptionalFields) -> None:
         message = _abi.Message.from_buffer(self._messages, index * _SIZE)
         message.timestamp_us = details.timestamp_us
         message.expires_at_us = details.expires_at_us

@@ -93,8 +93,8 @@ def config(options: Mapping[str, Value]) -> Iterator[Config]:
     if not handle:
         raise _errors.last_error()
     try:
-        made = Config(handle)
-        made.set(options)
-        yield made
+        created = Config(handle)
+        created.set(options)
+        yield created
     finally:
         quick.quorate_config_free(handle)

@@ -17,16 +17,16 @@ from quorate import _abi, _arguments, _errors, _options
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
 from quorate._errors import Error, Outcome
-from quorate._intake import Intake
 from quorate._library import quick, waiting
 from quorate._message import Data, Encoded, Headers, Id, Message, as_bytes, encode
-from quorate._opened import CLOSE_SECONDS, INTERRUPTED_SECONDS, Opened
-from quorate._parcel import MESSAGES_MAX, Bulk, Parcel, Result, Singles
+from quorate._message_source import MessageSource
 from quorate._records import LEVELS, Receipt, receipt
+from quorate._resource import CLOSE_SECONDS, INTERRUPTED_SECONDS, Resource
+from quorate._send_batch import MESSAGES_MAX, BulkSend, Result, SendBatch, SingleSends
 
 _REPORTS_MAX = 2048
 _REPORT = struct.Struct(_abi.DELIVERY_FORMAT)
-# A message's tag is the number of its parcel and its index there.
+# A message's tag is the number of its batch and its index there.
 _INDEX_BITS = 32
 _INDEX_MASK = (1 << _INDEX_BITS) - 1
 # The memory of messages that wait for space in the library's buffers.
@@ -44,26 +44,26 @@ class CloseReport(NamedTuple):
     """Messages without an answer. They may have been stored."""
 
 
-class Producer(Opened):
+class Producer(Resource):
     """Publishes to one topic, in order. `Client.producer` creates it.
 
     Offsets follow the order of sending, with any number of messages in flight.
     """
 
-    _what = "producer"
+    _kind = "producer"
 
     def __init__(self, client: BaseClient, topic: str, options: dict[str, _options.Value]) -> None:
         super().__init__()
         self.topic = topic
         self._client = client
         self._options = options
-        self._numbers = 0
+        self._last_number = 0
         # Parcels that are not answered completely, by their number.
-        self._parcels: dict[int, Parcel] = {}
+        self._batches: dict[int, SendBatch] = {}
         # Those of which the library has not accepted everything, in order.
-        self._queue: deque[tuple[int, Parcel]] = deque()
-        # The last parcel of the queue, while `send` adds to it.
-        self._singles: Singles | None = None
+        self._queue: deque[tuple[int, SendBatch]] = deque()
+        # The last batch of the queue, while `send` adds to it.
+        self._singles: SingleSends | None = None
         # Messages that were accepted since the event loop had its last turn.
         self._since_pause = 0
         self._space: asyncio.Future[None] | None = None
@@ -80,7 +80,8 @@ class Producer(Opened):
 
     async def _open(self) -> int:
         await self._client._ensure_open()
-        client, topic = self._client._check(), _arguments.text(self.topic, "topic")
+        client = self._client._check()
+        topic = _arguments.text(self.topic, "topic")
 
         def open() -> int:
             handle = ctypes.c_void_p()
@@ -153,13 +154,13 @@ class Producer(Opened):
                 self._refuse_if_full()
             singles = self._singles
             if singles is None:
-                singles = self._singles = Singles(loop)
+                singles = self._singles = SingleSends(loop)
                 self._enqueue(singles)
                 # Messages that are sent before the loop continues go to the library together.
-                loop.call_soon(self._hand_over_singles, singles)
+                loop.call_soon(self._submit_singles, singles)
             future: asyncio.Future[Receipt] = loop.create_future()
             if singles.add(message, future) == MESSAGES_MAX:
-                self._hand_over()
+                self._submit()
         return future
 
     @overload
@@ -189,44 +190,44 @@ class Producer(Opened):
             return_exceptions: as for `asyncio.gather`: puts errors in the places of their receipts,
                 instead of raising the first one after all messages have a result.
         """
-        intake = Intake(messages)
+        source = MessageSource(messages)
         self._check()
 
         def send_for_blocked_loop() -> None:
             with self._sending:
                 self._singles = None
-                self._enqueue_taken(intake)
+                self._enqueue_taken(source)
                 # The loop deals with full buffers and refused messages when it goes on.
                 while self._queue and self._offer() == _abi.OK:
                     pass
 
-        with intake.watched(self._client._workers, send_for_blocked_loop):
+        with source.watched(self._client._workers, send_for_blocked_loop):
             more = True
             while more:
                 try:
-                    more = intake.fill()
+                    more = source.fill()
                 finally:
-                    self._send_taken(intake)
+                    self._send_taken(source)
                 await self.drain()
-        results = await self._results(intake.parcels)
+        results = await self._results(source.batches)
         return results if return_exceptions else receipts(results)
 
-    def _send_taken(self, intake: Intake) -> None:
+    def _send_taken(self, source: MessageSource) -> None:
         self._check()
-        self._enqueue_taken(intake)
-        self._hand_over()
+        self._enqueue_taken(source)
+        self._submit()
 
-    def _enqueue_taken(self, intake: Intake) -> None:
+    def _enqueue_taken(self, source: MessageSource) -> None:
         assert self._loop is not None
-        if (some := intake.take()) is not None:
-            intake.parcels.append(Bulk(self._loop, some))
-            self._enqueue(intake.parcels[-1])
+        if (chunk := source.take()) is not None:
+            source.batches.append(BulkSend(self._loop, chunk))
+            self._enqueue(source.batches[-1])
 
-    async def _results(self, parcels: Iterable[Bulk]) -> list[Receipt | Error]:
+    async def _results(self, batches: Iterable[BulkSend]) -> list[Receipt | Error]:
         results: list[Receipt | Error] = []
-        for parcel in parcels:
-            await asyncio.shield(parcel.done)
-            results += filter(None, parcel.results)
+        for batch in batches:
+            await asyncio.shield(batch.done)
+            results += filter(None, batch.results)
         return results
 
     async def drain(self) -> None:
@@ -255,12 +256,12 @@ class Producer(Opened):
         Raises the error of the first message that has failed since the last flush.
         """
         handle = self._check()
-        self._hand_over()
+        self._submit()
         await self._wait_for_space()
         # Ends the lingering of incomplete batches, if `producer.linger_us` is set.
         quick.quorate_producer_flush(handle, 0)
-        for parcel in list(self._parcels.values()):
-            await asyncio.shield(parcel.done)
+        for batch in list(self._batches.values()):
+            await asyncio.shield(batch.done)
         failure, self._failure = self._failure, None
         if failure is not None:
             raise failure
@@ -269,19 +270,19 @@ class Producer(Opened):
     def in_flight(self) -> int:
         """How many messages have no result yet."""
         self._refuse_if_inherited()
-        return sum(parcel.left for parcel in list(self._parcels.values()))
+        return sum(batch.unsettled for batch in list(self._batches.values()))
 
     # Between the queue and the library
 
-    def _enqueue(self, parcel: Parcel) -> None:
-        if self._singles is not parcel:
+    def _enqueue(self, batch: SendBatch) -> None:
+        if self._singles is not batch:
             self._singles = None
-        self._numbers += 1
-        self._parcels[self._numbers] = parcel
-        self._queue.append((self._numbers, parcel))
+        self._last_number += 1
+        self._batches[self._last_number] = batch
+        self._queue.append((self._last_number, batch))
 
     def _refuse_if_full(self) -> None:
-        waiting_bytes = sum(parcel.bytes for _, parcel in self._queue)
+        waiting_bytes = sum(batch.bytes for _, batch in self._queue)
         if waiting_bytes > _QUEUED_BYTES_MAX:
             raise _errors.error(
                 _abi.E_WOULD_BLOCK,
@@ -289,12 +290,12 @@ class Producer(Opened):
                 help="await producer.drain() between messages",
             )
 
-    def _hand_over_singles(self, singles: Singles) -> None:
+    def _submit_singles(self, singles: SingleSends) -> None:
         if self._singles is singles:
             self._singles = None
-        self._hand_over()
+        self._submit()
 
-    def _hand_over(self) -> None:
+    def _submit(self) -> None:
         """Passes the queue to the library, as far as its buffers have space."""
         self._singles = None
         if self._retry is not None:
@@ -304,13 +305,13 @@ class Producer(Opened):
             status = self._offer()
             if status == _abi.E_WOULD_BLOCK:
                 assert self._loop is not None
-                self._retry = self._loop.call_later(_SPACE_RETRY_SECONDS, self._hand_over)
+                self._retry = self._loop.call_later(_SPACE_RETRY_SECONDS, self._submit)
                 return
             if status < 0:
                 # The message was refused; those behind it may be accepted.
-                number, parcel = self._queue[0]
-                refused, error = parcel.accepted, _errors.last_error()
-                if parcel.advance(1):
+                number, batch = self._queue[0]
+                refused, error = batch.accepted, _errors.last_error()
+                if batch.advance(1):
                     self._queue.popleft()
                 self._failure = self._failure or error
                 self._settle(number, refused, [error])
@@ -320,23 +321,24 @@ class Producer(Opened):
 
     def _offer(self) -> int:
         """Passes the first messages of the queue to the library, and returns its status."""
-        number, parcel = self._queue[0]
-        address, count = parcel.packed()
-        first = (number << _INDEX_BITS) + parcel.accepted
-        tags, accepted = array("Q", range(first, first + count)), ctypes.c_size_t()
+        number, batch = self._queue[0]
+        address, count = batch.packed()
+        first = (number << _INDEX_BITS) + batch.accepted
+        tags = array("Q", range(first, first + count))
+        accepted = ctypes.c_size_t()
         status: int = quick.quorate_producer_send_batch(
             self._handle, address, count, tags.buffer_info()[0], ctypes.byref(accepted), 0
         )
         self._since_pause += accepted.value
-        if parcel.advance(accepted.value):
+        if batch.advance(accepted.value):
             self._queue.popleft()
         return status
 
     def _settle(self, number: int, index: int, results: list[Result]) -> None:
-        parcel = self._parcels[number]
-        parcel.settle(index, results)
-        if parcel.left == 0:
-            del self._parcels[number]
+        batch = self._batches[number]
+        batch.settle(index, results)
+        if batch.unsettled == 0:
+            del self._batches[number]
 
     def _take_reports(self) -> None:
         """Called when the library has results."""
@@ -349,7 +351,7 @@ class Producer(Opened):
         topic, new = self.topic, tuple.__new__
         reports = memoryview(self._reports)[: count * _REPORT.size]
         results: list[Result] = [
-            self._unusual(offset, time, term, status, partition, level, outcome, flags)
+            self._decode_report(offset, time, term, status, partition, level, outcome, flags)
             if status or flags
             else new(Receipt, (topic, partition, offset, term, time, LEVELS[level], False))
             for _, offset, time, term, status, partition, level, outcome, flags in (
@@ -362,7 +364,7 @@ class Producer(Opened):
             tag = tags[at]
             number, index = tag >> _INDEX_BITS, tag & _INDEX_MASK
             # Unless messages go to several partitions, their reports are in the same order.
-            end = min(count, at + self._parcels[number].count - index)
+            end = min(count, at + self._batches[number].count - index)
             if tags[end - 1] - tag != end - 1 - at or tags[at:end] != [*range(tag, tag + end - at)]:
                 end = at + 1
                 while end < count and tags[end] - tag == end - at:
@@ -370,9 +372,9 @@ class Producer(Opened):
             self._settle(number, index, results[at:end])
             at = end
         if self._queue:
-            self._hand_over()
+            self._submit()
 
-    def _unusual(
+    def _decode_report(
         self,
         offset: int,
         time: int,
@@ -393,7 +395,7 @@ class Producer(Opened):
 
     # Closing
 
-    async def _leave(self, *, interrupted: bool) -> None:
+    async def _close_on_exit(self, *, interrupted: bool) -> None:
         # Each message has its delivery timeout, which a quota extends.
         await self.close(INTERRUPTED_SECONDS if interrupted else math.inf)
 
@@ -411,15 +413,15 @@ class Producer(Opened):
         before = self.in_flight
         # New messages are refused from here on.
         self._closed = True
-        waiting_for = [parcel.done for parcel in self._parcels.values()]
+        waiting_for = [batch.done for batch in self._batches.values()]
         try:
             if waiting_for:
-                self._hand_over()
+                self._submit()
                 quick.quorate_producer_flush(handle, 0)
                 await asyncio.wait(waiting_for, timeout=limit)
         finally:
             abandoned = self.in_flight
-            self._stop(lambda outcome: _errors.closed(self._what).copy(outcome))
+            self._stop(lambda outcome: _errors.closed(self._kind).copy(outcome))
             self._client._children.discard(self)
             release_now = self._client._workers.run(lambda: _close(handle), urgent=True)
             await asyncio.shield(release_now)
@@ -434,9 +436,9 @@ class Producer(Opened):
             self._retry = None
         self._handle = None
         self._queue.clear()
-        parcels, self._parcels = self._parcels, {}
-        for parcel in parcels.values():
-            parcel.fail(lambda accepted: failure("unknown" if accepted else "not_applied"))
+        batches, self._batches = self._batches, {}
+        for batch in batches.values():
+            batch.fail(lambda accepted: failure("unknown" if accepted else "not_applied"))
         if self._space is not None and not self._space.done():
             self._space.set_result(None)
 

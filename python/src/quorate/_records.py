@@ -129,7 +129,7 @@ def _headers(address: int, count: int) -> tuple[tuple[str, bytes | None], ...]:
     )
 
 
-def taken_records(function: Callable[..., int], *arguments: object) -> list[Record]:
+def call_records(function: Callable[..., int], *arguments: object) -> list[Record]:
     """Calls a function of the library that returns a batch in its last argument."""
     batch = ctypes.c_void_p()
     _errors.check(function(*arguments, ctypes.byref(batch)))

@@ -11,40 +11,41 @@ from typing import Any, NamedTuple
 from quorate import _arguments, _errors, _options
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
-from quorate._consumer import Reader
 from quorate._library import quick, waiting
-from quorate._opened import Opened
+from quorate._poller import Poller
 from quorate._position import SubscriptionPosition
 from quorate._records import Record, decode
+from quorate._resource import Resource
 
 # The most records that are taken at once; decoding them delays the event loop.
 RECORDS_MAX = 1000
 
 
-class Subscription(Opened):
+class Subscription(Resource):
     """The records of a topic, in the order of each partition. `Client.subscribe` creates it.
 
     Iterate it with `async for`. The library reads ahead `subscribe.prefetch_bytes`; while the
     program does not ask for records, brokers send no more.
     """
 
-    _what = "subscription"
+    _kind = "subscription"
 
     def __init__(self, client: BaseClient, topic: str, options: dict[str, _options.Value]) -> None:
         super().__init__()
         self.topic = topic
         self._client = client
         self._options = options
-        self._reader: Reader | None = None
+        self._poller: Poller | None = None
         # Records that were taken from the library, last one first.
-        self._ahead: list[Record] = []
+        self._prefetched: list[Record] = []
 
     def _name(self) -> str:
         return repr(self.topic)
 
     async def _open(self) -> int:
         await self._client._ensure_open()
-        client, topic = self._client._check(), _arguments.text(self.topic, "topic")
+        client = self._client._check()
+        topic = _arguments.text(self.topic, "topic")
 
         def subscribe() -> int:
             handle = ctypes.c_void_p()
@@ -55,7 +56,7 @@ class Subscription(Opened):
             return handle.value or 0
 
         handle = await self._client._workers.run(subscribe, dispose=_close)
-        self._reader = Reader(quick.quorate_consumer_event_fd(handle))
+        self._poller = Poller(quick.quorate_consumer_event_fd(handle))
         self._client._children.add(self)
         return handle
 
@@ -63,7 +64,7 @@ class Subscription(Opened):
         return self
 
     async def __anext__(self) -> Record:
-        record = self._ahead.pop() if self._ahead else await self.next()
+        record = self._prefetched.pop() if self._prefetched else await self.next()
         if record is None:
             raise StopAsyncIteration
         return record
@@ -75,16 +76,16 @@ class Subscription(Opened):
         records are missing; call it again to go on.
         """
         limit = _arguments.time_limit(timeout)
-        if not self._ahead:
+        if not self._prefetched:
             records = await self._take(RECORDS_MAX, limit)
             # Another task may have taken records meanwhile, which are before these.
-            self._ahead[:0] = records[::-1]
-        return self._ahead.pop() if self._ahead else None
+            self._prefetched[:0] = records[::-1]
+        return self._prefetched.pop() if self._prefetched else None
 
     async def batches(self, max: int = RECORDS_MAX) -> AsyncIterator[list[Record]]:
         """Iterates lists of up to `max` records. Faster than one record at a time."""
         count = _arguments.count(max, "max")
-        while records := pop_some(self._ahead, count) or await self._take(count, None):
+        while records := pop_up_to(self._prefetched, count) or await self._take(count, None):
             yield records
 
     async def _take(self, max: int, timeout: float | None) -> list[Record]:
@@ -95,8 +96,8 @@ class Subscription(Opened):
         await self._ensure_open()
         # Lets other tasks run although records are always available.
         await asyncio.sleep(0)
-        assert self._reader is not None
-        batch = await self._reader.batch(self._handle or 0, max, timeout)
+        assert self._poller is not None
+        batch = await self._poller.batch(self._handle or 0, max, timeout)
         if batch is None:
             return []
         try:
@@ -108,13 +109,14 @@ class Subscription(Opened):
         """Continues at another position in every partition: `earliest`, `latest`, `offset:N`,
         `time:T`, `last:N` or a time."""
         await self._ensure_open()
-        handle, text = self._check(), _arguments.text(_options.position(start), "start")
+        handle = self._check()
+        text = _arguments.text(_options.position(start), "start")
 
         def seek() -> None:
             _errors.check(waiting.quorate_consumer_seek(handle, text))
 
         await self._client._workers.run(seek)
-        self._ahead.clear()
+        self._prefetched.clear()
 
     async def position(self) -> SubscriptionPosition:
         """The position after the records that the program has taken, for `Client.subscribe`.
@@ -122,10 +124,10 @@ class Subscription(Opened):
         Ask for it before the first record and advance it past each one: then it has an offset for
         each partition.
         """
-        return await self._position_before(self._ahead)
+        return await self._position_before(self._prefetched)
 
-    async def _position_before(self, ahead: list[Record]) -> SubscriptionPosition:
-        """`ahead`: records that the program does not have yet, last one first."""
+    async def _position_before(self, prefetched: list[Record]) -> SubscriptionPosition:
+        """`prefetched`: records that the program does not have yet, last one first."""
         await self._ensure_open()
         text = ctypes.c_void_p()
         _errors.check(quick.quorate_consumer_position(self._check(), ctypes.byref(text)))
@@ -133,7 +135,7 @@ class Subscription(Opened):
             position = SubscriptionPosition(ctypes.string_at(text).decode())
         finally:
             quick.quorate_string_free(text)
-        for record in ahead:
+        for record in prefetched:
             position._back_to(record)
         return position
 
@@ -141,14 +143,14 @@ class Subscription(Opened):
     def lag(self) -> int:
         """How many committed records the program has not taken yet, as far as the client knows."""
         lag: int = quick.quorate_consumer_lag(self._open_handle())
-        return lag + len(self._ahead)
+        return lag + len(self._prefetched)
 
     async def close(self) -> None:
         """Ends the subscription, and the loops that iterate it."""
-        handle = self._give_up_handle()
-        self._ahead.clear()
-        if handle is not None and self._reader is not None:
-            self._reader.close()
+        handle = self._take_handle()
+        self._prefetched.clear()
+        if handle is not None and self._poller is not None:
+            self._poller.close()
             self._client._children.discard(self)
             _close(handle)
 
@@ -159,12 +161,12 @@ class Subscription(Opened):
             _close(handle)
 
 
-def pop_some(ahead: list[Record], count: int) -> list[Record]:
+def pop_up_to(prefetched: list[Record], count: int) -> list[Record]:
     """Removes up to `count` records from the end of a list, which threads may share."""
     records = []
     with suppress(IndexError):
         for _ in range(count):
-            records.append(ahead.pop())
+            records.append(prefetched.pop())
     return records
 
 
@@ -210,7 +212,8 @@ class Read:
 
     async def _page(self, options: dict[str, _options.Value]) -> Page:
         await self._client._ensure_open()
-        client, topic = self._client._check(), _arguments.text(self._topic, "topic")
+        client = self._client._check()
+        topic = _arguments.text(self._topic, "topic")
 
         def read() -> Page:
             batch, cursor = ctypes.c_void_p(), ctypes.c_void_p()

@@ -7,27 +7,27 @@ import ctypes
 from quorate import _arguments, _errors
 from quorate._arguments import Duration
 from quorate._base_client import BaseClient
-from quorate._consumer import Reader
 from quorate._library import quick, waiting
 from quorate._message import Data, as_bytes
-from quorate._opened import Opened
-from quorate._records import Record, taken_records
+from quorate._poller import Poller
+from quorate._records import Record, call_records
+from quorate._resource import Resource
 
 
-class Table(Opened):
+class Table(Resource):
     """The newest record of every key of a compacted topic. `Client.table` creates it.
 
     When it is open, it has everything that was acknowledged before. The library's thread keeps it
     up to date. Looking at it waits for no broker, and works from any thread.
     """
 
-    _what = "table"
+    _kind = "table"
 
     def __init__(self, client: BaseClient, topic: str) -> None:
         super().__init__()
         self.topic = topic
         self._client = client
-        self._reader: Reader | None = None
+        self._poller: Poller | None = None
 
     def _name(self) -> str:
         return repr(self.topic)
@@ -43,19 +43,19 @@ class Table(Opened):
             return handle.value or 0
 
         handle = await self._client._workers.run(open, dispose=_close)
-        self._reader = Reader(quick.quorate_table_event_fd(handle))
+        self._poller = Poller(quick.quorate_table_event_fd(handle))
         self._client._children.add(self)
         return handle
 
     def get(self, key: Data) -> Record | None:
         """The newest record of a key. None if it has none, is deleted or has expired."""
         wanted = as_bytes(key, "key")
-        found = taken_records(quick.quorate_table_get, self._open_handle(), wanted, len(wanted))
+        found = call_records(quick.quorate_table_get, self._open_handle(), wanted, len(wanted))
         return found[0] if found else None
 
     def records(self) -> list[Record]:
         """All records, in the order of their keys."""
-        return taken_records(waiting.quorate_table_records, self._open_handle())
+        return call_records(waiting.quorate_table_records, self._open_handle())
 
     def __contains__(self, key: Data) -> bool:
         return self.get(key) is not None
@@ -74,15 +74,15 @@ class Table(Opened):
         limit = _arguments.time_limit(timeout)
         await self._ensure_open()
         handle = self._check()
-        assert self._reader is not None
-        if not await self._reader.call(lambda: quick.quorate_table_changed(handle, 0), limit):
-            raise _errors.closed(self._what)
+        assert self._poller is not None
+        if not await self._poller.call(lambda: quick.quorate_table_changed(handle, 0), limit):
+            raise _errors.closed(self._kind)
 
     async def close(self) -> None:
         """Frees the records."""
-        handle = self._give_up_handle()
-        if handle is not None and self._reader is not None:
-            self._reader.close()
+        handle = self._take_handle()
+        if handle is not None and self._poller is not None:
+            self._poller.close()
             self._client._children.discard(self)
             _close(handle)
 

@@ -12,7 +12,7 @@ from quorate._group_record import GroupRecord
 _LOOP_STEPS = {dis.opmap["FOR_ITER"], dis.opmap["GET_ANEXT"]}
 
 
-def give_back_if_skipped(latest: list[GroupRecord], caller: FrameType) -> None:
+def nack_if_skipped(latest: list[GroupRecord], caller: FrameType) -> None:
     """Empties `latest`, and gives its record back if the loop in `caller` is about to drop it.
 
     After `continue`, the loop variable keeps a record until the next one arrives, which may be

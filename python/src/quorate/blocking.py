@@ -33,16 +33,16 @@ from quorate import (
 )
 from quorate._arguments import Duration
 from quorate._errors import Error
-from quorate._group_record import OpenBatch, PartitionNotice
-from quorate._intake import Intake
+from quorate._group_record import PartitionNotice, PendingBatch
 from quorate._message import Data, Headers, Id, Message
-from quorate._opened import CLOSE_SECONDS, Opened
+from quorate._message_source import MessageSource
 from quorate._options import Position, Value
 from quorate._portal import Portal, result
 from quorate._position import SubscriptionPosition
 from quorate._records import Receipt, Record
+from quorate._resource import CLOSE_SECONDS, Resource
 from quorate._subscription import Page
-from quorate._unanswered import give_back_if_skipped
+from quorate._unanswered import nack_if_skipped
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     P = ParamSpec("P")
 
 T = TypeVar("T")
-Self = TypeVar("Self", bound="_Opened")
+Self = TypeVar("Self", bound="_Resource")
 
 
 def _waiting(
@@ -71,10 +71,10 @@ def _attribute(name: str) -> Any:
     return property(lambda self: getattr(self._inner, name))
 
 
-class _Opened:
+class _Resource:
     """Something that is open, and closes at the end of `with`."""
 
-    def __init__(self, portal: Portal, inner: Opened) -> None:
+    def __init__(self, portal: Portal, inner: Resource) -> None:
         self._portal = portal
         self._inner = inner
         self._call(inner._ensure_open())
@@ -108,7 +108,7 @@ class _Opened:
         return repr(self._inner).replace("quorate.", "quorate.blocking.", 1)
 
 
-class Client(_Opened):
+class Client(_Resource):
     """A client of one cluster; see `quorate.Client`. Connects at once."""
 
     _inner: _client.Client
@@ -230,7 +230,7 @@ class Client(_Opened):
             self._portal.stop()
 
 
-class Producer(_Opened):
+class Producer(_Resource):
     """Publishes to one topic, in order; see `quorate.Producer`."""
 
     _inner: _producer.Producer
@@ -287,28 +287,29 @@ class Producer(_Opened):
         self, messages: Iterable[Message | Data], *, return_exceptions: bool = False
     ) -> list[Receipt] | list[Receipt | Error]:
         """Sends messages in order and waits for receipts; see `quorate.Producer.send_many`."""
-        inner, intake = self._inner, Intake(messages)
+        inner = self._inner
+        source = MessageSource(messages)
         inner._open_handle()
 
         async def send() -> None:
-            inner._send_taken(intake)
+            inner._send_taken(source)
             await inner.drain()
 
         def send_meanwhile() -> None:
             if not inner._closed:
-                inner._send_taken(intake)
+                inner._send_taken(source)
 
-        with intake.watched(inner._client._workers, lambda: self._portal.soon(send_meanwhile)):
+        with source.watched(inner._client._workers, lambda: self._portal.soon(send_meanwhile)):
             more = True
             while more:
                 try:
                     # The iterable may wait for something, so it is not used in the loop.
-                    more = intake.fill()
+                    more = source.fill()
                 except BaseException:
                     self._portal.soon(send_meanwhile)
                     raise
                 self._call(send())
-        results = self._call(inner._results(intake.parcels))
+        results = self._call(inner._results(source.batches))
         return results if return_exceptions else _producer.receipts(results)
 
     def close(self, timeout: float = CLOSE_SECONDS) -> _producer.CloseReport:
@@ -318,7 +319,7 @@ class Producer(_Opened):
         return self._call(self._inner.close(timeout))
 
 
-class Subscription(_Opened):
+class Subscription(_Resource):
     """The records of a topic; see `quorate.Subscription`."""
 
     _inner: _subscription.Subscription
@@ -327,7 +328,7 @@ class Subscription(_Opened):
     def __init__(self, portal: Portal, inner: _subscription.Subscription) -> None:
         super().__init__(portal, inner)
         # Records that were taken, last one first.
-        self._ahead: list[Record] = []
+        self._prefetched: list[Record] = []
 
     def __iter__(self) -> Iterator[Record]:
         return self
@@ -344,19 +345,19 @@ class Subscription(_Opened):
         self._inner._refuse_if_inherited()
         while True:
             try:
-                return self._ahead.pop()
+                return self._prefetched.pop()
             except IndexError:
                 records = self._call(self._inner._take(_subscription.RECORDS_MAX, limit))
                 if not records:
                     return None
                 # Another thread may have taken records meanwhile, which are before these.
-                self._ahead[:0] = records[::-1]
+                self._prefetched[:0] = records[::-1]
 
     def batches(self, max: int = _subscription.RECORDS_MAX) -> Iterator[list[Record]]:
         """Iterates lists of up to `max` records. Faster than one record at a time."""
         count = _arguments.count(max, "max")
         self._inner._refuse_if_inherited()
-        while records := _subscription.pop_some(self._ahead, count) or self._call(
+        while records := _subscription.pop_up_to(self._prefetched, count) or self._call(
             self._inner._take(count, None)
         ):
             yield records
@@ -364,19 +365,19 @@ class Subscription(_Opened):
     @property
     def lag(self) -> int:
         """How many committed records the program has not taken yet, as far as the client knows."""
-        return self._inner.lag + len(self._ahead)
+        return self._inner.lag + len(self._prefetched)
 
     def position(self) -> SubscriptionPosition:
         """The position after the records that were taken; see `quorate.Subscription.position`."""
-        return self._call(self._inner._position_before(self._ahead))
+        return self._call(self._inner._position_before(self._prefetched))
 
     def seek(self, start: Position) -> None:
         """Continues at another position in every partition; see `quorate.Subscription.seek`."""
         self._call(self._inner.seek(start))
-        self._ahead.clear()
+        self._prefetched.clear()
 
 
-class Table(_Opened):
+class Table(_Resource):
     """The newest record of every key of a compacted topic; see `quorate.Table`."""
 
     _inner: _table.Table
@@ -412,7 +413,7 @@ class GroupRecord(_group_record.GroupRecord):
 Handler = Callable[[GroupRecord], object]
 
 
-class Group(_Opened):
+class Group(_Resource):
     """A member of a consumer group; see `quorate.Group`."""
 
     _inner: _group.Group
@@ -443,16 +444,16 @@ class Group(_Opened):
             yield self._own(batch)
             batch.free()
 
-    def _records(self, count: int, timeout: float | None) -> OpenBatch | None:
+    def _records(self, count: int, timeout: float | None) -> PendingBatch | None:
         while (batch := self._take(count, timeout)) is not None:
             if batch.unanswered:
                 return batch
             self._notify(batch)
         return None
 
-    def _take(self, count: int, timeout: float | None) -> OpenBatch | None:
+    def _take(self, count: int, timeout: float | None) -> PendingBatch | None:
         # The loop's task may outlive this call, and must not keep the records then.
-        taken: list[OpenBatch | None] = []
+        taken: list[PendingBatch | None] = []
 
         async def take() -> None:
             taken.append(await self._inner._take(count, timeout))
@@ -460,11 +461,11 @@ class Group(_Opened):
         self._call(take())
         return taken.pop()
 
-    def _notify(self, batch: OpenBatch) -> None:
+    def _notify(self, batch: PendingBatch) -> None:
         with self._inner._confirming(batch):
             _handlers.check_result(self._inner._call_listener(batch), "the callback")
 
-    def _own(self, batch: OpenBatch) -> list[GroupRecord]:
+    def _own(self, batch: PendingBatch) -> list[GroupRecord]:
         records = batch.records(GroupRecord)
         for record in records:
             record._portal = self._portal
@@ -542,7 +543,7 @@ class _Iteration:
         return self
 
     def __next__(self) -> GroupRecord:
-        give_back_if_skipped(self._latest, sys._getframe(1))
+        nack_if_skipped(self._latest, sys._getframe(1))
         record = next(self._group)
         self._latest = [record]
         return record

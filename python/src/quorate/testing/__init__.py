@@ -18,8 +18,8 @@ from collections.abc import Mapping
 from types import TracebackType
 
 import quorate
-from quorate._opened import INTERRUPTED_SECONDS
 from quorate._options import Value
+from quorate._resource import INTERRUPTED_SECONDS
 from quorate._workers import Workers
 from quorate.testing import blocking
 from quorate.testing._brokers import BaseCluster, Brokers

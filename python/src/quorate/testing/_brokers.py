@@ -80,7 +80,7 @@ class Brokers:
         )
         _open.add(self)
         try:
-            self.folder = Path(json.loads(self._read_lines(_deadline())[0]))
+            self.directory = Path(json.loads(self._read_lines(_deadline())[0]))
             ports = iter(_free_ports(2 * count))
             self._ports = [*zip(ports, ports)]
             self._make_certificates()
@@ -133,7 +133,7 @@ class Brokers:
     @property
     def connection(self) -> Connection:
         """How clients connect, as an administrator."""
-        admin = self.folder / "certificates/admins/admin"
+        admin = self.directory / "certificates/admins/admin"
         return {
             "servers": ",".join(f"127.0.0.1:{client}" for client, _ in self._ports),
             "ca_file": str(admin / "ca.pem"),
@@ -149,7 +149,7 @@ class Brokers:
         }
         # Contexts of the user have options, too.
         others = {name: text for name, text in os.environ.items() if not _OPTION.fullmatch(name)}
-        return {**others, **named, "XDG_CONFIG_HOME": str(self.folder / "config")}
+        return {**others, **named, "XDG_CONFIG_HOME": str(self.directory / "config")}
 
     def _known(self, ids: Sequence[int]) -> Sequence[int]:
         for id in ids:
@@ -158,11 +158,11 @@ class Brokers:
         return ids
 
     def _file(self, id: int, kind: str) -> Path:
-        return self.folder / f"broker-{id}.{kind}"
+        return self.directory / f"broker-{id}.{kind}"
 
     def _make_certificates(self) -> None:
         command = [self._program, "cert", "init", "--cluster", "test"]
-        command += ["--out", str(self.folder / "certificates")]
+        command += ["--out", str(self.directory / "certificates")]
         for id in self.ids:
             command += ["--broker", f"broker-{id}=127.0.0.1"]
         made = subprocess.run(command, capture_output=True, text=True, env=_inherited())
@@ -170,7 +170,7 @@ class Brokers:
             raise RuntimeError(f"{self._program} made no certificates: {made.stderr.strip()}")
 
     def _configure(self, id: int) -> None:
-        identity = self.folder / f"certificates/brokers/broker-{id}"
+        identity = self.directory / f"certificates/brokers/broker-{id}"
         client, peer = self._ports[id - 1]
         sections: dict[str, dict[str, object]] = {
             "[node]": {
@@ -230,10 +230,10 @@ class Brokers:
                     f"the test cluster did not answer within {_READY_SECONDS:.0f} s ({states}); "
                     "a broker becomes ready only together with a majority of the others"
                 )
-            some = self._supervisor.stdout.read(1 << 16)
-            if not some:
+            chunk = self._supervisor.stdout.read(1 << 16)
+            if not chunk:
                 raise RuntimeError("the test cluster has ended")
-            self._output += some
+            self._output += chunk
         complete, _, self._output = self._output.rpartition(b"\n")
         return complete.split(b"\n")
 
@@ -289,12 +289,12 @@ class BaseCluster:
 _open: weakref.WeakSet[Brokers] = weakref.WeakSet()
 
 
-def _leave_to_parent() -> None:
+def _close_in_child() -> None:
     for brokers in _open:
         brokers.close_input()
 
 
-os.register_at_fork(after_in_child=_leave_to_parent)
+os.register_at_fork(after_in_child=_close_in_child)
 
 
 def _deadline() -> float:

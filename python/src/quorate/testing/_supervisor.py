@@ -54,20 +54,20 @@ def main() -> None:
     """Follows the commands until there are no more."""
     # The machine may be shutting down.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    folder = Path(tempfile.mkdtemp(prefix="quorate-test-"))
+    directory = Path(tempfile.mkdtemp(prefix="quorate-test-"))
     brokers: dict[int, _Broker] = {}
     try:
-        _write(str(folder))
+        _write(str(directory))
         for line in sys.stdin:
             id, command = json.loads(line)
             if id in brokers:
                 brokers.pop(id).kill()
             if command is not None:
-                brokers[id] = _Broker(id, command, folder / f"broker-{id}.log")
+                brokers[id] = _Broker(id, command, directory / f"broker-{id}.log")
     finally:
         for broker in brokers.values():
             broker.kill()
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
 if __name__ == "__main__":

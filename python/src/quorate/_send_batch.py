@@ -22,26 +22,26 @@ def _size(message: Encoded) -> int:
     return len(message[0] or b"") + len(message[1] or b"")
 
 
-class Some(NamedTuple):
+class Chunk(NamedTuple):
     """Messages for one call of the library, and the memory that they take in the queue."""
 
     messages: Columns
     bytes: int
 
 
-class Parcel:
+class SendBatch:
     """Messages that were sent together. Their results arrive in any order."""
 
-    __slots__ = ("_messages", "_packed", "_packed_from", "accepted", "bytes", "done", "left")
+    __slots__ = ("_messages", "_packed", "_packed_from", "accepted", "bytes", "done", "unsettled")
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, some: Some) -> None:
-        self._messages, self.bytes = some
+    def __init__(self, loop: asyncio.AbstractEventLoop, chunk: Chunk) -> None:
+        self._messages, self.bytes = chunk
         self._packed: Packed | None = None
         self._packed_from = 0
         # How many the library has accepted or refused, counted from the first.
         self.accepted = 0
         # How many have no result.
-        self.left = len(some.messages.values)
+        self.unsettled = len(chunk.messages.values)
         # Set when all have a result.
         self.done: asyncio.Future[None] = loop.create_future()
 
@@ -54,11 +54,11 @@ class Parcel:
         """The address and the number of the next messages for the library."""
         packed = self._packed
         if packed is None or self.accepted == self._packed_from + packed.count:
-            some = self._messages.part(self.accepted, self.accepted + MESSAGES_MAX)
+            chunk = self._messages.part(self.accepted, self.accepted + MESSAGES_MAX)
             if self.bytes > 2 * BYTES_MAX:
-                while len(some.values) > 1 and some.size() > BYTES_MAX:
-                    some = some.part(0, len(some.values) // 2)
-            packed = self._packed = Packed(some)
+                while len(chunk.values) > 1 and chunk.size() > BYTES_MAX:
+                    chunk = chunk.part(0, len(chunk.values) // 2)
+            packed = self._packed = Packed(chunk)
             self._packed_from = self.accepted
         first = self.accepted - self._packed_from
         return packed.address(first), packed.count - first
@@ -76,8 +76,8 @@ class Parcel:
     def settle(self, index: int, results: list[Result]) -> None:
         """Notes the results of messages that follow each other."""
         self._settle(index, results)
-        self.left -= len(results)
-        if self.left == 0 and not self.done.done():
+        self.unsettled -= len(results)
+        if self.unsettled == 0 and not self.done.done():
             self.done.set_result(None)
 
     def _settle(self, index: int, results: list[Result]) -> None:
@@ -93,13 +93,13 @@ class Parcel:
         raise NotImplementedError
 
 
-class Singles(Parcel):
+class SingleSends(SendBatch):
     """Messages of `Producer.send`, with a future for each."""
 
     __slots__ = ("futures",)
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        super().__init__(loop, Some(Columns([], [], []), 0))
+        super().__init__(loop, Chunk(Columns([], [], []), 0))
         self.futures: list[asyncio.Future[Receipt]] = []
 
     @property
@@ -111,8 +111,8 @@ class Singles(Parcel):
         self._messages.add(message)
         self.bytes += _size(message) + OVERHEAD_BYTES
         self.futures.append(future)
-        self.left += 1
-        return self.left
+        self.unsettled += 1
+        return self.unsettled
 
     def _settle(self, index: int, results: list[Result]) -> None:
         for future, result in zip(self.futures[index : index + len(results)], results):
@@ -127,14 +127,14 @@ class Singles(Parcel):
         return [index for index, future in enumerate(self.futures) if not future.done()]
 
 
-class Bulk(Parcel):
+class BulkSend(SendBatch):
     """Messages of `Producer.send_many`."""
 
     __slots__ = ("results",)
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, some: Some) -> None:
-        super().__init__(loop, some)
-        self.results: list[Result | None] = [None] * len(some.messages.values)
+    def __init__(self, loop: asyncio.AbstractEventLoop, chunk: Chunk) -> None:
+        super().__init__(loop, chunk)
+        self.results: list[Result | None] = [None] * len(chunk.messages.values)
 
     @property
     def count(self) -> int:

@@ -12,7 +12,7 @@ from quorate import _abi, _errors
 from quorate._library import quick
 
 
-class Reader:
+class Poller:
     """Repeats a call of the library whenever an event descriptor is readable."""
 
     def __init__(self, event_fd: int) -> None:

@@ -10,14 +10,14 @@ from typing import Callable
 
 from quorate import _arguments
 from quorate._message import Columns, Data, Encoded, Message, encode
-from quorate._parcel import BYTES_MAX, MESSAGES_MAX, OVERHEAD_BYTES, Bulk, Some
+from quorate._send_batch import BYTES_MAX, MESSAGES_MAX, OVERHEAD_BYTES, BulkSend, Chunk
 from quorate._workers import Workers
 
 # How long messages wait for further ones of their iterable.
 _PAUSE_SECONDS = 0.01
 
 
-class Intake:
+class MessageSource:
     """The messages of one call. One thread calls `fill`, while another one may call `take`."""
 
     def __init__(self, messages: Iterable[Message | Data]) -> None:
@@ -25,12 +25,12 @@ class Intake:
         if isinstance(messages, (str, bytes, bytearray, memoryview, Message, Mapping)):
             raise _arguments.wrong_type("messages", "a list or an iterator of messages", messages)
         self._may_pause = not isinstance(messages, (list, tuple))
-        self._source = iter(messages)
+        self._iterator = iter(messages)
         self._taken: deque[Encoded] = deque()
         self._filling = False
         # Held while another thread acts for the one that waits in `fill`.
         self.lock = threading.RLock()
-        self.parcels: list[Bulk] = []
+        self.batches: list[BulkSend] = []
 
     def fill(self) -> bool:
         """Takes messages for one call of the library. Returns False at the end of the iterable."""
@@ -48,7 +48,7 @@ class Intake:
 
     def _fill(self) -> bool:
         append, size = self._taken.append, 0
-        for count, one in enumerate(self._source, 1):
+        for count, one in enumerate(self._iterator, 1):
             if type(one) is str:
                 one = one.encode()
             if type(one) is bytes:
@@ -62,14 +62,14 @@ class Intake:
                 return True
         return False
 
-    def take(self) -> Some | None:
+    def take(self) -> Chunk | None:
         """The messages that `fill` has taken since the last call, if there are any."""
         pop = self._taken.popleft
         messages = [pop() for _ in range(len(self._taken))]
         if not messages:
             return None
         columns = Columns(*map(list, zip(*messages)))
-        return Some(columns, columns.size() + OVERHEAD_BYTES * len(messages))
+        return Chunk(columns, columns.size() + OVERHEAD_BYTES * len(messages))
 
     @contextmanager
     def watched(self, workers: Workers, send: Callable[[], object]) -> Iterator[None]:

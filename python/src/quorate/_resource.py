@@ -14,7 +14,7 @@ from typing import Any, Callable, TypeVar
 
 from quorate import _errors
 
-Self = TypeVar("Self", bound="Opened")
+Self = TypeVar("Self", bound="Resource")
 
 
 # How long `close` waits for receipts, unless the program says otherwise. By default, each message
@@ -24,10 +24,10 @@ CLOSE_SECONDS = 30.0
 INTERRUPTED_SECONDS = 2.0
 
 
-class Opened:
+class Resource:
     """Opens with `await` or `async with`, and belongs to the event loop that opened it."""
 
-    _what = "object"
+    _kind = "object"
 
     def __init__(self) -> None:
         self._handle: int | None = None
@@ -65,11 +65,11 @@ class Opened:
         """The handle, for any thread. Raises if this process or state does not allow its use."""
         self._refuse_if_inherited()
         if self._closed:
-            raise _errors.closed(self._what)
+            raise _errors.closed(self._kind)
         if self._handle is None:
             raise RuntimeError(
-                f"the {self._what} is not open; write `async with {self._what}` "
-                f"or `await {self._what}`"
+                f"the {self._kind} is not open; write `async with {self._kind}` "
+                f"or `await {self._kind}`"
             )
         return self._handle
 
@@ -80,11 +80,11 @@ class Opened:
             handle = self._open_handle()
         if asyncio.get_running_loop() is not self._loop:
             raise RuntimeError(
-                f"the {self._what} belongs to another event loop; open one in each loop"
+                f"the {self._kind} belongs to another event loop; open one in each loop"
             )
         return handle
 
-    def _give_up_handle(self) -> int | None:
+    def _take_handle(self) -> int | None:
         """Marks this as closed. Returns the handle if this process has to close one."""
         handle, self._handle = self._handle, None
         self._closed = True
@@ -105,13 +105,13 @@ class Opened:
         trace: TracebackType | None,
     ) -> None:
         if error is not None and not self._is_inherited():
-            self._blame(error)
-        await self._leave(interrupted=kind is not None and not issubclass(kind, Exception))
+            self._record_failure(error)
+        await self._close_on_exit(interrupted=kind is not None and not issubclass(kind, Exception))
 
-    def _blame(self, error: BaseException) -> None:
+    def _record_failure(self, error: BaseException) -> None:
         """Notes the exception that leaves `async with`."""
 
-    async def _leave(self, *, interrupted: bool) -> None:
+    async def _close_on_exit(self, *, interrupted: bool) -> None:
         """Closes at the end of `async with`; soon, if the program was interrupted or cancelled."""
         await self.close()
 
