@@ -98,7 +98,7 @@ async def _nats(count: int) -> tuple[float, float]:
 
 
 async def main(count: str = "50000", pairs: str = "5") -> None:
-    """Prints the figures of each pair of runs, and the median of their ratios."""
+    """Prints the results of each pair of runs, and the median of their ratios."""
     ratios = []
     for _ in range(int(pairs)):
         ours, theirs = await _quorate(int(count)), await _nats(int(count))

@@ -1,4 +1,4 @@
-"""What consumer groups have set aside, and their dead letters."""
+"""The parked records and dead letters of consumer groups."""
 
 from __future__ import annotations
 

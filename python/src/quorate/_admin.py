@@ -60,7 +60,7 @@ class Admin:
     ) -> Json:
         """Changes the named options of a topic, and nothing else. Returns its settings.
 
-        The list `effects` says what the change does besides, for example which records it deletes.
+        The list `effects` has the side effects of the change, such as the records it deletes.
 
         Args:
             topic: its name.
@@ -148,7 +148,7 @@ class Admin:
             group: its name.
             topic: only the records of this topic.
             after: only those after this one, such as `jobs/0@17` or `next` of the previous page.
-            limit: the most records of the page, from 1 to 1,024.
+            limit: the maximum number of records in the page, from 1 to 1,024.
         """
         limit = _arguments.integer(limit, "limit", 1, 1024)
         only = optional_text(topic, "topic")
@@ -158,7 +158,7 @@ class Admin:
         )
 
     async def drop_aside(self, group: str, *records: str) -> int:
-        """Counts records such as `jobs/0@17` as done that a consumer group has parked.
+        """Marks parked records of a consumer group, such as `jobs/0@17`, as done.
 
         Returns their number. If one of them is not parked, none is dropped.
         """
@@ -181,7 +181,7 @@ class Admin:
         topic: str | None = None,
         dry_run: bool = False,
     ) -> Json:
-        """Lets a consumer group continue at another position. Returns the old and new positions.
+        """Moves a consumer group to another position. Returns the old and new positions.
 
         Args:
             group: its name. Members may be connected; they continue there at once.
@@ -198,7 +198,7 @@ class Admin:
     async def redrive_group(
         self, group: str, *, topic: str | None = None, dry_run: bool = False
     ) -> int:
-        """Delivers the records again that a consumer group has parked. Returns their number."""
+        """Redelivers the parked records of a consumer group. Returns their number."""
         only = optional_text(topic, "topic")
         return await self._count(
             waiting.quorate_group_redrive, text(group, "group"), only, flag(dry_run, "dry_run")
@@ -213,7 +213,7 @@ class Admin:
         return await self._count(function, text(group, "group"), flag(dry_run, "dry_run"))
 
     async def delete_group(self, group: str) -> None:
-        """Deletes a consumer group and its positions. Its members end."""
+        """Deletes a consumer group and its positions. Its members stop with an error."""
         await self._run(
             lambda client: _errors.check(
                 waiting.quorate_group_delete(client, text(group, "group"), -1)

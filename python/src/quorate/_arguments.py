@@ -1,6 +1,6 @@
-"""Checks of arguments that ctypes would pass on as something else.
+"""Validates arguments that ctypes would silently truncate or misread.
 
-ctypes checks no range, and the library reads a text up to its first NUL.
+ctypes does not check the range of integers, and the library reads a string up to its first NUL.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ Duration = Union[float, timedelta]
 PARTITION_MAX = 2**32 - 1
 OFFSET_MAX = 2**63 - 1
 COUNT_MAX = 2**31 - 1
-# A hundred years. As microseconds since the Unix epoch, such a time from now fits every field.
+# A hundred years. Added to the current Unix time in microseconds, this fits every field.
 SECONDS_MAX = 100 * 365 * 86400
 
 
 def wrong_type(what: str, expected: str, value: object) -> TypeError:
-    """The error of an argument that has another type."""
+    """The error for an argument of the wrong type."""
     return TypeError(f"{what} must be {expected}, not {type(value).__name__}")
 
 
 def text(value: str, what: str) -> bytes:
-    """A text for the library."""
+    """Encodes a string for the library."""
     if not isinstance(value, str):
         raise wrong_type(what, "str", value)
     if "\0" in value:
@@ -35,12 +35,12 @@ def text(value: str, what: str) -> bytes:
 
 
 def optional_text(value: str | None, what: str) -> bytes | None:
-    """A text for the library, or NULL."""
+    """Encodes a string for the library; None becomes NULL."""
     return None if value is None else text(value, what)
 
 
 def integer(value: int, what: str, least: int, most: int) -> int:
-    """A whole number within limits, which are included."""
+    """An integer within inclusive bounds."""
     if isinstance(value, bool) or not hasattr(value, "__index__"):
         raise wrong_type(what, "int", value)
     number = operator.index(value)
@@ -55,7 +55,7 @@ def count(value: int, what: str) -> int:
 
 
 def flag(value: bool, what: str) -> int:
-    """1 or 0. A text such as "false" is neither."""
+    """1 or 0. A string such as "false" is an error."""
     if value not in (True, False):
         raise wrong_type(what, "True or False", value)
     return int(value)
@@ -72,7 +72,7 @@ def seconds(value: Duration, what: str) -> float:
 def time_limit(value: Duration | None) -> float | None:
     """The argument `timeout`, in seconds. None and infinity are no limit.
 
-    A negative limit is over, like the time until a deadline that has passed.
+    A negative timeout has already expired, like the time until a past deadline.
     """
     number = math.inf if value is None else _seconds(value, "timeout")
     return None if number > SECONDS_MAX else max(number, 0)

@@ -26,7 +26,7 @@ from quorate._subscription import Read, Subscription
 from quorate._table import Table
 
 _IDENTITY = ("servers", "ca_file", "cert_file", "key_file")
-# The default of `expect_newest`, which tells a caller's None from no argument.
+# The default of `expect_newest`, which distinguishes an explicit None from no argument.
 _NO_CONDITION: Any = ...
 
 
@@ -64,7 +64,7 @@ class Client(BaseClient):
         self._context = context
         named = dict(zip(_IDENTITY, (servers, ca_file, cert_file, key_file)))
         self._options = {**_options.of_section("client", {**named, **options}), **(settings or {})}
-        # Events that came after their loop was cancelled.
+        # Events that arrived after the task that waited for them was cancelled.
         self._undelivered_events: deque[Json] = deque()
 
     @property
@@ -145,7 +145,7 @@ class Client(BaseClient):
     async def get(self, topic: str, key: str | bytes) -> Record | None:
         """The newest message of a key in a compacted topic. None if it has none, or is deleted.
 
-        Takes into account everything that was acknowledged before the call.
+        Sees every message that was acknowledged before the call.
         """
         name = _arguments.text(topic, "topic")
         wanted = as_bytes(key, "key")
@@ -178,7 +178,7 @@ class Client(BaseClient):
                 later; `ordered_within_ms=50` returns all their records in the order of their times.
             start: `earliest`, `latest` (the default), `offset:N`, `time:T`, `last:N` or a time.
             until: where it ends, excluded: `tail`, `offset:N`, `time:T` or a time. Without it, the
-                subscription goes on with what is published later.
+                subscription continues with records that are published later.
             options: others of the section `subscribe`, such as `partitions=[0, 2]`, or
                 `position=..` to continue where `Subscription.position` was.
         """
@@ -203,8 +203,8 @@ class Client(BaseClient):
             partition: one partition of the topic.
             start: as for `subscribe`, but `earliest` by default.
             until: as for `subscribe`, but `tail` by default.
-            limit: the most records of a page.
-            cursor: `next` of the page before.
+            limit: the maximum number of records in a page.
+            cursor: `next` of the previous page.
         """
         options = {"partition": partition, "limit": limit, "cursor": cursor}
         return Read(self, topic, _range("read", start, until, options))
@@ -222,7 +222,7 @@ class Client(BaseClient):
 
         Args:
             name: the group. The first member creates it.
-            topics: their names; `*` stands for any characters.
+            topics: their names; `*` matches any characters.
             on_assigned: called with a `PartitionNotice` before the first record of a partition.
             on_revoked: called before a partition goes to another member, or after it was lost.
                 Both are called while the program asks for records, and never in a work queue.
@@ -232,11 +232,11 @@ class Client(BaseClient):
         return Group(self, name, topics, named, (on_assigned, on_revoked))
 
     async def events(self) -> AsyncIterator[Json]:
-        """What the client did or noticed by itself, for logs: `async for event in client.events()`.
+        """Background events of the client, for logging: `async for event in client.events()`.
 
         Each event is a dictionary such as `{"event": "disconnected", "address": "b1:4747", "error":
         {..}}`. The client keeps the latest 256 since it has connected. The iteration ends when the
-        client is closed. Each event is in one iteration only.
+        client is closed. Each event goes to only one iterator.
         """
         await self._ensure_open()
         client = self._check()

@@ -38,7 +38,7 @@ class Error(Exception):
     retryable: bool = False
 
     def copy(self, outcome: Outcome) -> Error:
-        """The same failure of another operation."""
+        """A copy of this error for another operation, with that operation's outcome."""
         instance = type(self)(*self.args)
         instance.__dict__.update(self.__dict__, outcome=outcome)
         return instance
@@ -49,7 +49,7 @@ class Error(Exception):
 
 
 class TimeoutError(Error, builtins.TimeoutError):
-    """No answer came in time. `outcome` says whether the operation took effect."""
+    """No response arrived in time. `outcome` says whether the operation took effect."""
 
 
 class ConnectError(Error, ConnectionError):
@@ -101,7 +101,7 @@ class OffsetOutOfRangeError(Error, LookupError):
 
 
 class GapError(Error):
-    """Records are missing in a subscription. Iterating it again continues behind them."""
+    """Records are missing in a subscription. Iterating it again continues after them."""
 
 
 _CLASSES: dict[str, type[Error]] = {
@@ -183,7 +183,7 @@ def closed(what: str) -> Error:
 
 
 def forked() -> Error:
-    """The error of a forked child that uses what its parent has opened."""
+    """The error for a forked child that uses an object of its parent."""
     return error(
         _abi.E_FORKED,
         "this was opened by the process from which this one was forked",

@@ -27,12 +27,12 @@ Listener = Callable[[PartitionNotice], Union[Awaitable[object], object]]
 
 # How many records `batches` takes at once, unless the program says otherwise.
 BATCH_RECORDS = 100
-# The library leaves a group within this time, or goes on in the background.
+# The library leaves a group within this time, or finishes that in the background.
 _CLOSE_MS = 5000
-# After this many records without a pause, other tasks have their turn.
+# After this many records, the task yields to the event loop.
 _RECORDS_PER_TURN = 50
-# An exception drops records on its way to the end of `with`, which are not to blame for it. So a
-# dropped record fails when the program asks for the next one, or after this time.
+# An exception drops unrelated records while it unwinds to the end of `with`. So a dropped record
+# counts as failed only when the program asks for the next one, or after this delay.
 _DROP_SECONDS = 0.5
 
 
@@ -71,7 +71,7 @@ class Group(Resource):
         self._unconfirmed_notice: PendingBatch | None = None
         # Batches that the program has dropped without an answer.
         self._dropped: deque[int] = deque()
-        self._dropped_did_not_fail = False
+        self._release_dropped_on_close = False
         self._topic_check: asyncio.Future[None] | None = None
 
     def _name(self) -> str:
@@ -127,7 +127,7 @@ class Group(Resource):
         """The next record of any partition that this member owns; None after `stop` and `close`.
 
         Raises `TimeoutError` if none arrives within `timeout` seconds. Raises `GapError` where
-        records are missing; call it again to go on.
+        records are missing; call it again to continue.
         """
         # One at a time: after a failure, the later records of its partition have to wait.
         batch = await self._records(1, _arguments.time_limit(timeout))
@@ -136,8 +136,8 @@ class Group(Resource):
     async def batches(self, max: int = BATCH_RECORDS) -> AsyncIterator[list[GroupRecord]]:
         """Iterates lists of up to `max` records that have arrived.
 
-        Answer them before the loop goes on: one without an answer counts as failed then. A list
-        may have later records of a partition behind one that fails.
+        Answer them before the next iteration, which counts unanswered ones as failed. A list may
+        contain later records of the same partition as one that fails.
         """
         count = _arguments.count(max, "max")
         while (batch := await self._records(count, None)) is not None:
@@ -223,7 +223,7 @@ class Group(Resource):
 
         A record is done when the handler returns, unless it has answered the record itself. If the
         handler raises an exception, that is the reason of a failed attempt, and the record is
-        delivered again after the group's back-off; after `Reject`, it is parked.
+        redelivered after the group's backoff; after `Reject`, it is parked.
 
         Unless the group is a work queue, the records of a partition are handled one after the
         other. If the task is cancelled, so are the handlers, and their records are delivered again.
@@ -236,7 +236,7 @@ class Group(Resource):
                 with _handlers.ForkBoundary():
                     result = await _handlers.awaited(handler(record))
             except asyncio.CancelledError as error:
-                # If all tasks were cancelled at once, that of `run` has its turn now.
+                # If all tasks were cancelled at once, this lets the task of `run` notice it.
                 await asyncio.sleep(0)
                 if ending.is_set():
                     raise
@@ -261,10 +261,10 @@ class Group(Resource):
         parallel: int,
         ending: asyncio.Event,
     ) -> None:
-        """An exception of `handle` or `notify` stops the member, and is raised after the others."""
+        """If `handle` or `notify` raises, stops the member and re-raises when all workers end."""
         await self._ensure_open()
         ordered = self._assignment_json()["order"] == "partition"
-        # A handler may go on after its answer, when the library has the next record already.
+        # A handler may still run after it has answered, when the next record is already available.
         partition_locks: defaultdict[tuple[str, int], asyncio.Lock] = defaultdict(asyncio.Lock)
 
         async def work_on(batch: PendingBatch) -> None:
@@ -306,7 +306,7 @@ class Group(Resource):
             task.result()
 
     def stop(self) -> None:
-        """Ends the iteration, and `run` after the handlers that have begun. For any thread."""
+        """Ends the iteration, and `run` once its running handlers return. Thread-safe."""
         self._refuse_if_inherited()
         # The member may be about to join.
         self._stopped = True
@@ -351,9 +351,9 @@ class Group(Resource):
     # Closing
 
     def _record_failure(self, error: BaseException) -> None:
-        # An interrupt and a cancellation are no fault of a record.
+        # An interrupt or a cancellation does not count against a record.
         if not isinstance(error, (Exception, SystemExit)):
-            self._dropped_did_not_fail = True
+            self._release_dropped_on_close = True
             return
         if self._handle is None:
             return
@@ -366,18 +366,18 @@ class Group(Resource):
                 record.nack(why=error)
             elif latest is not None and latest.unanswered:
                 latest.fail(min(latest.unanswered), error)
-        self._dropped_did_not_fail = record is not None or latest is not None
+        self._release_dropped_on_close = record is not None or latest is not None
 
     async def close(self) -> None:
         """Stores what was acknowledged and leaves the group; other members get its partitions.
 
-        With `commit="manual"` it stores nothing. A member with a name keeps its partitions for its
-        session time. Takes at most 5 seconds. Records without an answer are delivered again.
+        With `commit="manual"` it stores nothing. A named member keeps its partitions until its
+        session times out. Takes at most 5 seconds. Records without an answer are delivered again.
         """
         await self._end(_close)
 
     async def leave(self) -> None:
-        """As `close`; a member with a name gives its partitions back too."""
+        """As `close`, but a named member also releases its partitions."""
         await self._end(lambda handle: waiting.quorate_consumer_leave(handle, _CLOSE_MS))
 
     async def _end(self, end: Callable[[int], object]) -> None:
@@ -385,7 +385,7 @@ class Group(Resource):
         if handle is not None and self._poller is not None:
             self._poller.close()
             self._client._children.discard(self)
-            if not self._dropped_did_not_fail:
+            if not self._release_dropped_on_close:
                 self._fail_dropped()
             if self._topic_check is not None:
                 self._topic_check.cancel()
@@ -420,7 +420,7 @@ class _Iteration:
 
 
 def _log_inherited(group: str, handle: int) -> None:
-    """Names the settings that a new member has from its group."""
+    """Logs the settings that a new member inherits from its group."""
     for setting in call_json(quick.quorate_consumer_assignment, handle)["inherited"]:
         text = f"group {group}: group.{setting['name']} = {setting['value']}"
         if reason := setting.get("ignored_because"):

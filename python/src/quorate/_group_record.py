@@ -24,7 +24,7 @@ _CHANGES: dict[int, Change] = {
 
 
 class PartitionNotice(NamedTuple):
-    """A partition that this member gets or loses."""
+    """A partition that was assigned to this member or taken from it."""
 
     change: Change
     """`revoked`: the member owns the partition until the callback returns. `lost`: another member
@@ -57,7 +57,7 @@ class PendingBatch:
         self.unanswered = set(range(quick.quorate_batch_len(handle)))
 
     def records(self, kind: type[R]) -> list[R]:
-        """The records, which keep this batch."""
+        """The records, each of which holds a reference to this batch."""
         records = [tuple.__new__(kind, record) for record in decode(self.handle or 0)]
         for index, record in enumerate(records):
             record._batch, record._index = self, index
@@ -119,7 +119,8 @@ class GroupRecord(Record):
     """A record of a consumer group, which the program has to answer.
 
     Without an answer, the group delivers it again once the program has dropped it. Its answers
-    may come from any thread. Pickling makes a `Record` of it, since only this process can answer.
+    may come from any thread. Pickling turns it into a plain `Record`, since only this process can
+    answer.
     """
 
     _batch: PendingBatch
@@ -128,7 +129,7 @@ class GroupRecord(Record):
     _has_copies = False
 
     def ack(self) -> bool:
-        """The record is done.
+        """Acknowledges the record.
 
         Returns False if that came too late, so that the record is delivered again: its partition
         was assigned to another member, or `group.handle_timeout_ms` has passed.
@@ -138,9 +139,9 @@ class GroupRecord(Record):
     def nack(
         self, delay: Duration | None = None, *, why: str | BaseException | None = None
     ) -> bool:
-        """The record failed: the group delivers it again after `delay` seconds.
+        """Reports a failed attempt: the group redelivers the record after `delay` seconds.
 
-        None: after the group's back-off. Later records of the partition wait, except in a work
+        None: after the group's backoff. Later records of the partition wait, except in a work
         queue. `why` is the reason, which a dead letter carries. Returns as `ack` does.
         """
         delay_ms = -1 if delay is None else math.ceil(_arguments.seconds(delay, "delay") * 1000)
@@ -149,14 +150,14 @@ class GroupRecord(Record):
         return self._open().fail(self._index, why, delay_ms)
 
     def reject(self, why: str | BaseException = "") -> bool:
-        """The record can never be handled: the group sets it aside and goes on without it.
+        """Rejects a record that can never be handled: the group parks it and continues.
 
         `why` is the reason, which a dead letter carries. Returns as `ack` does.
         """
         return self._open().answer(self._index, quick.quorate_batch_reject_at, _reason(why))
 
     def extend(self) -> bool:
-        """The program still works on the record: `group.handle_timeout_ms` begins anew.
+        """Extends the lease of the record: restarts `group.handle_timeout_ms`.
 
         Returns False if the record was answered, or another member gets it.
         """

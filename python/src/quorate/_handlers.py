@@ -1,4 +1,4 @@
-"""Turns what a handler of `Group.run` has done into the answer for its record."""
+"""Turns the result or exception of a `Group.run` handler into an ack, nack or reject."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def check(function: object, what: str, *, awaited: bool) -> None:
 
 
 def check_result(result: object, what: str) -> None:
-    """As `check`, for a function that hides another one, such as a lambda or a decorator."""
+    """As `check`, for a function that wraps another one, such as a lambda or a decorator."""
     if inspect.iscoroutine(result):
         result.close()
     if inspect.isawaitable(result):
@@ -56,7 +56,7 @@ async def awaited(result: object) -> object:
 
 
 class ForkBoundary(AbstractContextManager[None]):
-    """Ends a forked child that leaves a handler, which would go on in its parent's event loop."""
+    """Exits a forked child that leaves a handler, before it runs its parent's event loop."""
 
     def __enter__(self) -> None:
         self._process = os.getpid()

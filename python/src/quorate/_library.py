@@ -67,7 +67,7 @@ memory = cast(_Memory, (ctypes.c_char * (2**63 - 1)).from_address(0))
 
 
 def address(data: bytes) -> int:
-    """Where the bytes are, while the caller keeps them."""
+    """The address of the bytes, valid while the caller holds a reference to them."""
     return ctypes.cast(ctypes.c_char_p(data), ctypes.c_void_p).value or 0
 
 

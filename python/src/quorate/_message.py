@@ -1,4 +1,4 @@
-"""Messages to publish, and their layout in the memory of the library's calls."""
+"""Messages to publish, and their conversion to the library's C structures."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Message(NamedTuple):
 
 
 class OptionalFields(NamedTuple):
-    """What few messages have."""
+    """The fields that most messages leave unset."""
 
     headers: list[tuple[bytes, bytes]]
     id: bytes | None
@@ -135,7 +135,7 @@ def encode(message: Message) -> Encoded:
 
 
 def _header(pair: tuple[str, Data]) -> tuple[bytes, bytes]:
-    # A text of two letters would be a name and a value.
+    # A string of two characters would unpack as a name and a value.
     if isinstance(pair, (str, bytes)):
         raise _arguments.wrong_type("a header", "a pair of a name and a value", pair)
     name, given = pair
@@ -192,11 +192,11 @@ class Packed:
                     self._details(index, of_message)
 
     def address(self, index: int) -> int:
-        """Where the message at `index` begins."""
+        """The address of the message at `index`."""
         return self._messages.buffer_info()[0] + index * _SIZE
 
     def _column(self, word: int, parts: list[bytes | None]) -> None:
-        """Sets a pointer and the length behind it in all messages."""
+        """Sets a pointer field, and the length field after it, in all messages."""
         missing = parts.count(None)
         present = [part or b"" for part in parts] if missing else parts
         joined = b"".join(present)  # type: ignore[arg-type]

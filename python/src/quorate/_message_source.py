@@ -1,4 +1,4 @@
-"""Takes the messages of `send_many` from an iterable, which may pause between them."""
+"""Reads the messages of `send_many` from an iterable, which may block between them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from quorate._message import Columns, Data, Encoded, Message, encode
 from quorate._send_batch import BYTES_MAX, MESSAGES_MAX, OVERHEAD_BYTES, BulkSend, Chunk
 from quorate._workers import Workers
 
-# How long messages wait for further ones of their iterable.
+# How long buffered messages linger while the iterable blocks.
 _PAUSE_SECONDS = 0.01
 
 
@@ -21,14 +21,14 @@ class MessageSource:
     """The messages of one call. One thread calls `fill`, while another one may call `take`."""
 
     def __init__(self, messages: Iterable[Message | Data]) -> None:
-        # These are iterable, but their parts are no messages.
+        # These are iterable, but their elements are not messages.
         if isinstance(messages, (str, bytes, bytearray, memoryview, Message, Mapping)):
             raise _arguments.wrong_type("messages", "a list or an iterator of messages", messages)
         self._may_pause = not isinstance(messages, (list, tuple))
         self._iterator = iter(messages)
         self._taken: deque[Encoded] = deque()
         self._filling = False
-        # Held while another thread acts for the one that waits in `fill`.
+        # Held by the watcher thread while it sends on behalf of the thread blocked in `fill`.
         self.lock = threading.RLock()
         self.batches: list[BulkSend] = []
 
@@ -73,7 +73,7 @@ class MessageSource:
 
     @contextmanager
     def watched(self, workers: Workers, send: Callable[[], object]) -> Iterator[None]:
-        """Calls `send` from another thread, again and again while `fill` waits for the iterable."""
+        """Calls `send` periodically from another thread while `fill` waits for the iterable."""
         ended = threading.Event()
 
         def watch() -> None:

@@ -46,7 +46,7 @@ def as_text(value: Value) -> str:
 
 
 def _part(part: str | int) -> str:
-    # The integers of other packages, such as NumPy, are no `int`.
+    # The integers of other packages, such as NumPy, are not instances of `int`.
     return as_text(part) if isinstance(part, Iterable) or part is None else str(part)
 
 
@@ -63,7 +63,7 @@ def position(value: Position) -> str:
 
 
 def of_section(section: str, options: Mapping[str, Value | None]) -> dict[str, Value]:
-    """Names with their section before them, without the values that are None."""
+    """Prefixes the names with their section, and leaves out values that are None."""
     return {f"{section}.{key}": value for key, value in options.items() if value is not None}
 
 

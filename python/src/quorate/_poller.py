@@ -13,7 +13,7 @@ from quorate._library import quick
 
 
 class Poller:
-    """Repeats a call of the library whenever an event descriptor is readable."""
+    """Retries a non-blocking call of the library whenever an event descriptor is readable."""
 
     def __init__(self, event_fd: int) -> None:
         self._event_fd = _errors.check(event_fd)
@@ -70,14 +70,14 @@ class Poller:
         _wake(self._waiters[0])
 
     def close_from_any_thread(self) -> None:
-        """As `close`. No further call is attempted, and the loop ends the waiting tasks soon."""
+        """As `close`. No further call is attempted, and the loop soon wakes the waiting tasks."""
         self.closed = True
         # The loop may have been closed, and its tasks with it.
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self.close)
 
     def close(self) -> None:
-        """Ends the waiting tasks. Must be called before the handle is closed."""
+        """Wakes the waiting tasks, which return. Must be called before the handle is closed."""
         self._stop_watching()
         self.closed = True
         for waiter in self._waiters:

@@ -9,7 +9,7 @@ _TOPIC_LENGTH = 39
 
 
 class SubscriptionPosition:
-    """Where a subscription continues in each partition of its topic. `str` makes a text to store.
+    """Where a subscription continues in each partition of its topic. `str` serializes it.
 
     Advance it past each record that was processed, and pass it, or its text, to
     `Client.subscribe(.., position=..)`.
@@ -19,7 +19,7 @@ class SubscriptionPosition:
         """`text` is that of an earlier position."""
         self._topic, rest = text[:_TOPIC_LENGTH], text[_TOPIC_LENGTH + 1 :]
         parts = rest.split(",") if rest else []
-        # The star stands for partitions that the topic gets later.
+        # The star matches partitions that are added to the topic later.
         self._follows_all = "*" in parts
         try:
             self._next = {

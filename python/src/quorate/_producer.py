@@ -31,7 +31,7 @@ _INDEX_BITS = 32
 _INDEX_MASK = (1 << _INDEX_BITS) - 1
 # The memory of messages that wait for space in the library's buffers.
 _QUEUED_BYTES_MAX = 256 << 20
-# Other producers of the client may free space, of which this one gets no report.
+# Other producers of the client may free buffer space without waking this one, so it polls.
 _SPACE_RETRY_SECONDS = 0.005
 
 
@@ -39,9 +39,9 @@ class CloseReport(NamedTuple):
     """The result of closing a producer."""
 
     flushed: int
-    """Messages that were answered while closing."""
+    """Messages that got a receipt or an error while closing."""
     abandoned: int
-    """Messages without an answer. They may have been stored."""
+    """Messages without a result. They may have been stored."""
 
 
 class Producer(Resource):
@@ -58,13 +58,13 @@ class Producer(Resource):
         self._client = client
         self._options = options
         self._last_number = 0
-        # Parcels that are not answered completely, by their number.
+        # Batches with messages that have no result yet, by their number.
         self._batches: dict[int, SendBatch] = {}
-        # Those of which the library has not accepted everything, in order.
+        # Those that the library has not fully accepted yet, in order.
         self._queue: deque[tuple[int, SendBatch]] = deque()
         # The last batch of the queue, while `send` adds to it.
         self._singles: SingleSends | None = None
-        # Messages that were accepted since the event loop had its last turn.
+        # Messages that were accepted since `drain` last yielded to the event loop.
         self._since_pause = 0
         self._space: asyncio.Future[None] | None = None
         self._retry: asyncio.TimerHandle | None = None
@@ -119,7 +119,7 @@ class Producer(Resource):
         If the waiting task is cancelled, the message is still sent.
 
         Args:
-            value: the content. None together with a key means that the key was deleted.
+            value: the content. None with a key is a tombstone, which deletes the key.
             key: messages with the same key go to the same partition, in order.
             headers: names and values; pairs if a name occurs several times.
             id: detects duplicates: a second message with the same id is not stored, and its receipt
@@ -128,8 +128,8 @@ class Producer(Resource):
             timestamp: the application's time; without it, the time of sending.
             expires_at: subscriptions, groups and `get` do not return the message after this time.
             delay: work queues deliver the message after so many seconds. Subscriptions, and groups
-                that keep the order of partitions, take no notice.
-            deliver_at: the same as a time.
+                that keep the order of partitions, ignore it.
+            deliver_at: the same, as an absolute time.
 
         Raises:
             BufferFullError: too many messages wait for space; `drain` waits for it.
@@ -183,7 +183,7 @@ class Producer(Resource):
 
         Takes messages from the iterable only while the buffers have space, so a generator may
         return any number of them. If the task is cancelled, messages that it took are still sent.
-        So are they while a generator pauses, but that blocks the event loop.
+        They are also sent while a generator blocks, although that blocks the event loop.
 
         Args:
             messages: values, or a `Message` for each that has more than that.
@@ -197,7 +197,7 @@ class Producer(Resource):
             with self._sending:
                 self._singles = None
                 self._enqueue_taken(source)
-                # The loop deals with full buffers and refused messages when it goes on.
+                # The loop deals with full buffers and refused messages when it resumes.
                 while self._queue and self._offer() == _abi.OK:
                     pass
 
@@ -239,7 +239,7 @@ class Producer(Resource):
         if self._retry is not None:
             await self._wait_for_space()
         elif self._since_pause >= MESSAGES_MAX:
-            # Lets other tasks and the reports have their turn.
+            # Lets other tasks run, and the loop process delivery reports.
             self._since_pause = 0
             await asyncio.sleep(0)
 
@@ -258,7 +258,7 @@ class Producer(Resource):
         handle = self._check()
         self._submit()
         await self._wait_for_space()
-        # Ends the lingering of incomplete batches, if `producer.linger_us` is set.
+        # Sends incomplete batches without lingering, if `producer.linger_us` is set.
         quick.quorate_producer_flush(handle, 0)
         for batch in list(self._batches.values()):
             await asyncio.shield(batch.done)
@@ -308,7 +308,7 @@ class Producer(Resource):
                 self._retry = self._loop.call_later(_SPACE_RETRY_SECONDS, self._submit)
                 return
             if status < 0:
-                # The message was refused; those behind it may be accepted.
+                # The message was refused; those after it may be accepted.
                 number, batch = self._queue[0]
                 refused, error = batch.accepted, _errors.last_error()
                 if batch.advance(1):
@@ -428,7 +428,7 @@ class Producer(Resource):
         return CloseReport(before - abandoned, abandoned)
 
     def _stop(self, failure: Callable[[Outcome], Error]) -> None:
-        """Ends everything that needs the handle, and fails the messages without a result."""
+        """Stops everything that needs the handle, and fails the messages without a result."""
         if self._loop is not None and not self._loop.is_closed():
             self._loop.remove_reader(self._event_fd)
         if self._retry is not None:

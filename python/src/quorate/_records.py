@@ -79,7 +79,7 @@ class Record(NamedTuple):
     term: int
     """The term of the leader that appended the record."""
     hlc: int
-    """The time with its logical counter: orders records of different partitions."""
+    """The hybrid logical clock, which orders records of different partitions."""
     broker: str
     """The name of the broker that sent the record."""
     attempt: int
@@ -96,7 +96,7 @@ class Record(NamedTuple):
         """An id made from this record and a number: the same whenever and wherever it is delivered.
 
         A message about the record gets it as its `id`, and a row in a database as a unique key:
-        then a record that is delivered again changes nothing. `number` tells apart the messages
+        then a record that is delivered again changes nothing. `number` distinguishes the messages
         about one record.
         """
         number = _arguments.integer(number, "number", 0, 2**32 - 1)
@@ -114,7 +114,7 @@ class Record(NamedTuple):
 
 
 class _Texts(dict[int, str]):
-    """Texts of a batch by their address. Most records have the same topic and broker."""
+    """The decoded strings of a batch, by address. Most records have the same topic and broker."""
 
     def __missing__(self, address: int) -> str:
         text = self[address] = ctypes.string_at(address).decode()

@@ -1,4 +1,4 @@
-"""What clients, producers, subscriptions and groups have in common: opening and closing."""
+"""The base class of clients, producers, subscriptions, groups and tables: opening and closing."""
 
 from __future__ import annotations
 
@@ -109,10 +109,10 @@ class Resource:
         await self._close_on_exit(interrupted=kind is not None and not issubclass(kind, Exception))
 
     def _record_failure(self, error: BaseException) -> None:
-        """Notes the exception that leaves `async with`."""
+        """Called with the exception that leaves `async with`."""
 
     async def _close_on_exit(self, *, interrupted: bool) -> None:
-        """Closes at the end of `async with`; soon, if the program was interrupted or cancelled."""
+        """Closes at the end of `async with`, with a short timeout after an interrupt or cancel."""
         await self.close()
 
     async def close(self) -> object:

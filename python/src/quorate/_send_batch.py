@@ -1,4 +1,4 @@
-"""Messages on their way: from `send` to the library, and until each has its result."""
+"""Batches of in-flight messages, from `send` until each message has its result."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Result = Union[Receipt, Error]
 # How many messages and bytes the library gets at once. Copying more would delay the event loop.
 MESSAGES_MAX = 1024
 BYTES_MAX = 1 << 20
-# What Python needs for a message and its future.
+# The memory that Python uses for a message and its future.
 OVERHEAD_BYTES = 256
 
 
@@ -64,7 +64,7 @@ class SendBatch:
         return packed.address(first), packed.count - first
 
     def advance(self, count: int) -> bool:
-        """Notes that messages were accepted or refused. Returns whether all are."""
+        """Advances past messages that were accepted or refused. Returns whether none are left."""
         self.accepted += count
         if self.accepted < len(self._messages.values):
             return False
@@ -74,7 +74,7 @@ class SendBatch:
         return True
 
     def settle(self, index: int, results: list[Result]) -> None:
-        """Notes the results of messages that follow each other."""
+        """Stores the results of consecutive messages."""
         self._settle(index, results)
         self.unsettled -= len(results)
         if self.unsettled == 0 and not self.done.done():
@@ -84,7 +84,7 @@ class SendBatch:
         raise NotImplementedError
 
     def fail(self, error: Callable[[bool], Error]) -> None:
-        """Notes an error for each message without a result. `error` gets whether the library had
+        """Fails each message that has no result. `error` gets whether the library had
         accepted the message."""
         for index in self._without_result():
             self.settle(index, [error(index < self.accepted)])

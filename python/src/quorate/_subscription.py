@@ -17,7 +17,7 @@ from quorate._position import SubscriptionPosition
 from quorate._records import Record, decode
 from quorate._resource import Resource
 
-# The most records that are taken at once; decoding them delays the event loop.
+# The maximum number of records taken at once; decoding them delays the event loop.
 RECORDS_MAX = 1000
 
 
@@ -73,7 +73,7 @@ class Subscription(Resource):
         """The next record; None at the end and after `close`.
 
         Raises `TimeoutError` if none arrives within `timeout` seconds. Raises `GapError` where
-        records are missing; call it again to go on.
+        records are missing; call it again to continue.
         """
         limit = _arguments.time_limit(timeout)
         if not self._prefetched:
@@ -155,7 +155,7 @@ class Subscription(Resource):
             _close(handle)
 
     def __del__(self) -> None:
-        # Leaving the loop early is no mistake, so nothing is reported. Closing does not wait.
+        # Leaving the loop early is not an error, so nothing is reported. Closing does not wait.
         handle = getattr(self, "_handle", None)
         if handle is not None:
             _close(handle)

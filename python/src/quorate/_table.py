@@ -18,7 +18,7 @@ class Table(Resource):
     """The newest record of every key of a compacted topic. `Client.table` creates it.
 
     When it is open, it has everything that was acknowledged before. The library's thread keeps it
-    up to date. Looking at it waits for no broker, and works from any thread.
+    up to date. Lookups are local, and work from any thread.
     """
 
     _kind = "table"
@@ -66,7 +66,7 @@ class Table(Resource):
         return keys
 
     async def changed(self, timeout: Duration | None = None) -> None:
-        """Waits until the table has changed since the last call. Several changes may be one.
+        """Waits until the table has changed since the last call. Changes may be coalesced.
 
         Raises `TimeoutError` after `timeout` seconds. Any other error means that the table does not
         follow the topic any more, for example because the topic was deleted.

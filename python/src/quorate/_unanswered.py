@@ -1,4 +1,4 @@
-"""Finds out from the program's variables what it has done with a record that has no answer."""
+"""Inspects the caller's stack frames to find an unanswered record that was skipped or failed."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _LOOP_STEPS = {dis.opmap["FOR_ITER"], dis.opmap["GET_ANEXT"]}
 
 
 def nack_if_skipped(latest: list[GroupRecord], caller: FrameType) -> None:
-    """Empties `latest`, and gives its record back if the loop in `caller` is about to drop it.
+    """Empties `latest`, and nacks its record if the loop in `caller` is about to drop it.
 
     After `continue`, the loop variable keeps a record until the next one arrives, which may be
     never, or out of order. A record that the program keeps anywhere else stays with the program.

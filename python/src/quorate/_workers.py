@@ -39,7 +39,7 @@ class Workers:
     ) -> T:
         """Waits for `work` in a thread.
 
-        If the task is cancelled meanwhile, `work` still ends by itself, and `dispose` frees its
+        If the task is cancelled meanwhile, `work` still runs to completion, and `dispose` frees its
         result. `urgent` work gets a thread although others are waiting for one.
         """
         loop = asyncio.get_running_loop()

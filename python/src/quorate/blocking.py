@@ -72,7 +72,7 @@ def _attribute(name: str) -> Any:
 
 
 class _Resource:
-    """Something that is open, and closes at the end of `with`."""
+    """An open resource, which closes at the end of `with`."""
 
     def __init__(self, portal: Portal, inner: Resource) -> None:
         self._portal = portal
@@ -204,7 +204,7 @@ class Client(_Resource):
         return Table(self._portal, self._inner.table(topic))
 
     def events(self) -> Iterator[_admin.Json]:
-        """What the client did or noticed by itself; see `quorate.Client.events`."""
+        """Background events of the client; see `quorate.Client.events`."""
         events = self._inner.events()
 
         async def take() -> _admin.Json | None:
@@ -404,7 +404,7 @@ class GroupRecord(_group_record.GroupRecord):
     """A record of a consumer group, which the program has to answer."""
 
     def ack_wait(self) -> None:  # type: ignore[override]
-        """The record is done. Waits until a majority of the brokers has stored that."""
+        """Acknowledges the record, and waits until a majority of the brokers has stored that."""
         self._portal.call(super().ack_wait())
 
     _portal: Portal
@@ -474,12 +474,12 @@ class Group(_Resource):
     def run(self, handler: Handler, *, parallel: int = 1) -> None:
         """Calls `handler` for each record until `stop` is called, in `parallel` threads.
 
-        Otherwise as `quorate.Group.run`. Ctrl-C, and `sys.exit` in a handler, are raised after the
-        handlers that have begun.
+        Otherwise as `quorate.Group.run`. Ctrl-C, and `sys.exit` in a handler, are raised once the
+        running handlers have returned.
         """
         _handlers.check(handler, "the handler", awaited=False)
         parallel = _arguments.count(parallel, "parallel")
-        # What ends the run. A future of asyncio cannot carry every exception.
+        # The exceptions that end the run. An asyncio future cannot carry every exception.
         failures: list[BaseException] = []
 
         def handle(record: GroupRecord) -> None:
@@ -521,13 +521,13 @@ class Group(_Resource):
             raise failures[0]
 
     def stop(self) -> None:
-        """Ends the iteration, and `run` after the handlers that have begun. Does not wait."""
+        """Ends the iteration, and `run` once its running handlers return. Does not wait."""
         self._inner.stop()
 
     commit = _waiting(_group.Group.commit)
 
     def leave(self) -> None:
-        """As `close`; a member with a name gives its partitions back too."""
+        """As `close`, but a named member also releases its partitions."""
         if self._needs_close():
             self._call(self._inner.leave())
 

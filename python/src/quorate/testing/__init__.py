@@ -68,7 +68,7 @@ class Cluster(BaseCluster):
         return client
 
     async def kill(self, *ids: int) -> None:
-        """Ends brokers with SIGKILL; without an id, all."""
+        """Kills brokers with SIGKILL; without an id, all."""
         brokers = self._running()
         await self._workers.run(lambda: brokers.kill(ids or brokers.ids))
 

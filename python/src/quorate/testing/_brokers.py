@@ -107,7 +107,7 @@ class Brokers:
                 raise RuntimeError(f"broker-{id} did not start: {self._failure(id)}")
 
     def kill(self, ids: Sequence[int]) -> None:
-        """Ends brokers with SIGKILL, and waits until they have ended."""
+        """Kills brokers with SIGKILL, and waits until they have exited."""
         for id in self._known(ids):
             self._command(id, None)
         self._wait(ids, lambda state: isinstance(state, int))
@@ -213,7 +213,7 @@ class Brokers:
 
     def _note(self, event: dict[str, Any]) -> None:
         id, name = event["id"], event["event"]
-        # What comes before `starting` is about the process before.
+        # Events before `starting` are about the previous process.
         if name == "starting" or self._states[id] != "asked":
             self._states[id] = event["status"] if name == "exit" else name
 
@@ -238,7 +238,7 @@ class Brokers:
         return complete.split(b"\n")
 
     def _failure(self, id: int) -> str:
-        """Why a broker has ended."""
+        """Why a broker has exited."""
         lines = self.log(id).splitlines()
         try:
             error = json.loads(lines[-1])["error"]
@@ -249,7 +249,7 @@ class Brokers:
 
 
 class BaseCluster:
-    """What both kinds of clusters have in common."""
+    """The base class of the asyncio cluster and the blocking one."""
 
     def __init__(self, brokers: int, settings: Mapping[str, Value] | None) -> None:
         if brokers < 1:

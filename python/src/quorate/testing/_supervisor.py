@@ -1,7 +1,7 @@
 """Runs the brokers of a test cluster, as a process of its own.
 
-Brokers and their directory have to go also if the tests are killed, and only another process can do
-that then. Its input is a pipe from the tests, which the kernel closes when they end in any way.
+The brokers and their directory must be cleaned up even if the tests are killed, which takes a
+separate process. Its input is a pipe from the tests, which the kernel closes however they exit.
 
 Each line of the input is a broker's id and the command that starts it, or null to kill it. The
 output has the id and a state: `starting`, what the broker itself prints when it is ready, or its
@@ -51,7 +51,7 @@ class _Broker:
 
 
 def main() -> None:
-    """Follows the commands until there are no more."""
+    """Executes commands until the end of the input."""
     # The machine may be shutting down.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     directory = Path(tempfile.mkdtemp(prefix="quorate-test-"))

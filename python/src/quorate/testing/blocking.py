@@ -50,7 +50,7 @@ class Cluster(BaseCluster):
         return client
 
     def kill(self, *ids: int) -> None:
-        """Ends brokers with SIGKILL; without an id, all."""
+        """Kills brokers with SIGKILL; without an id, all."""
         brokers = self._running()
         brokers.kill(ids or brokers.ids)
 
