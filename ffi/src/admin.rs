@@ -2,45 +2,25 @@
 
 use std::ffi::c_char;
 
-use quorate::ErrorCode;
 use quorate::Start;
 use quorate_json::AlteredView;
 use quorate_json::ClusterView;
 use quorate_json::DeletedRecordsView;
 use quorate_json::DescriptionView;
 use quorate_json::TopicsView;
-use serde::Serialize;
 
 use crate::abi::quorate_client_t;
 use crate::abi::quorate_config_t;
 use crate::abi::quorate_status_t;
+use crate::admin_call::AdminCall;
 use crate::boundary;
-use crate::boundary::Wait;
-use crate::client::CLIENTS;
 use crate::failure::Failure;
 use crate::settings;
-use crate::strings;
+use crate::strings::write_json;
 
-/// Marks the outcome as unknown if the caller stopped waiting: the change may still take effect.
-///
-/// `maybe_done` says what may have happened and how to find out.
-pub(crate) fn mark_unknown_if_abandoned(failure: Failure, maybe_done: &str) -> Failure {
-    match failure.code() {
-        ErrorCode::WAIT_TIMEOUT | ErrorCode::CLOSED => failure.with_unknown_outcome(maybe_done),
-        _ => failure,
-    }
-}
-
-fn topic_maybe(topic: &str, action: &str) -> String {
+fn existence_hint(topic: &str, action: &str) -> String {
     let hint = "quorate_topic_describe() shows whether it exists";
     format!("the topic `{topic}` may have been {action}: {hint}")
-}
-
-/// Returns a value to C as JSON, to be freed with `quorate_string_free`.
-pub(crate) fn lend_json(value: &impl Serialize) -> Result<*mut c_char, Failure> {
-    let text = serde_json::to_string(value)
-        .map_err(|error| Failure::new(ErrorCode::INTERNAL, error.to_string()))?;
-    strings::lend(text)
 }
 
 /// Creates a topic. If `config` is NULL, the client's `topic.*` options apply; otherwise the
@@ -64,19 +44,15 @@ pub unsafe extern "C" fn quorate_topic_create(
     timeout_ms: i32,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        let mut creation = client.sdk.admin().create_topic(topic);
+        let mut request = call.admin.create_topic(topic);
         for (key, value) in settings::section_options(config, "topic")? {
-            creation = creation.set(&key, &value);
+            request = request.set(&key, &value);
         }
-        let creating = creation.into_future();
-        let created = client.executor.wait(wait, &client.closed, creating);
-        created
-            .map(|_| ())
-            .map_err(|failure| mark_unknown_if_abandoned(failure, &topic_maybe(topic, "created")))
+        call.change(request, &existence_hint(topic, "created"))?;
+        Ok(())
     })
 }
 
@@ -105,12 +81,8 @@ pub unsafe extern "C" fn quorate_topic_alter(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
-        let out = unsafe { boundary::out(json, "json") }.ok();
-        if let Some(out) = &out {
-            out.set(std::ptr::null_mut());
-        }
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let out = unsafe { boundary::optional_out(json) };
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let options = settings::section_options(config, "topic")?;
@@ -118,28 +90,18 @@ pub unsafe extern "C" fn quorate_topic_alter(
             let message = "`config` names no option to change, such as topic.retention_time_ms";
             return Err(Failure::invalid(message));
         }
-        let mut change = client.sdk.admin().alter_topic(topic);
+        let mut request = call.admin.alter_topic(topic);
         for (key, value) in options {
-            change = change.set(&key, &value);
+            request = request.set(&key, &value);
         }
-        let dry_run = dry_run != 0;
-        if dry_run {
-            change = change.dry_run();
-        }
-        let changing = change.into_future();
-        let altered = client.executor.wait(wait, &client.closed, changing);
-        let altered = altered.map_err(|failure| match dry_run {
-            true => failure,
-            false => {
-                let hint = "quorate_topic_describe() shows its settings";
-                let maybe_done = format!("the topic `{topic}` may have been changed: {hint}");
-                mark_unknown_if_abandoned(failure, &maybe_done)
-            }
-        })?;
-        if let Some(out) = out {
-            out.set(lend_json(&AlteredView::from(&altered))?);
-        }
-        Ok(())
+        let hint = format!(
+            "the topic `{topic}` may have been changed: quorate_topic_describe() shows its settings"
+        );
+        let altered = match dry_run {
+            0 => call.change(request, &hint)?,
+            _ => call.query(request.dry_run())?,
+        };
+        write_json(out, &AlteredView::from(&altered))
     })
 }
 
@@ -166,43 +128,25 @@ pub unsafe extern "C" fn quorate_topic_delete_records(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
-        let out = unsafe { boundary::out(json, "json") }.ok();
-        if let Some(out) = &out {
-            out.set(std::ptr::null_mut());
-        }
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let out = unsafe { boundary::optional_out(json) };
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         // SAFETY: as the caller promises.
         let before = unsafe { boundary::text(before, "before") }?;
         let before: Start = before.parse().map_err(Failure::invalid)?;
-        let mut request = client.sdk.admin().delete_records(topic, before);
+        let mut request = call.admin.delete_records(topic, before);
         if partition != -1 {
-            let partition = u32::try_from(partition);
-            let partition =
-                partition.map_err(|_| Failure::invalid("there is no such partition"))?;
+            let partition = u32::try_from(partition)
+                .map_err(|_| Failure::invalid("there is no such partition"))?;
             request = request.partition(partition);
         }
-        let dry_run = dry_run != 0;
-        if dry_run {
-            request = request.dry_run();
-        }
-        let deleting = request.into_future();
-        let deleted = client.executor.wait(wait, &client.closed, deleting);
-        let deleted = deleted.map_err(|failure| match dry_run {
-            true => failure,
-            false => {
-                let maybe_done = format!("records of the topic `{topic}` may have been deleted");
-                mark_unknown_if_abandoned(failure, &maybe_done)
-            }
-        })?;
-        if let Some(out) = out {
-            out.set(lend_json(&DeletedRecordsView::new(
-                topic, !dry_run, &deleted,
-            ))?);
-        }
-        Ok(())
+        let hint = format!("records of the topic `{topic}` may have been deleted");
+        let deleted = match dry_run {
+            0 => call.change(request, &hint)?,
+            _ => call.query(request.dry_run())?,
+        };
+        write_json(out, &DeletedRecordsView::new(topic, dry_run == 0, &deleted))
     })
 }
 
@@ -223,14 +167,13 @@ pub unsafe extern "C" fn quorate_topic_delete(
     timeout_ms: i32,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        let deleting = client.sdk.admin().delete_topic(topic).into_future();
-        let deleted = client.executor.wait(wait, &client.closed, deleting);
-        deleted
-            .map_err(|failure| mark_unknown_if_abandoned(failure, &topic_maybe(topic, "deleted")))
+        call.change(
+            call.admin.delete_topic(topic),
+            &existence_hint(topic, "deleted"),
+        )
     })
 }
 
@@ -252,13 +195,9 @@ pub unsafe extern "C" fn quorate_topic_list(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(json, "json") }?;
-        out.set(std::ptr::null_mut());
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
-        let admin = client.sdk.admin();
-        let topics = client.executor.wait(wait, &client.closed, admin.topics())?;
-        out.set(lend_json(&TopicsView::from(topics.as_slice()))?);
-        Ok(())
+        let call = AdminCall::new(client, timeout_ms)?;
+        let topics = call.query(call.admin.topics())?;
+        write_json(out, &TopicsView::from(topics.as_slice()))
     })
 }
 
@@ -282,16 +221,11 @@ pub unsafe extern "C" fn quorate_topic_describe(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(json, "json") }?;
-        out.set(std::ptr::null_mut());
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        let admin = client.sdk.admin();
-        let described = admin.topic(topic);
-        let described = client.executor.wait(wait, &client.closed, described)?;
-        out.set(lend_json(&DescriptionView::from(&described))?);
-        Ok(())
+        let description = call.query(call.admin.topic(topic))?;
+        write_json(out, &DescriptionView::from(&description))
     })
 }
 
@@ -314,17 +248,12 @@ pub unsafe extern "C" fn quorate_cluster_status(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(json, "json") }?;
-        out.set(std::ptr::null_mut());
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
-        let admin = client.sdk.admin();
-        let asking = async {
-            let status = admin.cluster_status().await?;
-            let partitions = admin.cluster_partitions().await?;
-            Ok::<_, Failure>(ClusterView::new(&status, &partitions))
-        };
-        let report = client.executor.wait(wait, &client.closed, asking)?;
-        out.set(lend_json(&report)?);
-        Ok(())
+        let call = AdminCall::new(client, timeout_ms)?;
+        let report = call.query(async {
+            let status = call.admin.cluster_status().await?;
+            let partitions = call.admin.cluster_partitions().await?;
+            Ok(ClusterView::new(&status, &partitions))
+        })?;
+        write_json(out, &report)
     })
 }

@@ -297,7 +297,6 @@ pub unsafe extern "C" fn quorate_position_advance(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(advanced, "advanced") }?;
-        out.set(std::ptr::null_mut());
         // SAFETY: as the caller promises.
         let position = unsafe { boundary::text(position, "position") }?;
         let mut position = position.parse::<Position>().map_err(|_| {
@@ -308,7 +307,7 @@ pub unsafe extern "C" fn quorate_position_advance(
         let batch = BATCHES.get(batch)?;
         let record = batch.records.get(index);
         position.advance(record.ok_or_else(|| no_record(index, batch.records.len()))?);
-        out.set(strings::lend(position.to_string())?);
+        out.set(strings::export(position.to_string())?);
         Ok(())
     })
 }

@@ -97,6 +97,21 @@ pub(crate) unsafe fn text<'a>(pointer: *const c_char, what: &str) -> Result<&'a 
         .map_err(|_| Failure::invalid(format!("{what} is not UTF-8")))
 }
 
+/// Like [`text`], for an argument that may be NULL.
+///
+/// # Safety
+/// As for [`text`].
+pub(crate) unsafe fn optional_text<'a>(
+    pointer: *const c_char,
+    what: &str,
+) -> Result<Option<&'a str>, Failure> {
+    if pointer.is_null() {
+        return Ok(None);
+    }
+    // SAFETY: as the caller promises.
+    unsafe { text(pointer, what) }.map(Some)
+}
+
 /// The reason of a failure. Bytes that are not UTF-8 are replaced, since the answer counts more than
 /// its text.
 ///
@@ -110,18 +125,25 @@ pub(crate) unsafe fn reason<'a>(pointer: *const c_char) -> Result<Cow<'a, str>, 
     Ok(unsafe { CStr::from_ptr(pointer) }.to_string_lossy())
 }
 
-/// A pointer to which the call writes a result.
+/// Takes a required out-parameter, and sets it to NULL or 0, which is its value after an error.
 ///
 /// # Safety
-/// `pointer` is NULL, or valid for one write of `T` and used by nothing else during the call.
-pub(crate) unsafe fn out<'a, T>(pointer: *mut T, what: &str) -> Result<Out<'a, T>, Failure> {
-    if pointer.is_null() {
-        return Err(Failure::invalid(format!("{what} is NULL")));
-    }
-    Ok(Out {
-        pointer,
-        _borrowed: std::marker::PhantomData,
-    })
+/// As for [`Out::new`].
+pub(crate) unsafe fn out<'a, T: Default>(
+    pointer: *mut T,
+    what: &str,
+) -> Result<Out<'a, T>, Failure> {
+    // SAFETY: as the caller promises.
+    unsafe { optional_out(pointer) }.ok_or_else(|| Failure::invalid(format!("{what} is NULL")))
+}
+
+/// Like [`out`], for an out-parameter that may be NULL.
+///
+/// # Safety
+/// As for [`Out::new`].
+pub(crate) unsafe fn optional_out<'a, T: Default>(pointer: *mut T) -> Option<Out<'a, T>> {
+    // SAFETY: as the caller promises.
+    unsafe { Out::new(pointer) }.inspect(|out| out.set(T::default()))
 }
 
 /// The memory for one result, which may be uninitialized.
@@ -131,8 +153,19 @@ pub(crate) struct Out<'a, T> {
 }
 
 impl<T> Out<'_, T> {
+    /// `None` if `pointer` is NULL. Writes nothing.
+    ///
+    /// # Safety
+    /// `pointer` is NULL, or valid for writes of `T` and used by nothing else during the call.
+    pub(crate) unsafe fn new(pointer: *mut T) -> Option<Self> {
+        (!pointer.is_null()).then_some(Self {
+            pointer,
+            _borrowed: std::marker::PhantomData,
+        })
+    }
+
     pub(crate) fn set(&self, value: T) {
-        // SAFETY: the caller of `out` promised that this memory may be written. The old content is
+        // SAFETY: the caller of `new` promised that this memory may be written. The old content is
         // not dropped.
         unsafe { self.pointer.write(value) }
     }

@@ -16,6 +16,7 @@ use crate::abi::quorate_delivery_t;
 use crate::abi::quorate_message_t;
 use crate::abi::quorate_status_t;
 use crate::boundary;
+use crate::boundary::Out;
 use crate::boundary::Wait;
 use crate::delivery_reports;
 use crate::executor::Executor;
@@ -62,7 +63,6 @@ pub unsafe extern "C" fn quorate_connect(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let connect_with = |settings: &Settings| {
             let acks_on_next = settings::acks_on_next(&settings.section("group"));
@@ -125,7 +125,7 @@ pub unsafe extern "C" fn quorate_close(
         client.closed.cancel();
         let closed = closed?;
         // SAFETY: as the caller promises.
-        if let Ok(report) = unsafe { boundary::out(report, "report") } {
+        if let Some(report) = unsafe { Out::new(report) } {
             report.set(quorate_close_report_t {
                 flushed: closed.flushed,
                 abandoned: closed.abandoned,
@@ -260,7 +260,7 @@ unsafe fn publish(
             }
         });
         // SAFETY: as the caller promises.
-        if let Ok(out) = unsafe { boundary::out(out, "out") } {
+        if let Some(out) = unsafe { Out::new(out) } {
             let status = failure.as_ref().map(Failure::status);
             out.set(quorate_delivery_t {
                 status: status.unwrap_or(report.status),

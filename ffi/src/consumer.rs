@@ -209,7 +209,6 @@ pub unsafe extern "C" fn quorate_subscribe(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         let client = CLIENTS.get(client)?;
         // SAFETY: as the caller promises.
         let topic = unsafe { boundary::text(topic, "topic") }?;
@@ -249,7 +248,6 @@ pub unsafe extern "C" fn quorate_consumer_next(
     let taken = guard(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         let wait = Wait::new(timeout_ms)?;
         let consumer = CONSUMERS.get(consumer)?;
         if max == 0 {
@@ -355,14 +353,13 @@ pub unsafe extern "C" fn quorate_consumer_position(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(position, "position") }?;
-        out.set(std::ptr::null_mut());
         let position = match &CONSUMERS.get(consumer)?.source {
             RecordSource::Topic(reader) => reader.position()?,
             RecordSource::Group(_) => {
                 return Err(Failure::invalid("a consumer group keeps its own position"));
             }
         };
-        out.set(strings::lend(position.to_string())?);
+        out.set(strings::export(position.to_string())?);
         Ok(())
     })
 }
@@ -419,12 +416,8 @@ pub unsafe extern "C" fn quorate_read(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         // SAFETY: as the caller promises.
-        let next_cursor = unsafe { boundary::out(next_cursor, "next_cursor") }.ok();
-        if let Some(next_cursor) = &next_cursor {
-            next_cursor.set(std::ptr::null_mut());
-        }
+        let next_cursor = unsafe { boundary::optional_out(next_cursor) };
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let client = CLIENTS.get(client)?;
         // SAFETY: as the caller promises.
@@ -437,7 +430,7 @@ pub unsafe extern "C" fn quorate_read(
         let page = client.executor.wait(wait, &client.closed, reading)?;
         out.set(BATCHES.insert(Batch::new(page.records))?);
         if let (Some(place), Some(cursor)) = (next_cursor, page.next) {
-            place.set(strings::lend(cursor.to_string())?);
+            place.set(strings::export(cursor.to_string())?);
         }
         Ok(())
     })
@@ -465,7 +458,6 @@ pub unsafe extern "C" fn quorate_get(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let client = CLIENTS.get(client)?;
         // SAFETY: as the caller promises.

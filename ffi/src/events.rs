@@ -7,11 +7,11 @@ use quorate_json::EventView;
 
 use crate::abi::quorate_client_t;
 use crate::abi::quorate_status_t;
-use crate::admin::lend_json;
 use crate::boundary;
 use crate::boundary::Wait;
 use crate::client::CLIENTS;
 use crate::failure::Failure;
+use crate::strings::write_json;
 
 /// Returns in `*json` what the client did or noticed by itself, such as
 /// `{"event":"disconnected","address":"b1:4747","error":{..}}`. Free it with `quorate_string_free`.
@@ -36,7 +36,6 @@ pub unsafe extern "C" fn quorate_next_event(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(json, "json") }?;
-        out.set(std::ptr::null_mut());
         let wait = Wait::new(timeout_ms)?;
         let client = CLIENTS.get(client)?;
         let next = async {
@@ -46,7 +45,6 @@ pub unsafe extern "C" fn quorate_next_event(
             }
         };
         let event = client.executor.wait(wait, &client.closed, next)?;
-        out.set(lend_json(&EventView::from(&event))?);
-        Ok(())
+        write_json(out, &EventView::from(&event))
     })
 }

@@ -9,7 +9,6 @@ use crate::abi::quorate_client_t;
 use crate::abi::quorate_config_t;
 use crate::abi::quorate_consumer_t;
 use crate::abi::quorate_status_t;
-use crate::admin::lend_json;
 use crate::batch::BATCHES;
 use crate::boundary;
 use crate::boundary::Wait;
@@ -21,6 +20,7 @@ use crate::failure::Failure;
 use crate::group_reader::GroupReader;
 use crate::group_reader::Wanted;
 use crate::settings;
+use crate::strings::write_json;
 
 /// The most topics of a member. A larger number is refused before the array is read.
 const TOPICS_MAX: usize = 64;
@@ -75,7 +75,6 @@ pub unsafe extern "C" fn quorate_group_join(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         let client = CLIENTS.get(client)?;
         // SAFETY: as the caller promises.
         let group = unsafe { boundary::text(group, "group") }?;
@@ -121,7 +120,6 @@ pub unsafe extern "C" fn quorate_consumer_next_independent(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         let wait = Wait::new(timeout_ms)?;
         let consumer = CONSUMERS.get(consumer)?;
         out.set(BATCHES.insert(consumer.next_of_group(Wanted::Independent, wait)?)?);
@@ -149,11 +147,7 @@ pub unsafe extern "C" fn quorate_consumer_assignment(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(json, "json") }?;
-        out.set(std::ptr::null_mut());
-        out.set(lend_json(
-            &CONSUMERS.get(consumer)?.member()?.assignment()?,
-        )?);
-        Ok(())
+        write_json(out, &CONSUMERS.get(consumer)?.member()?.assignment()?)
     })
 }
 

@@ -15,14 +15,12 @@ use quorate_json::ResetView;
 use crate::abi::quorate_client_t;
 use crate::abi::quorate_config_t;
 use crate::abi::quorate_status_t;
-use crate::admin::lend_json;
-use crate::admin::mark_unknown_if_abandoned;
+use crate::admin_call::AdminCall;
 use crate::boundary;
-use crate::boundary::Wait;
-use crate::client::CLIENTS;
 use crate::failure::Failure;
 use crate::group_parked::quorate_group_aside_page;
 use crate::settings;
+use crate::strings::write_json;
 
 /// Returns all consumer groups in `*json`, in the format of `quorate group list --json`. Free it
 /// with `quorate_string_free`.
@@ -42,13 +40,9 @@ pub unsafe extern "C" fn quorate_group_list(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(json, "json") }?;
-        out.set(std::ptr::null_mut());
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
-        let admin = client.sdk.admin();
-        let groups = client.executor.wait(wait, &client.closed, admin.groups())?;
-        out.set(lend_json(&GroupsView::from(groups.as_slice()))?);
-        Ok(())
+        let call = AdminCall::new(client, timeout_ms)?;
+        let groups = call.query(call.admin.groups())?;
+        write_json(out, &GroupsView::from(groups.as_slice()))
     })
 }
 
@@ -72,16 +66,11 @@ pub unsafe extern "C" fn quorate_group_describe(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(json, "json") }?;
-        out.set(std::ptr::null_mut());
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let group = unsafe { boundary::text(group, "group") }?;
-        let admin = client.sdk.admin();
-        let described = admin.group(group);
-        let described = client.executor.wait(wait, &client.closed, described)?;
-        out.set(lend_json(&GroupDescriptionView::from(&described))?);
-        Ok(())
+        let description = call.query(call.admin.group(group))?;
+        write_json(out, &GroupDescriptionView::from(&description))
     })
 }
 
@@ -89,39 +78,25 @@ pub unsafe extern "C" fn quorate_group_describe(
 /// As for [`quorate_group_create`].
 unsafe fn configure(
     begin: fn(&Admin, &str) -> ConfigureGroup,
-    (client, group, config): (
-        *mut quorate_client_t,
-        *const c_char,
-        *const quorate_config_t,
-    ),
+    client: *mut quorate_client_t,
+    group: *const c_char,
+    config: *const quorate_config_t,
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
-        let out = unsafe { boundary::out(json, "json") }.ok();
-        if let Some(out) = &out {
-            out.set(std::ptr::null_mut());
-        }
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let out = unsafe { boundary::optional_out(json) };
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let group = unsafe { boundary::text(group, "group") }?;
-        let mut wanted = begin(&client.sdk.admin(), group);
+        let mut request = begin(&call.admin, group);
         for (key, value) in settings::section_options(config, "group")? {
-            wanted = wanted.set(&key, &value);
+            request = request.set(&key, &value);
         }
-        let stored = client
-            .executor
-            .wait(wait, &client.closed, wanted.into_future());
-        let stored = stored.map_err(|failure| {
-            let hint = "the settings may have been stored; repeat the call";
-            mark_unknown_if_abandoned(failure, hint)
-        })?;
-        if let Some(out) = out {
-            out.set(lend_json(&ConfiguredGroupView::from(&stored))?);
-        }
-        Ok(())
+        let hint = "the settings may have been stored; repeat the call";
+        let stored = call.change(request, hint)?;
+        write_json(out, &ConfiguredGroupView::from(&stored))
     })
 }
 
@@ -147,14 +122,7 @@ pub unsafe extern "C" fn quorate_group_create(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     // SAFETY: as the caller promises.
-    unsafe {
-        configure(
-            Admin::create_group,
-            (client, group, config),
-            timeout_ms,
-            json,
-        )
-    }
+    unsafe { configure(Admin::create_group, client, group, config, timeout_ms, json) }
 }
 
 /// Changes the settings of a consumer group that `config` names, such as "group.retry_attempts_max".
@@ -179,14 +147,7 @@ pub unsafe extern "C" fn quorate_group_alter(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     // SAFETY: as the caller promises.
-    unsafe {
-        configure(
-            Admin::alter_group,
-            (client, group, config),
-            timeout_ms,
-            json,
-        )
-    }
+    unsafe { configure(Admin::alter_group, client, group, config, timeout_ms, json) }
 }
 
 /// Returns the first 1,024 records that a consumer group has parked in `*json`, in the format of
@@ -240,39 +201,24 @@ pub unsafe extern "C" fn quorate_group_reset(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
-        let out = unsafe { boundary::out(json, "json") }.ok();
-        if let Some(out) = &out {
-            out.set(std::ptr::null_mut());
-        }
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let out = unsafe { boundary::optional_out(json) };
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let group = unsafe { boundary::text(group, "group") }?;
         // SAFETY: as the caller promises.
         let start = unsafe { boundary::text(start, "start") }?;
-        let start = start.parse::<Start>().map_err(Failure::invalid)?;
-        let mut reset = client.sdk.admin().reset_group(group, start);
-        if !topic.is_null() {
-            // SAFETY: as the caller promises.
-            reset = reset.topic(unsafe { boundary::text(topic, "topic") }?);
+        let start: Start = start.parse().map_err(Failure::invalid)?;
+        let mut request = call.admin.reset_group(group, start);
+        // SAFETY: as the caller promises.
+        if let Some(topic) = unsafe { boundary::optional_text(topic, "topic") }? {
+            request = request.topic(topic);
         }
-        let dry_run = dry_run != 0;
-        if dry_run {
-            reset = reset.dry_run();
-        }
-        let resetting = reset.into_future();
-        let moved = client.executor.wait(wait, &client.closed, resetting);
-        let moved = moved.map_err(|failure| match dry_run {
-            true => failure,
-            false => mark_unknown_if_abandoned(
-                failure,
-                "some positions may have been moved; repeat the call",
-            ),
-        })?;
-        if let Some(out) = out {
-            out.set(lend_json(&ResetView::new(group, !dry_run, &moved))?);
-        }
-        Ok(())
+        let hint = "some positions may have been moved; repeat the call";
+        let moved = match dry_run {
+            0 => call.change(request, hint)?,
+            _ => call.query(request.dry_run())?,
+        };
+        write_json(out, &ResetView::new(group, dry_run == 0, &moved))
     })
 }
 
@@ -298,36 +244,19 @@ pub unsafe extern "C" fn quorate_group_redrive(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
-        let out = unsafe { boundary::out(records, "records") }.ok();
-        if let Some(out) = &out {
-            out.set(0);
-        }
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let out = unsafe { boundary::optional_out(records) };
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let group = unsafe { boundary::text(group, "group") }?;
-        let topic = match topic.is_null() {
-            true => None,
-            // SAFETY: as the caller promises.
-            false => Some(unsafe { boundary::text(topic, "topic") }?),
-        };
-        let admin = client.sdk.admin();
-        let counted = match dry_run {
-            0 => {
-                let redriving = admin.redrive_group(group, topic);
-                let redriven = client.executor.wait(wait, &client.closed, redriving);
-                redriven.map_err(|failure| {
-                    let hint = "some records may be delivered again; repeat the call";
-                    mark_unknown_if_abandoned(failure, hint)
-                })?
-            }
-            _ => {
-                let counting = admin.count_aside(group, topic);
-                client.executor.wait(wait, &client.closed, counting)?
-            }
+        // SAFETY: as the caller promises.
+        let topic = unsafe { boundary::optional_text(topic, "topic") }?;
+        let hint = "some records may be delivered again; repeat the call";
+        let count = match dry_run {
+            0 => call.change(call.admin.redrive_group(group, topic), hint)?,
+            _ => call.query(call.admin.count_aside(group, topic))?,
         };
         if let Some(out) = out {
-            out.set(counted);
+            out.set(count);
         }
         Ok(())
     })
@@ -350,17 +279,12 @@ pub unsafe extern "C" fn quorate_group_delete(
     timeout_ms: i32,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let group = unsafe { boundary::text(group, "group") }?;
-        let admin = client.sdk.admin();
-        let deleting = admin.delete_group(group);
-        let deleted = client.executor.wait(wait, &client.closed, deleting);
-        deleted.map_err(|failure| {
-            let hint = "quorate_group_list() shows whether it exists";
-            let maybe_done = format!("the group `{group}` may have been deleted: {hint}");
-            mark_unknown_if_abandoned(failure, &maybe_done)
-        })
+        let hint = format!(
+            "the group `{group}` may have been deleted: quorate_group_list() shows whether it exists"
+        );
+        call.change(call.admin.delete_group(group), &hint)
     })
 }

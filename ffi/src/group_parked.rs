@@ -1,7 +1,6 @@
 //! Pages of the records that consumer groups have parked, dropping them, and moving dead letters back.
 
 use std::ffi::c_char;
-use std::future::IntoFuture;
 
 use quorate::AsideRecords;
 use quorate::RecordAddress;
@@ -9,12 +8,10 @@ use quorate_json::AsideView;
 
 use crate::abi::quorate_client_t;
 use crate::abi::quorate_status_t;
-use crate::admin::lend_json;
-use crate::admin::mark_unknown_if_abandoned;
+use crate::admin_call::AdminCall;
 use crate::boundary;
-use crate::boundary::Wait;
-use crate::client::CLIENTS;
 use crate::failure::Failure;
+use crate::strings::write_json;
 
 fn address(text: &str) -> Result<RecordAddress, Failure> {
     text.parse().map_err(|why: String| Failure::invalid(why))
@@ -44,31 +41,22 @@ pub unsafe extern "C" fn quorate_group_aside_page(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(json, "json") }?;
-        out.set(std::ptr::null_mut());
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let group = unsafe { boundary::text(group, "group") }?;
-        let topic = match topic.is_null() {
-            true => None,
-            // SAFETY: as the caller promises.
-            false => Some(unsafe { boundary::text(topic, "topic") }?),
+        // SAFETY: as the caller promises.
+        let topic = unsafe { boundary::optional_text(topic, "topic") }?;
+        // SAFETY: as the caller promises.
+        let after = unsafe { boundary::optional_text(after, "after") }?;
+        let after = after.map(address).transpose()?;
+        let limit = match limit {
+            0 => AsideRecords::PAGE_MAX,
+            limit => limit,
         };
-        let after = match after.is_null() {
-            true => None,
-            // SAFETY: as the caller promises.
-            false => Some(address(unsafe { boundary::text(after, "after") }?)?),
-        };
-        let limit = if limit == 0 {
-            AsideRecords::PAGE_MAX
-        } else {
-            limit
-        };
-        let admin = client.sdk.admin();
-        let listing = admin.list_aside_page(group, topic, after.as_ref(), limit);
-        let aside = client.executor.wait(wait, &client.closed, listing)?;
-        out.set(lend_json(&AsideView::new(group, &aside))?);
-        Ok(())
+        let request = call
+            .admin
+            .list_aside_page(group, topic, after.as_ref(), limit);
+        write_json(out, &AsideView::new(group, &call.query(request)?))
     })
 }
 
@@ -93,27 +81,19 @@ pub unsafe extern "C" fn quorate_group_drop(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
-        let out = unsafe { boundary::out(count, "count") }.ok();
-        if let Some(out) = &out {
-            out.set(0);
-        }
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let out = unsafe { boundary::optional_out(count) };
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let group = unsafe { boundary::text(group, "group") }?;
         // SAFETY: as the caller promises.
-        let records = unsafe { boundary::text(records, "records") }?.split(',');
-        let records = records.map(|text| address(text.trim()));
-        let records = records.collect::<Result<Vec<_>, _>>()?;
-        let admin = client.sdk.admin();
-        let dropping = admin.drop_aside(group, &records);
-        let dropped = client.executor.wait(wait, &client.closed, dropping);
-        let counted = dropped.map_err(|failure| {
-            let hint = "records may have been dropped: quorate_group_aside() lists the others";
-            mark_unknown_if_abandoned(failure, hint)
-        })?;
+        let records = unsafe { boundary::text(records, "records") }?
+            .split(',')
+            .map(|text| address(text.trim()))
+            .collect::<Result<Vec<_>, _>>()?;
+        let hint = "records may have been dropped: quorate_group_aside() lists the others";
+        let dropped = call.change(call.admin.drop_aside(group, &records), hint)?;
         if let Some(out) = out {
-            out.set(counted);
+            out.set(dropped);
         }
         Ok(())
     })
@@ -141,32 +121,18 @@ pub unsafe extern "C" fn quorate_group_redrive_dead_letters(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
-        let out = unsafe { boundary::out(count, "count") }.ok();
-        if let Some(out) = &out {
-            out.set(0);
-        }
-        let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        let client = CLIENTS.get(client)?;
+        let out = unsafe { boundary::optional_out(count) };
+        let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: as the caller promises.
         let group = unsafe { boundary::text(group, "group") }?;
-        let letters = client.sdk.admin().redrive_dead_letters(group);
-        let letters = if dry_run == 0 {
-            letters
-        } else {
-            letters.dry_run()
+        let request = call.admin.redrive_dead_letters(group);
+        let hint = "some letters may have been moved; repeat the call";
+        let moved = match dry_run {
+            0 => call.change(request, hint)?,
+            _ => call.query(request.dry_run())?,
         };
-        let moved = client
-            .executor
-            .wait(wait, &client.closed, letters.into_future());
-        let counted = moved.map_err(|failure| match dry_run {
-            0 => mark_unknown_if_abandoned(
-                failure,
-                "some letters may have been moved; repeat the call",
-            ),
-            _ => failure,
-        })?;
         if let Some(out) = out {
-            out.set(counted);
+            out.set(moved);
         }
         Ok(())
     })

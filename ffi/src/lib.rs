@@ -8,6 +8,7 @@
 
 pub mod abi;
 pub mod admin;
+mod admin_call;
 pub mod answers;
 pub mod batch;
 pub mod boundary;

@@ -18,6 +18,7 @@ use crate::abi::quorate_message_t;
 use crate::abi::quorate_producer_t;
 use crate::abi::quorate_status_t;
 use crate::boundary;
+use crate::boundary::Out;
 use crate::boundary::Wait;
 use crate::boundary::guard;
 use crate::client::CLIENTS;
@@ -163,7 +164,6 @@ pub unsafe extern "C" fn quorate_producer_open(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         let client = CLIENTS.get(client)?;
         // SAFETY: as the caller promises.
         let topic = unsafe { boundary::text(topic, "topic") }?;
@@ -417,7 +417,7 @@ pub unsafe extern "C" fn quorate_producer_close(
         producer.closed.cancel();
         let closed = closed?;
         // SAFETY: as the caller promises.
-        if let Ok(report) = unsafe { boundary::out(report, "report") } {
+        if let Some(report) = unsafe { Out::new(report) } {
             report.set(quorate_close_report_t {
                 flushed: closed.flushed,
                 abandoned: closed.abandoned,

@@ -146,11 +146,8 @@ pub unsafe extern "C" fn quorate_config_load(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let settings = CONFIGS.get(config)?;
-        let context = match context.is_null() {
-            true => None,
-            // SAFETY: as the caller promises.
-            false => Some(unsafe { boundary::text(context, "context") }?),
-        };
+        // SAFETY: as the caller promises.
+        let context = unsafe { boundary::optional_text(context, "context") }?;
         settings.lock().load(context)
     })
 }

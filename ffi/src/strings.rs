@@ -7,21 +7,38 @@ use std::ffi::CString;
 use std::ffi::c_char;
 
 use parking_lot::Mutex;
+use quorate::ErrorCode;
+use serde::Serialize;
 
+use crate::boundary::Out;
 use crate::boundary::guard;
 use crate::failure::Failure;
 use crate::fork;
 
-static LENT: Mutex<BTreeMap<usize, CString>> = Mutex::new(BTreeMap::new());
+static EXPORTED: Mutex<BTreeMap<usize, CString>> = Mutex::new(BTreeMap::new());
 
 /// Returns a string to C, to be freed with `quorate_string_free`.
-pub(crate) fn lend(text: String) -> Result<*mut c_char, Failure> {
+pub(crate) fn export(text: String) -> Result<*mut c_char, Failure> {
     let text = CString::new(text);
     let text = text.map_err(|_| Failure::invalid("the result contains a NUL character"))?;
     let pointer = text.as_ptr().cast_mut();
     let _no_fork = fork::postpone();
-    LENT.lock().insert(pointer.addr(), text);
+    EXPORTED.lock().insert(pointer.addr(), text);
     Ok(pointer)
+}
+
+/// Returns a value to C as JSON in `out`, to be freed with `quorate_string_free`. Does nothing if
+/// the program passed NULL for an optional result.
+pub(crate) fn write_json<'a>(
+    out: impl Into<Option<Out<'a, *mut c_char>>>,
+    value: &impl Serialize,
+) -> Result<(), Failure> {
+    if let Some(out) = out.into() {
+        let text = serde_json::to_string(value)
+            .map_err(|error| Failure::new(ErrorCode::INTERNAL, error.to_string()))?;
+        out.set(export(text)?);
+    }
+    Ok(())
 }
 
 /// Frees a string that this library returned. Does nothing if `text` is NULL, was freed before or
@@ -31,7 +48,7 @@ pub(crate) fn lend(text: String) -> Result<*mut c_char, Failure> {
 pub extern "C" fn quorate_string_free(text: *mut c_char) {
     let _freed = guard(|| {
         let _no_fork = fork::postpone();
-        LENT.lock().remove(&text.addr());
+        EXPORTED.lock().remove(&text.addr());
         Ok(())
     })
     .is_ok();

@@ -102,7 +102,6 @@ pub unsafe extern "C" fn quorate_table_open(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let client = CLIENTS.get(client)?;
         // SAFETY: as the caller promises.
@@ -140,7 +139,6 @@ unsafe fn look_up(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let out = unsafe { boundary::out(out, "out") }?;
-        out.set(std::ptr::null_mut());
         let table = TABLES.get(table)?;
         if table.closed.is_cancelled() {
             return Err(Failure::closed("client of this table"));
