@@ -10,12 +10,12 @@ use crate::batch::BATCHES;
 use crate::boundary;
 use crate::boundary::Wait;
 use crate::failure::Failure;
-use crate::open_records::OpenRecords;
-use crate::open_records::ack;
+use crate::pending_records::PendingRecords;
+use crate::pending_records::ack;
 
-fn open_records(batch: *const quorate_batch_t) -> Result<Arc<OpenRecords>, Failure> {
+fn pending_records(batch: *const quorate_batch_t) -> Result<Arc<PendingRecords>, Failure> {
     let batch = BATCHES.get(batch)?;
-    batch.open_records().ok_or_else(|| {
+    batch.pending_records().ok_or_else(|| {
         let text = "this batch is not of a consumer group, so its records need no answer; \
                     quorate_group_join() joins a group";
         Failure::invalid(text)
@@ -33,7 +33,7 @@ fn open_records(batch: *const quorate_batch_t) -> Result<Arc<OpenRecords>, Failu
 /// consumer group.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_ack(batch: *mut quorate_batch_t) -> quorate_status_t {
-    boundary::guard_status(|| open_records(batch)?.ack())
+    boundary::guard_status(|| pending_records(batch)?.ack())
 }
 
 /// Acknowledges all records of a group's batch that have no answer yet, and waits until a majority
@@ -50,7 +50,7 @@ pub extern "C" fn quorate_batch_ack_wait(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        open_records(batch)?.ack_wait(None, wait)
+        pending_records(batch)?.ack_wait(None, wait)
     })
 }
 
@@ -64,7 +64,7 @@ pub extern "C" fn quorate_batch_ack_at(
     batch: *mut quorate_batch_t,
     index: usize,
 ) -> quorate_status_t {
-    boundary::guard_status(|| ack(open_records(batch)?.take(index)?))
+    boundary::guard_status(|| ack(pending_records(batch)?.take(index)?))
 }
 
 /// Acknowledges the record at `index`, and waits as `quorate_batch_ack_wait` does. Use a batch from
@@ -79,7 +79,7 @@ pub extern "C" fn quorate_batch_ack_wait_at(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
-        open_records(batch)?.ack_wait(Some(index), wait)
+        pending_records(batch)?.ack_wait(Some(index), wait)
     })
 }
 
@@ -98,7 +98,7 @@ pub extern "C" fn quorate_batch_nack_at(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let delay = delay(delay_ms)?;
-        open_records(batch)?.take(index)?.nack(delay);
+        pending_records(batch)?.take(index)?.nack(delay);
         Ok(())
     })
 }
@@ -120,8 +120,11 @@ pub unsafe extern "C" fn quorate_batch_nack_because_at(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
-        let (why, delay) = (unsafe { boundary::reason(why) }?, delay(delay_ms)?);
-        open_records(batch)?.take(index)?.nack_because(&why, delay);
+        let why = unsafe { boundary::reason(why) }?;
+        let delay = delay(delay_ms)?;
+        pending_records(batch)?
+            .take(index)?
+            .nack_because(&why, delay);
         Ok(())
     })
 }
@@ -142,7 +145,7 @@ fn delay(delay_ms: i64) -> Result<Option<Duration>, Failure> {
 /// Does not block. Use a batch from one thread at a time.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_is_owned_at(batch: *const quorate_batch_t, index: usize) -> u8 {
-    boundary::guard(|| open_records(batch)?.is_owned(index)).map_or(0, u8::from)
+    boundary::guard(|| pending_records(batch)?.is_owned(index)).map_or(0, u8::from)
 }
 
 /// The program still works on the record at `index`: "group.handle_timeout_ms" begins anew.
@@ -156,7 +159,7 @@ pub extern "C" fn quorate_batch_extend_at(
     batch: *mut quorate_batch_t,
     index: usize,
 ) -> quorate_status_t {
-    boundary::guard_status(|| open_records(batch)?.extend(index))
+    boundary::guard_status(|| pending_records(batch)?.extend(index))
 }
 
 /// The record at `index` can never be handled: the group sets it aside and goes on without it.
@@ -176,7 +179,7 @@ pub unsafe extern "C" fn quorate_batch_reject_at(
     boundary::guard_status(|| {
         // SAFETY: as the caller promises.
         let why = unsafe { boundary::reason(why) }?;
-        open_records(batch)?.take(index)?.reject(&why);
+        pending_records(batch)?.take(index)?.reject(&why);
         Ok(())
     })
 }

@@ -23,9 +23,9 @@ use crate::boundary::guard;
 use crate::failure::Failure;
 use crate::handle::Kind;
 use crate::handle::Table;
-use crate::open_notice::OpenNotice;
-use crate::open_records::OpenRecords;
-use crate::open_records::no_record;
+use crate::pending_notice::PendingNotice;
+use crate::pending_records::PendingRecords;
+use crate::pending_records::no_record;
 use crate::strings;
 
 pub(crate) static BATCHES: Table<quorate_batch_t, Batch> = Table::new(Kind::Batch);
@@ -38,14 +38,14 @@ pub(crate) struct Batch {
     _headers: Vec<quorate_header_t>,
     _texts: Vec<CString>,
     /// None if the records are not of a consumer group.
-    open_records: Option<Arc<OpenRecords>>,
+    pending_records: Option<Arc<PendingRecords>>,
     /// Empty if the records are not of a consumer group.
     topic_ids: Vec<TopicId>,
-    notice: Option<Box<OpenNotice>>,
+    notice: Option<Box<PendingNotice>>,
 }
 
 // SAFETY: the views point into the other fields, which never change and are dropped together with
-// them. They do not point into `open_records`, which threads may share: a `Consumer` has the same.
+// them. They do not point into `pending_records`, which threads may share: a `Consumer` has the same.
 unsafe impl Send for Batch {}
 // SAFETY: as above.
 unsafe impl Sync for Batch {}
@@ -83,31 +83,31 @@ impl Batch {
             _ids: ids,
             _headers: headers,
             _texts: texts.texts,
-            open_records: None,
+            pending_records: None,
             topic_ids: Vec::new(),
             notice: None,
         }
     }
 
     /// A batch of a consumer group, whose records the program has to answer.
-    pub(crate) fn to_answer(open_records: Arc<OpenRecords>) -> Self {
-        let (records, attempts): (Vec<_>, Vec<_>) = open_records.copies().into_iter().unzip();
+    pub(crate) fn to_answer(pending_records: Arc<PendingRecords>) -> Self {
+        let (records, attempts): (Vec<_>, Vec<_>) = pending_records.copies().into_iter().unzip();
         let mut batch = Self::new(records);
         for (view, attempt) in batch.views.iter_mut().zip(attempts) {
             view.attempt = attempt;
         }
-        batch.topic_ids = open_records.topic_ids();
-        batch.open_records = Some(open_records);
+        batch.topic_ids = pending_records.topic_ids();
+        batch.pending_records = Some(pending_records);
         batch
     }
 
     /// A batch of a consumer group that has a notice and no records.
-    pub(crate) fn with_notice(self, notice: OpenNotice) -> Self {
+    pub(crate) fn with_notice(self, notice: PendingNotice) -> Self {
         let notice = Some(Box::new(notice));
         Self { notice, ..self }
     }
 
-    pub(crate) fn notice(&self) -> Option<&OpenNotice> {
+    pub(crate) fn notice(&self) -> Option<&PendingNotice> {
         self.notice.as_deref()
     }
 
@@ -115,8 +115,8 @@ impl Batch {
         self.views.is_empty() && self.notice.is_none()
     }
 
-    pub(crate) fn open_records(&self) -> Option<Arc<OpenRecords>> {
-        self.open_records.clone()
+    pub(crate) fn pending_records(&self) -> Option<Arc<PendingRecords>> {
+        self.pending_records.clone()
     }
 }
 
@@ -233,8 +233,10 @@ pub unsafe extern "C" fn quorate_batch_derived_id_at(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let batch = BATCHES.get(batch)?;
-        let record = batch.records.get(index);
-        let record = record.ok_or_else(|| no_record(index, batch.records.len()))?;
+        let record = batch
+            .records
+            .get(index)
+            .ok_or_else(|| no_record(index, batch.records.len()))?;
         // SAFETY: as the caller promises.
         unsafe { write_id(id, record.derived_id(number).get()) }
     })
@@ -256,11 +258,13 @@ pub unsafe extern "C" fn quorate_batch_topic_id_at(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let batch = BATCHES.get(batch)?;
-        if batch.open_records.is_none() {
+        if batch.pending_records.is_none() {
             return Err(Failure::invalid("the batch is not of a consumer group"));
         }
-        let topic = batch.topic_ids.get(index);
-        let topic = topic.ok_or_else(|| no_record(index, batch.records.len()))?;
+        let topic = batch
+            .topic_ids
+            .get(index)
+            .ok_or_else(|| no_record(index, batch.records.len()))?;
         // SAFETY: as the caller promises.
         unsafe { write_id(id, topic.get()) }
     })
@@ -322,8 +326,10 @@ pub extern "C" fn quorate_batch_at(
 ) -> *const quorate_record_t {
     let found = guard(|| {
         let batch = BATCHES.get(batch)?;
-        let view = batch.views.get(index);
-        let view = view.ok_or_else(|| no_record(index, batch.views.len()))?;
+        let view = batch
+            .views
+            .get(index)
+            .ok_or_else(|| no_record(index, batch.views.len()))?;
         Ok(&raw const *view)
     });
     found.unwrap_or(null())

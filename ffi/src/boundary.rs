@@ -19,10 +19,10 @@ use crate::failure::Failure;
 pub(crate) fn guard<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, quorate_status_t> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(failure)) => Err(failure.note()),
+        Ok(Err(failure)) => Err(failure.store()),
         Err(_) => {
             let text = "the library panicked; please report this defect";
-            Err(Failure::new(ErrorCode::INTERNAL, text).note())
+            Err(Failure::new(ErrorCode::INTERNAL, text).store())
         }
     }
 }
@@ -44,7 +44,7 @@ pub(crate) enum Wait {
     /// At most this long.
     For(Duration),
     /// Without a limit.
-    Ever,
+    Forever,
 }
 
 impl Wait {
@@ -53,7 +53,7 @@ impl Wait {
     pub(crate) fn new(timeout_ms: i32) -> Result<Self, Failure> {
         match timeout_ms {
             0 => Ok(Self::Try),
-            -1 => Ok(Self::Ever),
+            -1 => Ok(Self::Forever),
             _ => match u64::try_from(timeout_ms) {
                 Ok(milliseconds) => Ok(Self::For(Duration::from_millis(milliseconds))),
                 Err(_) => Err(Failure::invalid(format!(
@@ -68,7 +68,7 @@ impl Wait {
         match self {
             Self::Try => Duration::ZERO,
             Self::For(limit) => limit,
-            Self::Ever => Duration::MAX,
+            Self::Forever => Duration::MAX,
         }
     }
 
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn timeout_is_parsed_and_negative_values_are_refused() {
         assert_eq!(Wait::new(0).unwrap(), Wait::Try);
-        assert_eq!(Wait::new(-1).unwrap(), Wait::Ever);
+        assert_eq!(Wait::new(-1).unwrap(), Wait::Forever);
         assert_eq!(
             Wait::new(1500).unwrap().limit(),
             Duration::from_millis(1500)

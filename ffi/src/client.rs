@@ -121,7 +121,7 @@ pub unsafe extern "C" fn quorate_close(
         let client = CLIENTS.remove(client)?;
         let open = CancellationToken::new();
         let closing = client.sdk.close(wait.limit());
-        let closed = client.executor.wait(Wait::Ever, &open, closing);
+        let closed = client.executor.wait(Wait::Forever, &open, closing);
         client.closed.cancel();
         let closed = closed?;
         // SAFETY: as the caller promises.
@@ -155,7 +155,7 @@ pub unsafe extern "C" fn quorate_publish(
     out: *mut quorate_delivery_t,
 ) -> quorate_status_t {
     // SAFETY: as the caller promises.
-    unsafe { publish((client, topic), (message, None), timeout_ms, out) }
+    unsafe { publish(client, topic, message, None, timeout_ms, out) }
 }
 
 /// As `quorate_publish`, but stores the message only if it gets this offset: if nothing was appended to the partition since the offset
@@ -179,7 +179,7 @@ pub unsafe extern "C" fn quorate_publish_at(
     // SAFETY: as the caller promises.
     unsafe {
         let condition = MessageCondition::End(offset);
-        publish((client, topic), (message, Some(condition)), timeout_ms, out)
+        publish(client, topic, message, Some(condition), timeout_ms, out)
     }
 }
 
@@ -204,7 +204,7 @@ pub unsafe extern "C" fn quorate_publish_after(
     let newest = Some(newest).filter(|newest| *newest != QUORATE_NO_MESSAGE);
     let condition = MessageCondition::Newest(newest);
     // SAFETY: as the caller promises.
-    unsafe { publish((client, topic), (message, Some(condition)), timeout_ms, out) }
+    unsafe { publish(client, topic, message, Some(condition), timeout_ms, out) }
 }
 
 /// What must hold for a message to be stored.
@@ -219,8 +219,10 @@ enum MessageCondition {
 /// # Safety
 /// As for `quorate_publish`.
 unsafe fn publish(
-    (client, topic): (*mut quorate_client_t, *const c_char),
-    (message, condition): (*const quorate_message_t, Option<MessageCondition>),
+    client: *mut quorate_client_t,
+    topic: *const c_char,
+    message: *const quorate_message_t,
+    condition: Option<MessageCondition>,
     timeout_ms: i32,
     out: *mut quorate_delivery_t,
 ) -> quorate_status_t {
@@ -248,12 +250,11 @@ unsafe fn publish(
         // Closing the client ends the publish as well; the result then says whether the message was
         // sent.
         let open = CancellationToken::new();
-        let published = client.executor.wait(Wait::Ever, &open, publishing);
-        let (published, report) = published?;
+        let (published, report) = client.executor.wait(Wait::Forever, &open, publishing)?;
         let failure = published.err().map(Failure::from).map(|failure| {
             // The time limit of this call has passed, not that of the broker.
             match failure.code() {
-                ErrorCode::TIMEOUT if wait != Wait::Ever => {
+                ErrorCode::TIMEOUT if wait != Wait::Forever => {
                     failure.with_code(ErrorCode::WAIT_TIMEOUT)
                 }
                 _ => failure,

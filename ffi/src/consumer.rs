@@ -16,6 +16,7 @@ use crate::abi::quorate_client_t;
 use crate::abi::quorate_config_t;
 use crate::abi::quorate_consumer_t;
 use crate::abi::quorate_status_t;
+use crate::any_subscription::AnySubscription;
 use crate::batch::BATCHES;
 use crate::batch::Batch;
 use crate::boundary;
@@ -25,14 +26,13 @@ use crate::client::CLIENTS;
 use crate::client::Client;
 use crate::event_fd::EventFd;
 use crate::failure::Failure;
+use crate::group_reader::Demand;
+use crate::group_reader::Fetched;
 use crate::group_reader::GroupReader;
-use crate::group_reader::Taken;
-use crate::group_reader::Wanted;
 use crate::handle::Kind;
 use crate::handle::Table;
 use crate::message;
-use crate::open_records::OpenRecords;
-use crate::open_subscription::OpenSubscription;
+use crate::pending_records::PendingRecords;
 use crate::settings;
 use crate::strings;
 use crate::topic_reader::TopicReader;
@@ -82,7 +82,7 @@ impl Consumer {
                 self.update_event_fd();
                 taken
             }
-            RecordSource::Group(_) => self.next_of_group(Wanted::Records(max), wait),
+            RecordSource::Group(_) => self.next_of_group(Demand::Records(max), wait),
         }
     }
 
@@ -96,25 +96,26 @@ impl Consumer {
         }
     }
 
-    pub(crate) fn next_of_group(&self, wanted: Wanted, wait: Wait) -> Result<Batch, Failure> {
-        let (member, executor) = (self.member()?, &self.client.executor);
+    pub(crate) fn next_of_group(&self, demand: Demand, wait: Wait) -> Result<Batch, Failure> {
+        let member = self.member()?;
+        let executor = &self.client.executor;
         let taken = if let (Wait::Try, Some(event)) = (wait, self.event.get()) {
             let _timers = executor.enter();
-            member.try_next(wanted, event)
+            member.try_next(demand, event)
         } else {
-            let taken = self.wait(wait, member.next(wanted));
+            let taken = self.wait(wait, member.next(demand));
             self.update_event_fd();
             taken
         };
-        let open = |records, turn| {
-            OpenRecords::new(records, turn, self.closed.clone(), Arc::clone(executor))
+        let open = |records, permit| {
+            PendingRecords::new(records, permit, self.closed.clone(), Arc::clone(executor))
         };
         Ok(match taken? {
             // A loop that acknowledges every batch needs no exception for a notice.
-            Taken::Notice(notice) => Batch::to_answer(open(Vec::new(), None)).with_notice(notice),
-            Taken::Records(records, turn) => {
-                let records = open(records, turn);
-                member.note_returned(wanted, &records);
+            Fetched::Notice(notice) => Batch::to_answer(open(Vec::new(), None)).with_notice(notice),
+            Fetched::Records(records, permit) => {
+                let records = open(records, permit);
+                member.track_returned(demand, &records);
                 Batch::to_answer(records)
             }
         })
@@ -134,7 +135,7 @@ impl Consumer {
                 "this consumer is a member of a group; quorate_group_reset() moves the group";
             return Err(Failure::invalid(text));
         };
-        let result = self.wait(Wait::Ever, reader.seek(start));
+        let result = self.wait(Wait::Forever, reader.seek(start));
         self.update_event_fd();
         result
     }
@@ -214,8 +215,8 @@ pub unsafe extern "C" fn quorate_subscribe(
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let options = settings::section_options(config, "subscribe")?;
         let closed = client.closed.child_token();
-        let opening = OpenSubscription::open(&client, topic, options);
-        let subscription = client.executor.wait(Wait::Ever, &closed, opening)?;
+        let opening = AnySubscription::open(&client, topic, options);
+        let subscription = client.executor.wait(Wait::Forever, &closed, opening)?;
         let source = RecordSource::Topic(Box::new(TopicReader::new(subscription)));
         out.set(CONSUMERS.insert(Consumer::new(source, closed, client))?);
         Ok(())

@@ -68,7 +68,11 @@ unsafe impl Sync for Callback {}
 
 impl DeliveryReports {
     /// Sends all further reports to a function. It can be set only once.
-    pub(crate) fn call(&self, function: Function, context: *mut c_void) -> Result<(), Failure> {
+    pub(crate) fn set_callback(
+        &self,
+        function: Function,
+        context: *mut c_void,
+    ) -> Result<(), Failure> {
         let callback = Callback { function, context };
         let set = self.callback.set(callback);
         set.map_err(|_| {
@@ -140,24 +144,24 @@ impl ReportSink for DeliveryReports {
 
 impl Callback {
     fn report(&self, report: &BatchReport) {
-        let mut some = Vec::with_capacity(report.len().min(CALLBACK_REPORTS_MAX));
+        let mut deliveries = Vec::with_capacity(report.len().min(CALLBACK_REPORTS_MAX));
         for at in 0..report.len() {
-            some.extend(delivery(report, at));
-            if some.len() == CALLBACK_REPORTS_MAX {
-                self.invoke(&some);
-                some.clear();
+            deliveries.extend(delivery(report, at));
+            if deliveries.len() == CALLBACK_REPORTS_MAX {
+                self.invoke(&deliveries);
+                deliveries.clear();
             }
         }
-        self.invoke(&some);
+        self.invoke(&deliveries);
     }
 
-    fn invoke(&self, some: &[quorate_delivery_t]) {
-        if some.is_empty() {
+    fn invoke(&self, deliveries: &[quorate_delivery_t]) {
+        if deliveries.is_empty() {
             return;
         }
         // SAFETY: the header demands a function that may be called with its context from the
         // library's thread until the producer is closed, and that accepts an array of reports.
-        unsafe { (self.function)(some.as_ptr(), some.len(), self.context) }
+        unsafe { (self.function)(deliveries.as_ptr(), deliveries.len(), self.context) }
     }
 }
 

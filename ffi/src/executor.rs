@@ -31,14 +31,17 @@ impl Executor {
             let text = format!("cannot start the library's thread: {error}");
             Failure::new(ErrorCode::INTERNAL, text)
         };
-        let runtime = Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(failed)?;
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(failed)?;
         let handle = runtime.handle().clone();
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        let thread = std::thread::Builder::new().name("quorate".to_owned());
-        let thread = thread.spawn(move || runtime.block_on(stopped.cancelled()));
-        let thread = thread.map_err(failed)?;
+        let thread = std::thread::Builder::new()
+            .name("quorate".to_owned())
+            .spawn(move || runtime.block_on(stopped.cancelled()))
+            .map_err(failed)?;
         fork::add_thread(thread.thread().id(), handle.clone());
         Ok(Arc::new(Self {
             handle,
@@ -110,7 +113,7 @@ async fn timeout(wait: Wait) -> Failure {
             let text = format!("timed out after {limit:?}");
             Failure::new(ErrorCode::WAIT_TIMEOUT, text).with_outcome(Outcome::NotApplied)
         }
-        Wait::Ever => std::future::pending().await,
+        Wait::Forever => std::future::pending().await,
     }
 }
 

@@ -86,7 +86,7 @@ impl Failure {
     }
 
     /// Stores the failure as this thread's last error and returns its status.
-    pub(crate) fn note(&self) -> quorate_status_t {
+    pub(crate) fn store(&self) -> quorate_status_t {
         let code = self.code;
         let text = format!("{code} {}: {}", code.name(), self.text);
         LAST.with(|last| last.set(&text, outcome(self.outcome), code.is_retryable()));
@@ -118,15 +118,15 @@ pub(crate) fn outcome(outcome: Outcome) -> u8 {
 }
 
 /// The last error of a thread.
-struct Last {
+struct LastError {
     text: UnsafeCell<[u8; TEXT_BYTES]>,
     outcome: Cell<u8>,
     retryable: Cell<bool>,
 }
 
 thread_local! {
-    static LAST: Last = const {
-        Last {
+    static LAST: LastError = const {
+        LastError {
             text: UnsafeCell::new([0; TEXT_BYTES]),
             outcome: Cell::new(QUORATE_OUTCOME_NOT_APPLIED),
             retryable: Cell::new(false),
@@ -134,7 +134,7 @@ thread_local! {
     };
 }
 
-impl Last {
+impl LastError {
     fn set(&self, text: &str, outcome: u8, retryable: bool) {
         // SAFETY: only this thread accesses its buffer, and the reference does not outlive this
         // function. The header tells C programs that the text changes with the thread's next failed
@@ -192,16 +192,16 @@ mod tests {
     #[test]
     fn long_text_is_cut_between_characters() {
         assert_eq!(last(), "");
-        Failure::invalid("é".repeat(600)).note();
+        Failure::invalid("é".repeat(600)).store();
         assert!(last().len() < TEXT_BYTES && last().ends_with('é'));
-        let status = Failure::invalid("a\0b").note();
+        let status = Failure::invalid("a\0b").store();
         assert_eq!(status, status::QUORATE_E_INVALID_ARGUMENT);
         assert_eq!(last(), "QRT-0408 InvalidArgument: a\u{1}b");
     }
 
     #[test]
     fn each_thread_has_its_own_last_error() {
-        Failure::new(ErrorCode::AMBIGUOUS_COMMIT, "here").note();
+        Failure::new(ErrorCode::AMBIGUOUS_COMMIT, "here").store();
         let other = std::thread::scope(|scope| scope.spawn(last).join().unwrap());
         assert_eq!(other, "");
         assert_eq!(quorate_last_error_outcome(), QUORATE_OUTCOME_UNKNOWN);

@@ -92,7 +92,8 @@ fn pause(runtime: &Handle) -> mpsc::SyncSender<()> {
 }
 
 extern "C" fn prepare() {
-    let (threads, own) = (postpone().clone(), std::thread::current().id());
+    let threads = postpone().clone();
+    let own = std::thread::current().id();
     let others = threads.iter().filter(|(id, _)| *id != own);
     let paused = others.map(|(_, runtime)| pause(runtime)).collect();
     let threads = lock_threads();

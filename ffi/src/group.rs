@@ -17,8 +17,8 @@ use crate::consumer::CONSUMERS;
 use crate::consumer::Consumer;
 use crate::consumer::RecordSource;
 use crate::failure::Failure;
+use crate::group_reader::Demand;
 use crate::group_reader::GroupReader;
-use crate::group_reader::Wanted;
 use crate::settings;
 use crate::strings::write_json;
 
@@ -93,7 +93,7 @@ pub unsafe extern "C" fn quorate_group_join(
         }
         let closed = client.closed.child_token();
         let joining = builder.into_future();
-        let joined = client.executor.wait(Wait::Ever, &closed, joining)?;
+        let joined = client.executor.wait(Wait::Forever, &closed, joining)?;
         let source = RecordSource::Group(Box::new(GroupReader::new(joined, acks_on_next)));
         out.set(CONSUMERS.insert(Consumer::new(source, closed, client))?);
         Ok(())
@@ -122,7 +122,7 @@ pub unsafe extern "C" fn quorate_consumer_next_independent(
         let out = unsafe { boundary::out(out, "out") }?;
         let wait = Wait::new(timeout_ms)?;
         let consumer = CONSUMERS.get(consumer)?;
-        out.set(BATCHES.insert(consumer.next_of_group(Wanted::Independent, wait)?)?);
+        out.set(BATCHES.insert(consumer.next_of_group(Demand::Independent, wait)?)?);
         Ok(())
     })
 }

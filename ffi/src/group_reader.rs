@@ -20,14 +20,14 @@ use crate::boundary::Wait;
 use crate::event_fd::EventFd;
 use crate::executor::Executor;
 use crate::failure::Failure;
-use crate::open_notice::OpenNotice;
-use crate::open_records::OpenRecords;
-use crate::turn::MemberTurns;
-use crate::turn::Turn;
+use crate::pending_notice::PendingNotice;
+use crate::pending_records::PendingRecords;
+use crate::permit::BatchPermit;
+use crate::permit::BatchPermits;
 
 /// What a call asks a member for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum Demand {
     /// At least one record, and at most this many.
     Records(usize),
     /// One record that does not have to wait for a record that the program has.
@@ -35,16 +35,16 @@ pub(crate) enum Wanted {
 }
 
 /// What a call gets from a member.
-pub(crate) enum Taken {
-    Records(Vec<GroupRecord>, Option<Turn>),
-    Notice(OpenNotice),
+pub(crate) enum Fetched {
+    Records(Vec<GroupRecord>, Option<BatchPermit>),
+    Notice(PendingNotice),
 }
 
 /// A member that several threads may use.
 #[derive(Debug)]
 pub(crate) struct GroupReader {
     /// Held by the call that waits for records, because a group wakes only one task.
-    turn: tokio::sync::Mutex<()>,
+    waiter: tokio::sync::Mutex<()>,
     /// Never held while a call waits, so that other threads can commit meanwhile.
     state: Mutex<MemberState>,
     /// Whether asking for more records acknowledges those returned before.
@@ -57,42 +57,42 @@ struct MemberState {
     group: Option<Group>,
     /// None unless the program has asked for them.
     notices: Option<PartitionNotices>,
-    turns: MemberTurns,
-    /// An error that was found behind the records of a batch. Records are never taken ahead: one
+    permits: BatchPermits,
+    /// An error that was found behind the records of a batch. Records are never taken deferred_error: one
     /// that fails has to hold back those after it.
-    ahead: Option<Failure>,
+    deferred_error: Option<Failure>,
     /// Why the member cannot go on.
     fatal_error: Option<quorate::Error>,
     /// The batches that the next call acknowledges.
-    returned: Vec<Arc<OpenRecords>>,
+    returned: Vec<Arc<PendingRecords>>,
 }
 
 impl MemberState {
-    fn take_notice(&mut self, context: &mut Context<'_>) -> Option<OpenNotice> {
+    fn take_notice(&mut self, context: &mut Context<'_>) -> Option<PendingNotice> {
         let notices = self.notices.as_mut()?;
-        if self.turns.notice_is_open() {
+        if self.permits.notice_is_pending() {
             return None;
         }
         let Poll::Ready(Some(notice)) = pin!(notices.next()).poll(context) else {
             return None;
         };
-        Some(OpenNotice::new(notice, self.turns.begin(true)))
+        Some(PendingNotice::new(notice, self.permits.begin(true)))
     }
 
     fn poll_item(
         &mut self,
-        wanted: Wanted,
+        demand: Demand,
         context: &mut Context<'_>,
     ) -> Poll<Result<GroupRecord, Failure>> {
-        if let Some(failure) = self.ahead.take() {
+        if let Some(failure) = self.deferred_error.take() {
             return Poll::Ready(Err(failure));
         }
         let Some(group) = &mut self.group else {
             return Poll::Ready(Err(Failure::closed("consumer")));
         };
-        let next = match wanted {
-            Wanted::Records(_) => pin!(group.next()).poll(context),
-            Wanted::Independent => pin!(group.next_independent()).poll(context),
+        let next = match demand {
+            Demand::Records(_) => pin!(group.next()).poll(context),
+            Demand::Independent => pin!(group.next_independent()).poll(context),
         };
         Poll::Ready(match ready!(next) {
             Some(Ok(record)) => Ok(record),
@@ -111,40 +111,43 @@ impl MemberState {
 
     fn poll_batch(
         &mut self,
-        wanted: Wanted,
+        demand: Demand,
         context: &mut Context<'_>,
-    ) -> Poll<Result<Taken, Failure>> {
-        self.turns.register(context.waker());
+    ) -> Poll<Result<Fetched, Failure>> {
+        self.permits.register(context.waker());
         if let Some(notice) = self.take_notice(context) {
-            return Poll::Ready(Ok(Taken::Notice(notice)));
+            return Poll::Ready(Ok(Fetched::Notice(notice)));
         }
-        let mut records = vec![ready!(self.poll_item(wanted, context))?];
-        let Wanted::Records(max) = wanted else {
-            return Poll::Ready(Ok(Taken::Records(records, Some(self.turns.begin(false)))));
+        let mut records = vec![ready!(self.poll_item(demand, context))?];
+        let Demand::Records(max) = demand else {
+            return Poll::Ready(Ok(Fetched::Records(
+                records,
+                Some(self.permits.begin(false)),
+            )));
         };
         while records.len() < max {
-            match self.poll_item(wanted, context) {
+            match self.poll_item(demand, context) {
                 Poll::Ready(Ok(record)) => records.push(record),
                 Poll::Ready(Err(failure)) => {
-                    self.ahead = Some(failure);
+                    self.deferred_error = Some(failure);
                     break;
                 }
                 Poll::Pending => break,
             }
         }
-        Poll::Ready(Ok(Taken::Records(records, None)))
+        Poll::Ready(Ok(Fetched::Records(records, None)))
     }
 }
 
 impl GroupReader {
     pub(crate) fn new(group: Group, acks_on_next: bool) -> Self {
         Self {
-            turn: tokio::sync::Mutex::new(()),
+            waiter: tokio::sync::Mutex::new(()),
             state: Mutex::new(MemberState {
                 group: Some(group),
                 notices: None,
-                turns: MemberTurns::default(),
-                ahead: None,
+                permits: BatchPermits::default(),
+                deferred_error: None,
                 fatal_error: None,
                 returned: Vec::new(),
             }),
@@ -153,26 +156,30 @@ impl GroupReader {
     }
 
     /// Waits for records or a notice. Cancel-safe.
-    pub(crate) async fn next(&self, wanted: Wanted) -> Result<Taken, Failure> {
-        self.ack_returned(wanted);
-        let _turn = self.turn.lock().await;
-        poll_fn(|context| self.state.lock().poll_batch(wanted, context)).await
+    pub(crate) async fn next(&self, demand: Demand) -> Result<Fetched, Failure> {
+        self.ack_returned(demand);
+        let _waiter = self.waiter.lock().await;
+        poll_fn(|context| self.state.lock().poll_batch(demand, context)).await
     }
 
     /// The records that are available now. If there are none, `event` is readable when this may have
     /// changed.
-    pub(crate) fn try_next(&self, wanted: Wanted, event: &Arc<EventFd>) -> Result<Taken, Failure> {
-        self.ack_returned(wanted);
+    pub(crate) fn try_next(
+        &self,
+        demand: Demand,
+        event: &Arc<EventFd>,
+    ) -> Result<Fetched, Failure> {
+        self.ack_returned(demand);
         let nothing = || Failure::would_block("no records are available");
-        // Held until the turn is over, so that no other call like this one clears the descriptor
-        // after a record has woken it.
+        // Held until `waiter` is released, so that no other call like this one clears the
+        // descriptor after a record has woken it.
         let mut state = self.state.lock();
         event.clear();
         // A call that waits in another thread makes the descriptor readable when it is done.
-        let _turn = self.turn.try_lock().map_err(|_| nothing())?;
+        let _waiter = self.waiter.try_lock().map_err(|_| nothing())?;
         let waker = Waker::from(Arc::clone(event));
         let mut context = Context::from_waker(&waker);
-        match state.poll_batch(wanted, &mut context) {
+        match state.poll_batch(demand, &mut context) {
             Poll::Ready(taken) => {
                 event.set();
                 taken
@@ -181,8 +188,8 @@ impl GroupReader {
         }
     }
 
-    fn ack_returned(&self, wanted: Wanted) {
-        if wanted == Wanted::Independent {
+    fn ack_returned(&self, demand: Demand) {
+        if demand == Demand::Independent {
             return;
         }
         let returned = std::mem::take(&mut self.state.lock().returned);
@@ -194,8 +201,8 @@ impl GroupReader {
     }
 
     /// Notes a batch that the program gets.
-    pub(crate) fn note_returned(&self, wanted: Wanted, batch: &Arc<OpenRecords>) {
-        if self.acks_on_next && wanted != Wanted::Independent {
+    pub(crate) fn track_returned(&self, demand: Demand, batch: &Arc<PendingRecords>) {
+        if self.acks_on_next && demand != Demand::Independent {
             self.state.lock().returned.push(Arc::clone(batch));
         }
     }

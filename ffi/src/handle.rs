@@ -134,8 +134,10 @@ impl<C, T> Table<C, T> {
         if entry.generation != generation {
             return Err(Failure::closed(self.kind.name()));
         }
-        let object = entry.object.take();
-        let object = object.ok_or_else(|| Failure::closed(self.kind.name()))?;
+        let object = entry
+            .object
+            .take()
+            .ok_or_else(|| Failure::closed(self.kind.name()))?;
         entry.generation = next_generation(generation);
         drop(entry);
         let index = handle.addr() >> KIND_BITS & ((1 << INDEX_BITS) - 1);
@@ -229,7 +231,7 @@ mod tests {
     type Numbers = Table<u8, u32>;
 
     fn status<T>(result: Result<T, Failure>) -> i32 {
-        result.map(|_| ()).unwrap_err().note()
+        result.map(|_| ()).unwrap_err().store()
     }
 
     #[test]

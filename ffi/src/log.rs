@@ -159,7 +159,8 @@ fn write(metadata: &Metadata<'_>, line: LogLine) {
         }
         Sink::Function(function, context) => {
             let plain = |text: String| CString::new(text.replace('\0', " ")).unwrap_or_default();
-            let (target, text) = (plain(metadata.target().to_owned()), plain(text));
+            let target = plain(metadata.target().to_owned());
+            let text = plain(text);
             let level = number(*metadata.level());
             // SAFETY: the header demands a function that may be called like this from any thread
             // until it is replaced. Replacing it waits for this lock.

@@ -35,7 +35,7 @@ const DIGITS_MAX: usize = 20;
 
 type Header<'a> = (&'a str, Option<&'a [u8]>);
 
-/// Borrows the message that C passes to a call, and passes it to `use_it`.
+/// Borrows the message that C passes to a call, and passes it to `visit`.
 ///
 /// # Safety
 /// `message` is NULL, or points to `struct_size` bytes of a message. Each pointer in it is NULL or
@@ -43,7 +43,7 @@ type Header<'a> = (&'a str, Option<&'a [u8]>);
 #[inline]
 pub(crate) unsafe fn read<T>(
     message: *const quorate_message_t,
-    use_it: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
+    visit: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     // SAFETY: as the caller promises.
     let message = unsafe { checked(message) }?;
@@ -67,10 +67,10 @@ pub(crate) unsafe fn read<T>(
         timestamp_us: time(message.timestamp_us, "timestamp_us")?,
     };
     if message.headers_len == 0 && message.expires_at_us | message.deliver_at_us == 0 {
-        return use_it(&plain);
+        return visit(&plain);
     }
     // SAFETY: as the caller promises.
-    unsafe { with_headers(&message, &plain, use_it) }
+    unsafe { with_headers(&message, &plain, visit) }
 }
 
 /// A field in microseconds since the Unix epoch; `None` if it is 0.
@@ -100,7 +100,7 @@ pub(crate) unsafe fn read_at<T>(
     messages: *const quorate_message_t,
     at: usize,
     stride: usize,
-    use_it: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
+    visit: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let message = messages.wrapping_byte_add(at.saturating_mul(stride));
     // SAFETY: as the caller promises.
@@ -111,7 +111,7 @@ pub(crate) unsafe fn read_at<T>(
         return Err(Failure::new(ErrorCode::ABI_MISMATCH, text));
     }
     // SAFETY: as the caller promises.
-    unsafe { read(message, use_it) }
+    unsafe { read(message, visit) }
 }
 
 /// Copies a message, for calls that outlive the borrow.
@@ -278,7 +278,7 @@ fn decimal(mut number: u64, digits: &mut [u8; DIGITS_MAX]) -> &[u8] {
 unsafe fn with_headers<T>(
     message: &quorate_message_t,
     plain: &MessageRef<'_>,
-    use_it: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
+    visit: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     // SAFETY: as the caller promises.
     let headers = unsafe { given_headers(message) }?;
@@ -312,7 +312,7 @@ unsafe fn with_headers<T>(
         *slot = time;
     }
     let filled = len - free.len();
-    use_it(&MessageRef {
+    visit(&MessageRef {
         headers: slots.split_at(filled).0,
         ..*plain
     })
@@ -359,7 +359,7 @@ mod tests {
     fn status(message: &quorate_message_t) -> i32 {
         // SAFETY: what the message points to is a constant or NULL.
         let read = unsafe { read(message, |_| Ok(())) };
-        read.unwrap_err().note()
+        read.unwrap_err().store()
     }
 
     #[test]

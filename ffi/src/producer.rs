@@ -175,7 +175,7 @@ pub unsafe extern "C" fn quorate_producer_open(
         }
         let closed = client.closed.child_token();
         let opening = builder.into_future();
-        let sdk = client.executor.wait(Wait::Ever, &closed, opening)?;
+        let sdk = client.executor.wait(Wait::Forever, &closed, opening)?;
         let producer = Producer {
             sdk,
             reports,
@@ -352,7 +352,7 @@ pub unsafe extern "C" fn quorate_producer_set_callback(
     boundary::guard_status(|| {
         let producer = PRODUCERS.get(producer)?;
         let function: Function = function.ok_or_else(|| Failure::invalid("function is NULL"))?;
-        producer.reports.call(function, ctx)
+        producer.reports.set_callback(function, ctx)
     })
 }
 
@@ -413,7 +413,7 @@ pub unsafe extern "C" fn quorate_producer_close(
         let producer = PRODUCERS.remove(producer)?;
         let closing = producer.sdk.close_within(wait.limit());
         let open = CancellationToken::new();
-        let closed = producer.client.executor.wait(Wait::Ever, &open, closing);
+        let closed = producer.client.executor.wait(Wait::Forever, &open, closing);
         producer.closed.cancel();
         let closed = closed?;
         // SAFETY: as the caller promises.

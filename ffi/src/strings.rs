@@ -19,8 +19,8 @@ static EXPORTED: Mutex<BTreeMap<usize, CString>> = Mutex::new(BTreeMap::new());
 
 /// Returns a string to C, to be freed with `quorate_string_free`.
 pub(crate) fn export(text: String) -> Result<*mut c_char, Failure> {
-    let text = CString::new(text);
-    let text = text.map_err(|_| Failure::invalid("the result contains a NUL character"))?;
+    let text =
+        CString::new(text).map_err(|_| Failure::invalid("the result contains a NUL character"))?;
     let pointer = text.as_ptr().cast_mut();
     let _no_fork = fork::postpone();
     EXPORTED.lock().insert(pointer.addr(), text);

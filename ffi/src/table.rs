@@ -114,7 +114,9 @@ pub unsafe extern "C" fn quorate_table_open(
             event: EventFd::new()?,
             happened: Notify::new(),
         });
-        let (followed, noted, stop) = (sdk.clone(), Arc::clone(&changes), closed.clone());
+        let followed = sdk.clone();
+        let follower = Arc::clone(&changes);
+        let stop = closed.clone();
         let executor = Arc::clone(&client.executor);
         out.set(TABLES.insert(KeyTable {
             sdk,
@@ -123,7 +125,7 @@ pub unsafe extern "C" fn quorate_table_open(
             client,
         })?);
         executor.spawn(async move {
-            stop.run_until_cancelled(noted.follow(followed)).await;
+            stop.run_until_cancelled(follower.follow(followed)).await;
         });
         Ok(())
     })

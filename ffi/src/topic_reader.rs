@@ -14,9 +14,9 @@ use quorate::Record;
 use quorate::Start;
 use tokio::sync::Mutex;
 
+use crate::any_subscription::AnySubscription;
 use crate::event_fd::EventFd;
 use crate::failure::Failure;
-use crate::open_subscription::OpenSubscription;
 
 /// An open subscription that several threads may use.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct TopicReader {
 
 #[derive(Debug)]
 struct ReaderState {
-    subscription: OpenSubscription,
+    subscription: AnySubscription,
     /// An item that was taken only to find out whether records are available.
     ahead: Option<Lookahead>,
     /// Set when a partition can no longer be read. The end of the subscription then returns this
@@ -118,7 +118,7 @@ impl ReaderState {
 }
 
 impl TopicReader {
-    pub(crate) fn new(subscription: OpenSubscription) -> Self {
+    pub(crate) fn new(subscription: AnySubscription) -> Self {
         Self {
             lag: AtomicU64::new(subscription.lag()),
             state: Mutex::new(ReaderState {

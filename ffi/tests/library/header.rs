@@ -38,11 +38,11 @@ pub(crate) fn path() -> PathBuf {
 }
 
 fn generated() -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let config = cbindgen::Config::from_file(folder.join("cbindgen.toml")).unwrap();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let config = cbindgen::Config::from_file(directory.join("cbindgen.toml")).unwrap();
     let mut builder = cbindgen::Builder::new().with_config(config);
     for source in SOURCES {
-        builder = builder.with_src(folder.join("src").join(source));
+        builder = builder.with_src(directory.join("src").join(source));
     }
     let mut header = Vec::new();
     builder.generate().unwrap().write(&mut header);
@@ -122,8 +122,8 @@ fn every_function_documents_threads_and_blocking() {
 #[test]
 fn every_function_is_fuzzed() {
     let header = std::fs::read_to_string(path()).unwrap();
-    let folder = support::workspace().join("tests/fuzz/src/calls");
-    let files = std::fs::read_dir(folder).unwrap();
+    let directory = support::workspace().join("tests/fuzz/src/calls");
+    let files = std::fs::read_dir(directory).unwrap();
     let calls = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
     let calls: String = calls.collect();
     for (_, name) in declarations(&header) {

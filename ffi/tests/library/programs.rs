@@ -18,8 +18,8 @@ use crate::support::run;
 const SANITIZED: [&str; 2] = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"];
 
 fn program(name: &str, options: &[&str], dir: &TempDir) -> PathBuf {
-    let folder = support::workspace().join("ffi/tests/library/programs");
-    compiler(Language::C).build(&folder.join(format!("{name}.c")), options, dir.path())
+    let directory = support::workspace().join("ffi/tests/library/programs");
+    compiler(Language::C).build(&directory.join(format!("{name}.c")), options, dir.path())
 }
 
 /// Builds a program, runs it against a broker and returns its output.

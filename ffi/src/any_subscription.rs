@@ -11,12 +11,12 @@ use crate::failure::Failure;
 
 /// An open subscription.
 #[derive(Debug)]
-pub(crate) enum OpenSubscription {
+pub(crate) enum AnySubscription {
     Topic(Subscription),
     Topics(TopicsSubscription),
 }
 
-impl OpenSubscription {
+impl AnySubscription {
     /// Subscribes to a topic, or to all topics of a list with commas whose names may contain `*`.
     pub(crate) async fn open(
         client: &Client,

@@ -19,30 +19,30 @@ use tokio_util::sync::CancellationToken;
 use crate::boundary::Wait;
 use crate::executor::Executor;
 use crate::failure::Failure;
-use crate::turn::Turn;
+use crate::permit::BatchPermit;
 
 /// The unanswered records of one batch, by their place in it. Fields are dropped in order, so the
 /// thread that serves them ends last.
 #[derive(Debug)]
-pub(crate) struct OpenRecords {
+pub(crate) struct PendingRecords {
     records: Mutex<Vec<Option<GroupRecord>>>,
     /// Dropped after the records.
-    _turn: Option<Turn>,
+    _permit: Option<BatchPermit>,
     /// Cancelled when the consumer or its client is closed.
     closed: CancellationToken,
     executor: Arc<Executor>,
 }
 
-impl OpenRecords {
+impl PendingRecords {
     pub(crate) fn new(
         records: Vec<GroupRecord>,
-        turn: Option<Turn>,
+        permit: Option<BatchPermit>,
         closed: CancellationToken,
         executor: Arc<Executor>,
     ) -> Arc<Self> {
         Arc::new(Self {
             records: Mutex::new(records.into_iter().map(Some).collect()),
-            _turn: turn,
+            _permit: permit,
             closed,
             executor,
         })

@@ -5,45 +5,45 @@ use std::task::Waker;
 
 use parking_lot::Mutex;
 
-/// The turns of one member.
+/// The permits of one member's batches.
 #[derive(Debug, Default)]
-pub(crate) struct MemberTurns(Arc<Mutex<TurnState>>);
+pub(crate) struct BatchPermits(Arc<Mutex<PermitState>>);
 
 #[derive(Debug, Default)]
-struct TurnState {
+struct PermitState {
     waiting: Option<Waker>,
-    notice_is_open: bool,
+    notice_is_pending: bool,
 }
 
 /// Belongs to a batch that holds back another one. Dropping it wakes the call that waits.
 #[derive(Debug)]
-pub(crate) struct Turn {
-    state: Arc<Mutex<TurnState>>,
+pub(crate) struct BatchPermit {
+    state: Arc<Mutex<PermitState>>,
     of_notice: bool,
 }
 
-impl MemberTurns {
-    /// `waker` is woken when the next turn ends.
+impl BatchPermits {
+    /// `waker` is woken when the next permit is dropped.
     pub(crate) fn register(&self, waker: &Waker) {
         self.0.lock().waiting = Some(waker.clone());
     }
 
     /// The program gets one notice at a time, so that its threads see them in order.
-    pub(crate) fn notice_is_open(&self) -> bool {
-        self.0.lock().notice_is_open
+    pub(crate) fn notice_is_pending(&self) -> bool {
+        self.0.lock().notice_is_pending
     }
 
-    pub(crate) fn begin(&self, of_notice: bool) -> Turn {
-        self.0.lock().notice_is_open |= of_notice;
+    pub(crate) fn begin(&self, of_notice: bool) -> BatchPermit {
+        self.0.lock().notice_is_pending |= of_notice;
         let state = Arc::clone(&self.0);
-        Turn { state, of_notice }
+        BatchPermit { state, of_notice }
     }
 }
 
-impl Drop for Turn {
+impl Drop for BatchPermit {
     fn drop(&mut self) {
         let mut state = self.state.lock();
-        state.notice_is_open &= !self.of_notice;
+        state.notice_is_pending &= !self.of_notice;
         if let Some(waiting) = state.waiting.take() {
             drop(state);
             waiting.wake();

@@ -9,18 +9,18 @@ use crate::abi::QUORATE_PARTITION_ASSIGNED;
 use crate::abi::QUORATE_PARTITION_LOST;
 use crate::abi::QUORATE_PARTITION_REVOKED;
 use crate::abi::quorate_notice_t;
-use crate::turn::Turn;
+use crate::permit::BatchPermit;
 
 /// A notice that the program has. Dropping it confirms it, and then lets the next one come.
-pub(crate) struct OpenNotice {
+pub(crate) struct PendingNotice {
     pub(crate) view: quorate_notice_t,
     _topic: CString,
     _notice: PartitionNotice,
-    _turn: Turn,
+    _permit: BatchPermit,
 }
 
-impl OpenNotice {
-    pub(crate) fn new(notice: PartitionNotice, turn: Turn) -> Self {
+impl PendingNotice {
+    pub(crate) fn new(notice: PartitionNotice, permit: BatchPermit) -> Self {
         // The name of a topic has no NUL.
         let topic = CString::new(notice.topic.as_bytes()).unwrap_or_default();
         let view = quorate_notice_t {
@@ -36,7 +36,7 @@ impl OpenNotice {
             view,
             _topic: topic,
             _notice: notice,
-            _turn: turn,
+            _permit: permit,
         }
     }
 }
