@@ -12,8 +12,8 @@
  *   an error, never undefined behaviour. Functions that free or close accept NULL.
  * - Each field except struct_size may be left 0 to get its default.
  * - Each client has one library thread, which also runs its callbacks.
- * - A forked child connects by itself. It may use the sets of options of its parent; with other
- *   handles of the parent, calls return QUORATE_E_FORKED at once.
+ * - A forked child must make its own connection. It may use its parent's quorate_config_t; with
+ *   other handles of the parent, calls return QUORATE_E_FORKED at once.
  */
 
 
@@ -67,10 +67,10 @@
  */
 #define QUORATE_RECORD_LATE 1
 
-/** `quorate_notice_t.change`: the member has got the partition. */
+/** `quorate_notice_t.change`: the partition was assigned to the member. */
 #define QUORATE_PARTITION_ASSIGNED 1
 
-/** `quorate_notice_t.change`: the partition goes to another member when the notice is freed. */
+/** `quorate_notice_t.change`: the partition moves to another member when the notice is freed. */
 #define QUORATE_PARTITION_REVOKED 2
 
 /**
@@ -84,10 +84,10 @@
 /** Errors and warnings. */
 #define QUORATE_LOG_WARN 2
 
-/** Also events that operators want to know. */
+/** Also events of interest to operators. */
 #define QUORATE_LOG_INFO 3
 
-/** Also events that developers want to know. */
+/** Also events of interest to developers. */
 #define QUORATE_LOG_DEBUG 4
 
 /** All log messages. */
@@ -137,9 +137,9 @@ typedef int32_t quorate_status_t;
 
 /** The result of closing a client or producer. */
 typedef struct quorate_close_report_t {
-  /** Messages that were answered while closing. */
+  /** Messages that got a receipt or an error while closing. */
   uint64_t flushed;
-  /** Messages that were abandoned without an answer. */
+  /** Messages that were abandoned without a result. */
   uint64_t abandoned;
 } quorate_close_report_t;
 
@@ -160,7 +160,7 @@ typedef struct quorate_header_t {
 typedef struct quorate_message_t {
   /** Must be `sizeof(quorate_message_t)`. */
   size_t struct_size;
-  /** The value. NULL: no value; together with a key, this means that the key was deleted. */
+  /** The value. NULL: no value; with a key, that is a tombstone, which deletes the key. */
   const void *payload;
   /** Size of `payload` in bytes. */
   size_t payload_len;
@@ -187,12 +187,13 @@ typedef struct quorate_message_t {
   uint32_t reserved;
   /**
    * Subscriptions, consumer groups and `quorate_get` do not return the message after this time,
-   * in microseconds since the Unix epoch; 0: it does not expire. Stored as the header `quorate-expires`.
+   * in microseconds since the Unix epoch; 0: it does not expire. Stored as the header
+   * `quorate-expires`.
    */
   int64_t expires_at_us;
   /**
    * Work queues deliver the message at this time or soon after it, a Unix time in microseconds;
-   * 0: at once. Subscriptions, and groups that keep the order of partitions, take no notice.
+   * 0: at once. Subscriptions, and groups that keep the order of partitions, ignore it.
    * Stored as the header `quorate-deliver-at`.
    */
   int64_t deliver_at_us;
@@ -249,8 +250,8 @@ typedef struct quorate_record_t {
   /** The hybrid time at which the record was appended. Comparable across partitions and brokers. */
   uint64_t hlc;
   /**
-   * When the leader appended the record, in microseconds since the Unix epoch. Never decreases within a
-   * partition.
+   * When the leader appended the record, in microseconds since the Unix epoch. Never decreases
+   * within a partition.
    */
   int64_t timestamp_us;
   /** The record's partition. */
@@ -263,7 +264,7 @@ typedef struct quorate_record_t {
   uint32_t reserved;
 } quorate_record_t;
 
-/** A partition that a member of a consumer group gets or loses. */
+/** A partition that is assigned to a member of a consumer group, or taken from it. */
 typedef struct quorate_notice_t {
   /** The topic's name. */
   const char *topic;
@@ -532,7 +533,7 @@ uint32_t quorate_abi_version(void);
  * Errors: `QUORATE_E_INVALID_ARGUMENT`: `level` is invalid. `QUORATE_E_WOULD_BLOCK`: called from a
  * log function.
  *
- * The caller promises:
+ * Preconditions:
  * `function` may be called with `ctx` from any thread until it is replaced.
  */
 quorate_status_t quorate_set_log(void (*function)(int32_t level,
@@ -563,7 +564,7 @@ void quorate_config_free(struct quorate_config_t *config);
  * Errors: `QUORATE_E_INVALID_ARGUMENT`: the key is unknown or the value is invalid. Nothing was
  * set.
  *
- * The caller promises:
+ * Preconditions:
  * `key` and `value` are NULL or NUL-terminated.
  */
 quorate_status_t quorate_config_set(struct quorate_config_t *config,
@@ -579,7 +580,7 @@ quorate_status_t quorate_config_set(struct quorate_config_t *config,
  * Errors: `QUORATE_E_INVALID_ARGUMENT`: the context does not exist, or it or the environment has
  * an invalid option. Options before the invalid one are set.
  *
- * The caller promises:
+ * Preconditions:
  * `context` is NULL or NUL-terminated.
  */
 quorate_status_t quorate_config_load(struct quorate_config_t *config, const char *context);
@@ -595,7 +596,7 @@ quorate_status_t quorate_config_load(struct quorate_config_t *config, const char
  * `QUORATE_E_WAIT_TIMEOUT`, or the reason why the broker refused the client, such as
  * `QUORATE_E_IDENTITY_REJECTED`.
  *
- * The caller promises:
+ * Preconditions:
  * `out` is NULL or points to memory for a handle.
  */
 quorate_status_t quorate_connect(const struct quorate_config_t *config,
@@ -603,7 +604,7 @@ quorate_status_t quorate_connect(const struct quorate_config_t *config,
                                  struct quorate_client_t **out);
 
 /**
- * Refuses new requests, waits at most `timeout_ms` for the answers to accepted messages, closes
+ * Refuses new requests, waits at most `timeout_ms` for the results of accepted messages, closes
  * the connections, which takes up to a second more, and frees the client. The client's producers
  * and consumers are closed too, but their handles must still be freed with their own close
  * functions. Close members of consumer groups first: otherwise their latest acknowledgements may
@@ -615,7 +616,7 @@ quorate_status_t quorate_connect(const struct quorate_config_t *config,
  * Errors: `QUORATE_E_CLOSED`: the client was closed before. `QUORATE_E_WOULD_BLOCK`: called from a
  * callback; the client is still open.
  *
- * The caller promises:
+ * Preconditions:
  * `report` is NULL or points to memory for a report.
  */
 quorate_status_t quorate_close(struct quorate_client_t *client,
@@ -628,10 +629,10 @@ quorate_status_t quorate_close(struct quorate_client_t *client,
  * With `timeout_ms` -1, `producer.delivery_timeout_ms` is the limit. Call it from any thread, but
  * not from a callback.
  *
- * Errors: those of a delivery. `quorate_last_error_outcome()` tells whether the message may have
+ * Errors: those of a delivery. `quorate_last_error_outcome()` says whether the message may have
  * been stored. `QUORATE_E_WAIT_TIMEOUT`: no receipt arrived in time.
  *
- * The caller promises:
+ * Preconditions:
  * `topic` is NULL or NUL-terminated. `message` is as for `quorate_producer_send`. `out` is NULL or
  * points to memory for a delivery.
  */
@@ -642,14 +643,15 @@ quorate_status_t quorate_publish(struct quorate_client_t *client,
                                  struct quorate_delivery_t *out);
 
 /**
- * As `quorate_publish`, but stores the message only if it gets this offset: if nothing was appended to the partition since the offset
- * was the next one. So several writers can add to a partition without overwriting each other's decisions. In a topic with several
- * partitions the message must name its partition.
+ * As `quorate_publish`, but stores the message only if it gets this offset, that is, if the
+ * partition still ends there. This is optimistic concurrency control for several writers of a
+ * partition. In a topic with several partitions the message must name its partition.
  * Waits as `quorate_publish` does. Call it from any thread, but not from a callback.
  *
- * Errors: those of `quorate_publish`, and `QUORATE_E_PRECONDITION_FAILED` if another message has the offset.
+ * Errors: those of `quorate_publish`, and `QUORATE_E_PRECONDITION_FAILED` if another message has
+ * the offset.
  *
- * The caller promises:
+ * Preconditions:
  * As for `quorate_publish`.
  */
 quorate_status_t quorate_publish_at(struct quorate_client_t *client,
@@ -660,14 +662,16 @@ quorate_status_t quorate_publish_at(struct quorate_client_t *client,
                                     struct quorate_delivery_t *out);
 
 /**
- * As `quorate_publish`, but stores the message only if the newest message of its key has this offset; `QUORATE_NO_MESSAGE`: if the
- * key has no message, or is deleted. So several writers can change a value without losing each other's changes. The topic must be
- * compacted, see `quorate_get`.
+ * As `quorate_publish`, but stores the message only if the newest message of its key has this
+ * offset; `QUORATE_NO_MESSAGE`: if the key has no message, or is deleted. This is compare-and-set:
+ * several writers can change a value without losing updates. The topic must be compacted, see
+ * `quorate_get`.
  * Waits as `quorate_publish` does. Call it from any thread, but not from a callback.
  *
- * Errors: those of `quorate_publish`, and `QUORATE_E_PRECONDITION_FAILED` if the newest message of the key is another one.
+ * Errors: those of `quorate_publish`, and `QUORATE_E_PRECONDITION_FAILED` if the newest message of
+ * the key is another one.
  *
- * The caller promises:
+ * Preconditions:
  * As for `quorate_publish`.
  */
 quorate_status_t quorate_publish_after(struct quorate_client_t *client,
@@ -678,7 +682,7 @@ quorate_status_t quorate_publish_after(struct quorate_client_t *client,
                                        struct quorate_delivery_t *out);
 
 /**
- * Returns in `*json` what the client did or noticed by itself, such as
+ * Returns in `*json` the next background event of the client, such as
  * `{"event":"disconnected","address":"b1:4747","error":{..}}`. Free it with `quorate_string_free`.
  * The events are `connected`, `disconnected`, `reconnecting`, `leader_changed`, `topic_created`,
  * `throttled`, `quota_reached`, `delivery_failed`, `unavailable`, `lagging`, `settings_inherited`,
@@ -690,7 +694,7 @@ quorate_status_t quorate_publish_after(struct quorate_client_t *client,
  * Errors, with `*json` NULL: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: there is no event.
  * `QUORATE_E_CLOSED`: the client is closed.
  *
- * The caller promises:
+ * Preconditions:
  * `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_next_event(struct quorate_client_t *client,
@@ -707,7 +711,7 @@ quorate_status_t quorate_next_event(struct quorate_client_t *client,
  * Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_CLOSED`, or the reason why no
  * broker answered.
  *
- * The caller promises:
+ * Preconditions:
  * `topic` is NULL or NUL-terminated. `out` is NULL or points to memory for a handle.
  */
 quorate_status_t quorate_producer_open(struct quorate_client_t *client,
@@ -720,8 +724,8 @@ quorate_status_t quorate_producer_open(struct quorate_client_t *client,
  * delivery is reported once, with `user_data`; if `user_data` is NULL, it is not reported.
  * Waits only while the buffers are full (`producer.in_flight_bytes_max`,
  * `client.in_flight_bytes_max`), with `timeout_ms` 0 not at all and with -1 without a limit. Space
- * becomes free when brokers answer, not when reports are taken. Call it from any thread; from a
- * callback only with `timeout_ms` 0.
+ * becomes free when brokers acknowledge messages, not when reports are taken. Call it from any
+ * thread; from a callback only with `timeout_ms` 0.
  *
  * After an error the message was not accepted and will not be reported. `QUORATE_E_WOULD_BLOCK`,
  * `QUORATE_E_WAIT_TIMEOUT`: the buffers are full. `QUORATE_E_BATCH_TOO_LARGE`,
@@ -729,7 +733,7 @@ quorate_status_t quorate_producer_open(struct quorate_client_t *client,
  * message can never be sent. `QUORATE_E_CLOSED`, `QUORATE_E_PRODUCER_FENCED`: the producer can
  * send no more messages.
  *
- * The caller promises:
+ * Preconditions:
  * `message` is NULL, or a message whose pointers are NULL or valid for the lengths beside them.
  */
 quorate_status_t quorate_producer_send(struct quorate_producer_t *producer,
@@ -746,7 +750,7 @@ quorate_status_t quorate_producer_send(struct quorate_producer_t *producer,
  *
  * Errors: those of `quorate_producer_send` for the first message that was not accepted.
  *
- * The caller promises:
+ * Preconditions:
  * `messages` and `user_data` are NULL or arrays of `n`. `accepted` is NULL or points to memory for
  * a number.
  */
@@ -766,7 +770,7 @@ quorate_status_t quorate_producer_send_batch(struct quorate_producer_t *producer
  * Errors, as negative numbers: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: there are no
  * reports. `QUORATE_E_CLOSED`: there will be no more reports.
  *
- * The caller promises:
+ * Preconditions:
  * `out` is NULL or an array of `cap` reports.
  */
 ptrdiff_t quorate_producer_poll(struct quorate_producer_t *producer,
@@ -786,7 +790,7 @@ ptrdiff_t quorate_producer_poll(struct quorate_producer_t *producer,
 int32_t quorate_producer_event_fd(struct quorate_producer_t *producer);
 
 /**
- * Returns the number of messages that were accepted and not answered yet, or 0 if the handle is
+ * Returns the number of messages that were accepted and have no result yet, or 0 if the handle is
  * invalid.
  * Does not block. Call it from any thread.
  */
@@ -805,7 +809,7 @@ uint64_t quorate_producer_in_flight(struct quorate_producer_t *producer);
  * Errors: `QUORATE_E_PRECONDITION_FAILED`: the producer already has a callback.
  * `QUORATE_E_INVALID_ARGUMENT`: `function` is NULL.
  *
- * The caller promises:
+ * Preconditions:
  * `function` may be called with `ctx` from another thread until the producer or its client is
  * closed.
  */
@@ -816,17 +820,17 @@ quorate_status_t quorate_producer_set_callback(struct quorate_producer_t *produc
                                                void *ctx);
 
 /**
- * Sends all accepted messages at once, without lingering, and waits until they are answered. Their
+ * Sends all accepted messages at once, without lingering, and waits for their results. Their
  * reports remain to be taken.
  * Call it from any thread; from a callback only with `timeout_ms` 0.
  *
  * Errors: that of the first message that has failed since the last flush. `QUORATE_E_WOULD_BLOCK`,
- * `QUORATE_E_WAIT_TIMEOUT`: some messages are not answered yet; they are still being sent.
+ * `QUORATE_E_WAIT_TIMEOUT`: some messages have no result yet; they are still being sent.
  */
 quorate_status_t quorate_producer_flush(struct quorate_producer_t *producer, int32_t timeout_ms);
 
 /**
- * Refuses new messages, waits at most `timeout_ms` for the answers to accepted ones, abandons the
+ * Refuses new messages, waits at most `timeout_ms` for the results of accepted ones, abandons the
  * rest, and frees the producer. When it returns, a callback has received all reports. Reports that
  * wait for `quorate_producer_poll` are dropped: flush and poll first if they matter. Calls that
  * are waiting in other threads return `QUORATE_E_CLOSED`. `report` may be NULL. Does nothing if
@@ -836,7 +840,7 @@ quorate_status_t quorate_producer_flush(struct quorate_producer_t *producer, int
  * Errors: `QUORATE_E_CLOSED`: the producer was closed before. `QUORATE_E_WOULD_BLOCK`: called from
  * a callback; the producer is still open.
  *
- * The caller promises:
+ * Preconditions:
  * `report` is NULL or points to memory for a report.
  */
 quorate_status_t quorate_producer_close(struct quorate_producer_t *producer,
@@ -849,9 +853,9 @@ quorate_status_t quorate_producer_close(struct quorate_producer_t *producer,
  * them, and its other sections are ignored. "subscribe.from" sets where to start: earliest,
  * latest, offset:N, time:T or last:N. "subscribe.only_key" and "subscribe.only_header"
  * (name=value,name=value) limit it to the records with this key and with all of these headers.
- * `topic` may be a list such as "audit,orders.*": `*` stands for any characters, and a topic that is
- * created later joins with its first record. With "subscribe.ordered_within_ms", the records of all
- * topics and partitions come in the order of `hlc`; one that comes too late has the flag
+ * `topic` may be a list such as "audit,orders.*": `*` matches any characters, and a topic that is
+ * created later is included from its first record. With "subscribe.ordered_within_ms", the records
+ * of all topics and partitions come in the order of `hlc`; one that comes too late has the flag
  * `QUORATE_RECORD_LATE`.
  * Waits for the brokers, at most `client.request_timeout_ms`. Call it from any thread, but not
  * from a callback.
@@ -859,7 +863,7 @@ quorate_status_t quorate_producer_close(struct quorate_producer_t *producer,
  * Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_OFFSET_OUT_OF_RANGE`,
  * `QUORATE_E_CLOSED`, or the reason why no broker answered.
  *
- * The caller promises:
+ * Preconditions:
  * `topic` is NULL or NUL-terminated. `out` is NULL or points to memory for a handle.
  */
 quorate_status_t quorate_subscribe(struct quorate_client_t *client,
@@ -878,11 +882,11 @@ quorate_status_t quorate_subscribe(struct quorate_client_t *client,
  * Returns `QUORATE_OK`, or `QUORATE_END` with `*out` NULL when "subscribe.until" is reached.
  * Errors, with `*out` NULL: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: there are no new
  * records. `QUORATE_E_GAP`: records are missing; `quorate_last_error()` says which, and the next
- * call continues behind them. Other errors: a partition can no longer be read, or the member of a
- * group cannot go on: another process has taken its name (`QUORATE_E_STALE_GENERATION`), or the
+ * call continues after them. Other errors: a partition can no longer be read, or the member of a
+ * group cannot continue: another process has taken its name (`QUORATE_E_STALE_GENERATION`), or the
  * group was deleted (`QUORATE_E_UNKNOWN_GROUP`).
  *
- * The caller promises:
+ * Preconditions:
  * `out` is NULL or points to memory for a handle.
  */
 quorate_status_t quorate_consumer_next(struct quorate_consumer_t *consumer,
@@ -896,11 +900,11 @@ quorate_status_t quorate_consumer_next(struct quorate_consumer_t *consumer,
  * Waits for the brokers, at most `client.request_timeout_ms`. Call it from any thread, but not
  * from a callback.
  *
- * Errors: `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position, or the consumer is a member of a
- * group, which `quorate_group_reset` moves.
- * `QUORATE_E_OFFSET_OUT_OF_RANGE`: the position is not in the log.
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position, or the consumer is a member of
+ * a group, which `quorate_group_reset` moves. `QUORATE_E_OFFSET_OUT_OF_RANGE`: the position is not
+ * in the log.
  *
- * The caller promises:
+ * Preconditions:
  * `start` is NULL or NUL-terminated.
  */
 quorate_status_t quorate_consumer_seek(struct quorate_consumer_t *consumer, const char *start);
@@ -921,9 +925,9 @@ quorate_status_t quorate_consumer_commit(struct quorate_consumer_t *consumer, in
 /**
  * Returns a file descriptor that is readable while records, the end or an error are waiting, for
  * `poll` or `epoll`. When it is readable, call `quorate_consumer_next` with `timeout_ms` 0 until
- * no records are left. That of a group's member may be readable without records; the same call
- * changes that. Every call returns the same descriptor. It belongs to the library until the
- * consumer is closed: do not read, write or close it.
+ * no records are left. The descriptor of a group member may be readable spuriously; the same call
+ * clears it. Every call returns the same descriptor. It belongs to the library until the consumer
+ * is closed: do not read, write or close it.
  * Does not block. Call it from any thread.
  *
  * Errors: returns -1; `quorate_last_error()` has the reason.
@@ -939,28 +943,28 @@ int32_t quorate_consumer_event_fd(struct quorate_consumer_t *consumer);
 uint64_t quorate_consumer_lag(struct quorate_consumer_t *consumer);
 
 /**
- * Returns in `*position` where the subscription stands, after the records that were taken, as text to store. Free it with
- * `quorate_string_free`. A subscription that is opened with this text as "subscribe.position" continues there.
+ * Returns in `*position` the position of the subscription after the records that were taken, as a
+ * string to store. Free it with `quorate_string_free`. A subscription that is opened with this
+ * text as "subscribe.position" continues there.
  * Does not block. Call it from any thread.
  *
  * Errors, with `*position` NULL: `QUORATE_E_WOULD_BLOCK`: another thread waits for records.
  * `QUORATE_E_INVALID_ARGUMENT`: the consumer is a member of a group, which keeps its position.
  *
- * The caller promises:
+ * Preconditions:
  * `position` is NULL or points to memory for a pointer.
  */
-quorate_status_t quorate_consumer_position(struct quorate_consumer_t *consumer,
-                                           char **position);
+quorate_status_t quorate_consumer_position(struct quorate_consumer_t *consumer, char **position);
 
 /**
  * Closes a consumer and frees it. Records that were received but not taken are dropped. Batches
  * stay valid until they are freed. Calls that are waiting in other threads return
  * `QUORATE_E_CLOSED`. Does nothing if `consumer` is NULL.
  * Closing a subscription does not block. A member of a group stores what was acknowledged, unless
- * "group.commit" is "manual", and gives its partitions back, so that other members get them and the
- * records without an answer; for a member with a name see `quorate_consumer_leave`. It waits for
- * that at most `timeout_ms`, and never more than 10 s; then the member leaves in the background
- * while the client is open. Call it from any thread; in a callback it does not wait.
+ * "group.commit" is "manual", and releases its partitions, so that other members get them and the
+ * unanswered records; for a named member see `quorate_consumer_leave`. It waits for that at most
+ * `timeout_ms`, and never more than 10 s; then the member leaves in the background while the
+ * client is open. Call it from any thread; in a callback it does not wait.
  *
  * Errors: `QUORATE_E_CLOSED`: the consumer was closed before.
  */
@@ -979,7 +983,7 @@ quorate_status_t quorate_consumer_close(struct quorate_consumer_t *consumer, int
  * `QUORATE_E_OFFSET_OUT_OF_RANGE`, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why
  * no broker answered.
  *
- * The caller promises:
+ * Preconditions:
  * `topic` is NULL or NUL-terminated. `out` is NULL or points to memory for a handle. `next_cursor`
  * is NULL or points to memory for a string.
  */
@@ -991,16 +995,19 @@ quorate_status_t quorate_read(struct quorate_client_t *client,
                               char **next_cursor);
 
 /**
- * Looks up the newest message of a key in a compacted topic, among all messages that were acknowledged before the call. Free the
- * batch with `quorate_batch_free`; it has one record, or none if the key has no message or is deleted.
- * Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from any thread, but not from a
- * callback.
+ * Looks up the newest message of a key in a compacted topic, among all messages that were
+ * acknowledged before the call. Free the batch with `quorate_batch_free`; it has one record, or
+ * none if the key has no message or is deleted.
+ * Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
+ * any thread, but not from a callback.
  *
- * Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic is not compacted,
- * `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker answered.
+ * Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic
+ * is not compacted, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker
+ * answered.
  *
- * The caller promises:
- * `topic` is NULL or NUL-terminated. `key` points to `key_len` bytes. `out` is NULL or points to memory for a handle.
+ * Preconditions:
+ * `topic` is NULL or NUL-terminated. `key` points to `key_len` bytes. `out` is NULL or points to
+ * memory for a handle.
  */
 quorate_status_t quorate_get(struct quorate_client_t *client,
                              const char *topic,
@@ -1013,8 +1020,8 @@ quorate_status_t quorate_get(struct quorate_client_t *client,
  * Joins a consumer group, whose members share the partitions of `count` topics. Returns a consumer
  * for the records of the partitions that this member owns; free it with `quorate_consumer_close`.
  * Answer each record: `quorate_batch_ack`, `quorate_batch_ack_at`, `quorate_batch_nack_at`,
- * `quorate_batch_reject_at`. The first member creates the group. In the name of a topic, `*` stands
- * for any characters. If `config` is NULL, the client's `group.*` options apply; otherwise the
+ * `quorate_batch_reject_at`. The first member creates the group. In the name of a topic, `*`
+ * matches any characters. If `config` is NULL, the client's `group.*` options apply; otherwise the
  * `group.*` options of `config` override them, and its other sections are ignored.
  * Waits until a broker has accepted the member, at most `client.request_timeout_ms`. Call it from
  * any thread, but not from a callback.
@@ -1023,9 +1030,9 @@ quorate_status_t quorate_get(struct quorate_client_t *client,
  * that all its members share. `QUORATE_E_FEATURE_NOT_FINALIZED`: run `quorate cluster finalize`
  * first. `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_CLOSED`, or the reason why no broker answered.
  *
- * The caller promises:
- * `group` is NULL or NUL-terminated. `topics` is NULL or an array of `count` pointers, each NULL or
- * to NUL-terminated text. `out` is NULL or points to memory for a handle.
+ * Preconditions:
+ * `group` is NULL or NUL-terminated. `topics` is NULL or an array of `count` pointers, each NULL
+ * or to NUL-terminated text. `out` is NULL or points to memory for a handle.
  */
 quorate_status_t quorate_group_join(struct quorate_client_t *client,
                                     const char *group,
@@ -1036,15 +1043,15 @@ quorate_status_t quorate_group_join(struct quorate_client_t *client,
 
 /**
  * As `quorate_consumer_next`, for a member whose threads handle records at the same time: returns
- * a batch of one record, or a notice. Unless the group is a work queue, the next record of the same
- * partition comes when this one is answered and freed. It never acknowledges earlier records,
+ * a batch of one record, or a notice. Unless the group is a work queue, the next record of the
+ * same partition comes when this one is answered and freed. It never acknowledges earlier records,
  * whatever "group.commit" is.
  * Waits as `quorate_consumer_next` does. Call it from any thread.
  *
  * Errors: those of `quorate_consumer_next`. `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a
  * member of a group.
  *
- * The caller promises:
+ * Preconditions:
  * `out` is NULL or points to memory for a handle.
  */
 quorate_status_t quorate_consumer_next_independent(struct quorate_consumer_t *consumer,
@@ -1060,17 +1067,18 @@ quorate_status_t quorate_consumer_next_independent(struct quorate_consumer_t *co
  * `quorate_string_free`.
  * Does not block. Call it from any thread.
  *
- * Errors, with `*json` NULL: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+ * Errors, with `*json` NULL: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a
+ * group.
  *
- * The caller promises:
+ * Preconditions:
  * `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_consumer_assignment(struct quorate_consumer_t *consumer,
                                              char **json);
 
 /**
- * As `quorate_consumer_close`. A member with a name ("group.member") gives its partitions back too,
- * which it would otherwise keep for its session time.
+ * As `quorate_consumer_close`. A named member ("group.member") also releases its partitions, which
+ * it would otherwise keep until its session times out.
  * Waits as `quorate_consumer_close` does. Call it from any thread.
  *
  * Errors: `QUORATE_E_CLOSED`: the consumer was closed before.
@@ -1084,17 +1092,17 @@ quorate_status_t quorate_consumer_leave(struct quorate_consumer_t *consumer, int
 size_t quorate_batch_len(const struct quorate_batch_t *batch);
 
 /**
- * Writes an id made from the record at `index`, counted from 0, and `number` to the 16 bytes at `id`. It is the
- * same whenever and wherever the record is delivered, and no other record has it.
+ * Writes an id made from the record at `index`, counted from 0, and `number` to the 16 bytes at
+ * `id`. It is the same whenever and wherever the record is delivered, and no other record has it.
  *
- * A program that publishes messages about a record gives them this id, and one that writes to a database
- * stores it there as a unique key: then a record that is delivered again changes nothing. `number` tells apart the
- * messages about one record.
+ * A program that publishes messages about a record gives them this id, and one that writes to a
+ * database stores it there as a unique key: then a record that is delivered again changes nothing.
+ * `number` distinguishes the messages about one record.
  * Does not block. Use a batch from one thread at a time.
  *
  * Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, or `id` is NULL.
  *
- * The caller promises:
+ * Preconditions:
  * `id` is NULL or points to 16 bytes.
  */
 quorate_status_t quorate_batch_derived_id_at(const struct quorate_batch_t *batch,
@@ -1103,13 +1111,15 @@ quorate_status_t quorate_batch_derived_id_at(const struct quorate_batch_t *batch
                                              uint8_t *id);
 
 /**
- * Writes the id of the topic of the record at `index`, counted from 0, to the 16 bytes at `id`. With partition and offset it is
- * the place of a consumer group's record: a topic that is deleted and created again has another id.
+ * Writes the id of the topic of the record at `index`, counted from 0, to the 16 bytes at `id`.
+ * With partition and offset it identifies a consumer group's record: a topic that is deleted and
+ * created again has another id.
  * Does not block. Use a batch from one thread at a time.
  *
- * Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, the batch is not of a consumer group, or `id` is NULL.
+ * Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, the batch is not from a consumer
+ * group, or `id` is NULL.
  *
- * The caller promises:
+ * Preconditions:
  * `id` is NULL or points to 16 bytes.
  */
 quorate_status_t quorate_batch_topic_id_at(const struct quorate_batch_t *batch,
@@ -1117,15 +1127,17 @@ quorate_status_t quorate_batch_topic_id_at(const struct quorate_batch_t *batch,
                                            uint8_t *id);
 
 /**
- * Moves a position past the record at `index`, counted from 0, and returns the new text in `*advanced`. Free it with
- * `quorate_string_free`. `position` is a text of this function, or of `quorate_consumer_position` before the batch was taken
- * from that consumer. So a program that has handled a part of a batch can store where it stands. Only the record's partition
- * moves: call it for each record that was handled, in order.
+ * Moves a position past the record at `index`, counted from 0, and returns the new text in
+ * `*advanced`. Free it with `quorate_string_free`. `position` is a result of this function, or of
+ * `quorate_consumer_position` before the batch was taken from that consumer. So a program that has
+ * handled a part of a batch can store its progress. Only the record's partition moves: call it for
+ * each record that was handled, in order.
  * Does not block. Use a batch from one thread at a time.
  *
- * Errors, with `*advanced` NULL: `QUORATE_E_INVALID_ARGUMENT`: `position` is no position, or there is no such record.
+ * Errors, with `*advanced` NULL: `QUORATE_E_INVALID_ARGUMENT`: `position` is not a valid position,
+ * or there is no such record.
  *
- * The caller promises:
+ * Preconditions:
  * `position` is NULL or NUL-terminated. `advanced` is NULL or points to memory for a pointer.
  */
 quorate_status_t quorate_position_advance(const char *position,
@@ -1150,14 +1162,14 @@ void quorate_batch_free(struct quorate_batch_t *batch);
 
 /**
  * Acknowledges all records of a group's batch that have no answer yet: they are done, and the
- * group does not deliver them again. "group.commit" and "group.commit_interval_ms" set when this is
- * stored; until then, the records may be delivered again if the process ends.
+ * group does not deliver them again. "group.commit" and "group.commit_interval_ms" set when this
+ * is stored; until then, the records may be delivered again if the process ends.
  * Does not block. Use a batch from one thread at a time.
  *
  * Errors: `QUORATE_E_STALE_GENERATION`: some records were not acknowledged, and are delivered
  * again: their partition was assigned to another member, or "group.handle_timeout_ms" has passed.
- * `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not of a
- * consumer group.
+ * `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not from
+ * a consumer group.
  */
 quorate_status_t quorate_batch_ack(struct quorate_batch_t *batch);
 
@@ -1167,8 +1179,8 @@ quorate_status_t quorate_batch_ack(struct quorate_batch_t *batch);
  * With `timeout_ms` -1, it waits until the records are stored or their partition is lost. Use a
  * batch from one thread at a time, and not from a callback.
  *
- * Errors: those of `quorate_batch_ack`. `QUORATE_E_WAIT_TIMEOUT`: the records are acknowledged, but
- * it is unknown whether that is stored.
+ * Errors: those of `quorate_batch_ack`. `QUORATE_E_WAIT_TIMEOUT`: the records are acknowledged,
+ * but it is unknown whether that is stored.
  */
 quorate_status_t quorate_batch_ack_wait(struct quorate_batch_t *batch, int32_t timeout_ms);
 
@@ -1192,8 +1204,8 @@ quorate_status_t quorate_batch_ack_wait_at(struct quorate_batch_t *batch,
                                            int32_t timeout_ms);
 
 /**
- * The record at `index` could not be handled: the group delivers it again after `delay_ms`, or
- * after its own back-off ("group.retry_backoff_ms") if `delay_ms` is -1. Until then, it delivers no
+ * Reports a failed attempt for the record at `index`: the group redelivers it after `delay_ms`, or
+ * after its own backoff ("group.retry_backoff_ms") if `delay_ms` is -1. Until then, it delivers no
  * further records of the same partition; those that the program already has are not affected.
  * After "group.retry_attempts_max" attempts the record is parked.
  * Does not block. Use a batch from one thread at a time.
@@ -1211,7 +1223,7 @@ quorate_status_t quorate_batch_nack_at(struct quorate_batch_t *batch,
  *
  * Errors: those of `quorate_batch_ack_at`.
  *
- * The caller promises:
+ * Preconditions:
  * `why` is NULL or NUL-terminated.
  */
 quorate_status_t quorate_batch_nack_because_at(struct quorate_batch_t *batch,
@@ -1228,23 +1240,23 @@ quorate_status_t quorate_batch_nack_because_at(struct quorate_batch_t *batch,
 uint8_t quorate_batch_is_owned_at(const struct quorate_batch_t *batch, size_t index);
 
 /**
- * The program still works on the record at `index`: "group.handle_timeout_ms" begins anew.
+ * Extends the lease of the record at `index`: restarts "group.handle_timeout_ms".
  * Does not block. Use a batch from one thread at a time.
  *
  * Errors: `QUORATE_E_STALE_GENERATION`: another member gets the record, whatever the answer is.
- * `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not of a
- * consumer group, there is no such record, or it was answered before.
+ * `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not from
+ * a consumer group, there is no such record, or it was answered before.
  */
 quorate_status_t quorate_batch_extend_at(struct quorate_batch_t *batch, size_t index);
 
 /**
- * The record at `index` can never be handled: the group sets it aside and goes on without it.
+ * Rejects the record at `index`, which can never be handled: the group parks it and continues.
  * `why` is the reason, which is stored with the failure, and which a dead letter carries.
  * Does not block. Use a batch from one thread at a time.
  *
  * Errors: those of `quorate_batch_ack_at`.
  *
- * The caller promises:
+ * Preconditions:
  * `why` is NULL or NUL-terminated.
  */
 quorate_status_t quorate_batch_reject_at(struct quorate_batch_t *batch,
@@ -1252,7 +1264,7 @@ quorate_status_t quorate_batch_reject_at(struct quorate_batch_t *batch,
                                          const char *why);
 
 /**
- * Lets a member of a consumer group tell the program which partitions it gets and loses: besides
+ * Makes a member of a consumer group report its assigned and revoked partitions: besides
  * records, `quorate_consumer_next` then returns batches that have no records but a notice; see
  * `quorate_batch_notice`. Call it before the first records are taken. A work queue has no notices.
  * Does not block. Call it from any thread.
@@ -1264,7 +1276,7 @@ quorate_status_t quorate_consumer_enable_notices(struct quorate_consumer_t *cons
 /**
  * Returns the notice of a batch, or NULL if it has none. It is valid until `quorate_batch_free`,
  * which confirms it. Until then, no record of an assigned partition is delivered, so the program
- * can load its state; a revoked partition is not given back, so the program can commit; and no
+ * can load its state; a revoked partition is not released, so the program can commit; and no
  * other notice comes. The group waits for that at most "group.session_timeout_ms".
  * Does not block. Use a batch from one thread at a time.
  */
@@ -1276,10 +1288,11 @@ const struct quorate_notice_t *quorate_batch_notice(const struct quorate_batch_t
  * Waits until the table has everything that was acknowledged before. Call it from any thread, but
  * not from a callback.
  *
- * Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic is
- * not compacted, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker answered.
+ * Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic
+ * is not compacted, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker
+ * answered.
  *
- * The caller promises:
+ * Preconditions:
  * `topic` is NULL or NUL-terminated. `out` is NULL or points to memory for a handle.
  */
 quorate_status_t quorate_table_open(struct quorate_client_t *client,
@@ -1294,7 +1307,7 @@ quorate_status_t quorate_table_open(struct quorate_client_t *client,
  *
  * Errors, with `*out` NULL: `QUORATE_E_CLOSED`: the table or its client was closed.
  *
- * The caller promises:
+ * Preconditions:
  * `key` points to `key_len` bytes. `out` is NULL or points to memory for a handle.
  */
 quorate_status_t quorate_table_get(struct quorate_table_t *table,
@@ -1309,7 +1322,7 @@ quorate_status_t quorate_table_get(struct quorate_table_t *table,
  *
  * Errors: those of `quorate_table_get`.
  *
- * The caller promises:
+ * Preconditions:
  * `out` is NULL or points to memory for a handle.
  */
 quorate_status_t quorate_table_records(struct quorate_table_t *table, struct quorate_batch_t **out);
@@ -1321,13 +1334,13 @@ quorate_status_t quorate_table_records(struct quorate_table_t *table, struct quo
 size_t quorate_table_len(struct quorate_table_t *table);
 
 /**
- * Waits until the table has changed since the last call. Several changes may be one, and reading
- * the topic at the beginning is the first. With `timeout_ms` 0 it does not wait, with -1 without a
- * limit. Call it from any thread; each change is reported to one caller.
+ * Waits until the table has changed since the last call. Changes may be coalesced, and the initial
+ * load counts as one. With `timeout_ms` 0 it does not wait, with -1 without a limit. Call it from
+ * any thread; each change is reported to one caller.
  *
- * Errors: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: nothing has changed. Others: the table
- * does not follow the topic any more, for example because the topic was deleted. The records stay
- * as they were.
+ * Errors: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: nothing has changed. Others: the
+ * table does not follow the topic any more, for example because the topic was deleted. The records
+ * stay as they were.
  */
 quorate_status_t quorate_table_changed(struct quorate_table_t *table, int32_t timeout_ms);
 
@@ -1361,7 +1374,7 @@ quorate_status_t quorate_table_close(struct quorate_table_t *table);
  * `QUORATE_OUTCOME_UNKNOWN`, the topic may have been created; `quorate_topic_describe` shows
  * whether it exists.
  *
- * The caller promises:
+ * Preconditions:
  * `topic` is NULL or NUL-terminated.
  */
 quorate_status_t quorate_topic_create(struct quorate_client_t *client,
@@ -1372,17 +1385,17 @@ quorate_status_t quorate_topic_create(struct quorate_client_t *client,
 /**
  * Changes the `topic.*` options of a topic that `config` names, such as "topic.retention_time_ms",
  * and nothing else. If `dry_run` is not 0, the change is only checked. If `json` is not NULL, it
- * receives the settings and what the change does besides, for example which records it deletes, in
- * the format of `quorate topic set --json`. Free it with `quorate_string_free`.
+ * receives the settings and the side effects of the change, for example which records it deletes,
+ * in the format of `quorate topic set --json`. Free it with `quorate_string_free`.
  * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
  * from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if
  * `config` names no option of a topic, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
- * answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the topic may have been
- * changed; `quorate_topic_describe` shows its settings.
+ * answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the topic may have
+ * been changed; `quorate_topic_describe` shows its settings.
  *
- * The caller promises:
+ * Preconditions:
  * `topic` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_topic_alter(struct quorate_client_t *client,
@@ -1393,17 +1406,20 @@ quorate_status_t quorate_topic_alter(struct quorate_client_t *client,
                                      char **json);
 
 /**
- * Deletes the records of a topic before a position such as "-30d" or "offset:1000"; "latest" deletes all. `partition` -1: in all
- * partitions. If `dry_run` is not 0, nothing is deleted. If `json` is not NULL, it receives the deleted offsets in the format of
- * `quorate topic delete-records --json`. Free it with `quorate_string_free`.
- * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from any thread, but not from a
- * callback.
+ * Deletes the records of a topic before a position such as "-30d" or "offset:1000"; "latest"
+ * deletes all. `partition` -1: in all partitions. If `dry_run` is not 0, nothing is deleted. If
+ * `json` is not NULL, it receives the deleted offsets in the format of `quorate topic
+ * delete-records --json`. Free it with `quorate_string_free`.
+ * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+ * from any thread, but not from a callback.
  *
- * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if the topic is compacted,
- * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some records may have been deleted then: the call can be repeated.
+ * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if the
+ * topic is compacted, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some records
+ * may have been deleted then: the call can be repeated.
  *
- * The caller promises:
- * `topic` and `before` are NULL or NUL-terminated. `json` is NULL or points to memory for a string.
+ * Preconditions:
+ * `topic` and `before` are NULL or NUL-terminated. `json` is NULL or points to memory for a
+ * string.
  */
 quorate_status_t quorate_topic_delete_records(struct quorate_client_t *client,
                                               const char *topic,
@@ -1422,7 +1438,7 @@ quorate_status_t quorate_topic_delete_records(struct quorate_client_t *client,
  * answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the topic may have
  * been deleted; `quorate_topic_describe` shows whether it exists.
  *
- * The caller promises:
+ * Preconditions:
  * `topic` is NULL or NUL-terminated.
  */
 quorate_status_t quorate_topic_delete(struct quorate_client_t *client,
@@ -1437,7 +1453,7 @@ quorate_status_t quorate_topic_delete(struct quorate_client_t *client,
  *
  * Errors, with `*json` NULL: `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
  *
- * The caller promises:
+ * Preconditions:
  * `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_topic_list(struct quorate_client_t *client,
@@ -1453,7 +1469,7 @@ quorate_status_t quorate_topic_list(struct quorate_client_t *client,
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_WAIT_TIMEOUT`, or the reason
  * why no broker answered.
  *
- * The caller promises:
+ * Preconditions:
  * `topic` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_topic_describe(struct quorate_client_t *client,
@@ -1470,7 +1486,7 @@ quorate_status_t quorate_topic_describe(struct quorate_client_t *client,
  * Errors, with `*json` NULL: `QUORATE_E_AUTHORIZATION_FAILED`, `QUORATE_E_WAIT_TIMEOUT`, or the
  * reason why no broker answered.
  *
- * The caller promises:
+ * Preconditions:
  * `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_cluster_status(struct quorate_client_t *client,
@@ -1485,7 +1501,7 @@ quorate_status_t quorate_cluster_status(struct quorate_client_t *client,
  *
  * Errors, with `*json` NULL: `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
  *
- * The caller promises:
+ * Preconditions:
  * `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_group_list(struct quorate_client_t *client,
@@ -1498,10 +1514,10 @@ quorate_status_t quorate_group_list(struct quorate_client_t *client,
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
  * from any thread, but not from a callback.
  *
- * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why
- * no broker answered.
+ * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason
+ * why no broker answered.
  *
- * The caller promises:
+ * Preconditions:
  * `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_group_describe(struct quorate_client_t *client,
@@ -1512,16 +1528,16 @@ quorate_status_t quorate_group_describe(struct quorate_client_t *client,
 /**
  * Creates a consumer group before its first member joins, with the `group.*` options of `config`
  * that all members share, such as "group.order". `config` may be NULL. A group that exists with
- * these settings is left as it is. If `json` is not NULL, it receives the settings in the format of
- * `quorate group create --json`. Free it with `quorate_string_free`.
+ * these settings is left as it is. If `json` is not NULL, it receives the settings in the format
+ * of `quorate group create --json`. Free it with `quorate_string_free`.
  * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
  * from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_ALREADY_EXISTS`: the group has other settings;
- * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. The
- * call can be repeated.
+ * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+ * The call can be repeated.
  *
- * The caller promises:
+ * Preconditions:
  * `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_group_create(struct quorate_client_t *client,
@@ -1531,18 +1547,18 @@ quorate_status_t quorate_group_create(struct quorate_client_t *client,
                                       char **json);
 
 /**
- * Changes the settings of a consumer group that `config` names, such as "group.retry_attempts_max".
- * Members that are connected go on with the new ones. "group.order" and "group.from" cannot change.
- * If `json` is not NULL, it receives the settings in the format of `quorate group set --json`. Free
- * it with `quorate_string_free`.
+ * Changes the settings of a consumer group that `config` names, such as
+ * "group.retry_attempts_max". Connected members continue with the new ones. "group.order" and
+ * "group.from" cannot change. If `json` is not NULL, it receives the settings in the format of
+ * `quorate group set --json`. Free it with `quorate_string_free`.
  * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
  * from any thread, but not from a callback.
  *
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`,
- * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. The
- * call can be repeated.
+ * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+ * The call can be repeated.
  *
- * The caller promises:
+ * Preconditions:
  * `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_group_alter(struct quorate_client_t *client,
@@ -1561,7 +1577,7 @@ quorate_status_t quorate_group_alter(struct quorate_client_t *client,
  * Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
  * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
  *
- * The caller promises:
+ * Preconditions:
  * `group` and `topic` are NULL or NUL-terminated. `json` is NULL or points to memory for a string.
  */
 quorate_status_t quorate_group_aside(struct quorate_client_t *client,
@@ -1571,7 +1587,7 @@ quorate_status_t quorate_group_aside(struct quorate_client_t *client,
                                      char **json);
 
 /**
- * Lets a consumer group continue at another position: "earliest", "latest", "offset:N", "time:T" or
+ * Moves a consumer group to another position: "earliest", "latest", "offset:N", "time:T" or
  * "last:N". Its members may be connected; they continue there at once. If `topic` is NULL, the
  * positions in all topics that the group has consumed are moved. If `dry_run` is not 0, nothing is
  * changed. If `json` is not NULL, it receives the old and new positions, in the format of
@@ -1584,9 +1600,9 @@ quorate_status_t quorate_group_aside(struct quorate_client_t *client,
  * `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some positions may have been
  * moved; the call can be repeated.
  *
- * The caller promises:
- * `group`, `topic` and `start` are NULL or NUL-terminated. `json` is NULL or points to memory for a
- * string.
+ * Preconditions:
+ * `group`, `topic` and `start` are NULL or NUL-terminated. `json` is NULL or points to memory for
+ * a string.
  */
 quorate_status_t quorate_group_reset(struct quorate_client_t *client,
                                      const char *group,
@@ -1597,17 +1613,18 @@ quorate_status_t quorate_group_reset(struct quorate_client_t *client,
                                      char **json);
 
 /**
- * Delivers the records again that a consumer group has parked. If `topic` is NULL, those of all
- * topics. If `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives their
- * number.
+ * Redelivers the parked records of a consumer group. If `topic` is NULL, those of all
+ * topics. If `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives
+ * their number.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
  * from any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_WAIT_TIMEOUT`, or the
  * reason why no broker answered. Some records may be delivered again; the call can be repeated.
  *
- * The caller promises:
- * `group` and `topic` are NULL or NUL-terminated. `records` is NULL or points to memory for a number.
+ * Preconditions:
+ * `group` and `topic` are NULL or NUL-terminated. `records` is NULL or points to memory for a
+ * number.
  */
 quorate_status_t quorate_group_redrive(struct quorate_client_t *client,
                                        const char *group,
@@ -1617,15 +1634,15 @@ quorate_status_t quorate_group_redrive(struct quorate_client_t *client,
                                        uint64_t *records);
 
 /**
- * Deletes a consumer group and its positions. Its members end.
+ * Deletes a consumer group and its positions. Its members stop with an error.
  * Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
  * from any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
- * answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the group may have been
- * deleted; `quorate_group_list` shows whether it exists.
+ * answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the group may have
+ * been deleted; `quorate_group_list` shows whether it exists.
  *
- * The caller promises:
+ * Preconditions:
  * `group` is NULL or NUL-terminated.
  */
 quorate_status_t quorate_group_delete(struct quorate_client_t *client,
@@ -1633,7 +1650,7 @@ quorate_status_t quorate_group_delete(struct quorate_client_t *client,
                                       int32_t timeout_ms);
 
 /**
- * As `quorate_group_aside`, with up to `limit` records (at most 1,024; 0 stands for that) after the
+ * As `quorate_group_aside`, with up to `limit` records (at most 1,024, which 0 selects) after the
  * record `after`, such as "jobs/0@17". If `after` is NULL, from the first. The field `next` of the
  * result is `after` for the next page, or null.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
@@ -1641,9 +1658,9 @@ quorate_status_t quorate_group_delete(struct quorate_client_t *client,
  *
  * Errors, with `*json` NULL: as for `quorate_group_aside`, and `QUORATE_E_INVALID_ARGUMENT`.
  *
- * The caller promises:
- * `group`, `topic` and `after` are NULL or NUL-terminated. `json` is NULL or points to memory for a
- * string.
+ * Preconditions:
+ * `group`, `topic` and `after` are NULL or NUL-terminated. `json` is NULL or points to memory for
+ * a string.
  */
 quorate_status_t quorate_group_aside_page(struct quorate_client_t *client,
                                           const char *group,
@@ -1654,7 +1671,7 @@ quorate_status_t quorate_group_aside_page(struct quorate_client_t *client,
                                           char **json);
 
 /**
- * Counts records as done that a consumer group has parked. `records` names them, separated by
+ * Marks parked records of a consumer group as done. `records` names them, separated by
  * commas: "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
  * request. Call it from any thread, but not from a callback.
@@ -1663,8 +1680,9 @@ quorate_status_t quorate_group_aside_page(struct quorate_client_t *client,
  * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_UNKNOWN_TOPIC`,
  * `QUORATE_E_LEADER_UNKNOWN`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
  *
- * The caller promises:
- * `group` and `records` are NULL or NUL-terminated. `count` is NULL or points to memory for a number.
+ * Preconditions:
+ * `group` and `records` are NULL or NUL-terminated. `count` is NULL or points to memory for a
+ * number.
  */
 quorate_status_t quorate_group_drop(struct quorate_client_t *client,
                                     const char *group,
@@ -1673,17 +1691,17 @@ quorate_status_t quorate_group_drop(struct quorate_client_t *client,
                                     uint64_t *count);
 
 /**
- * Publishes the dead letters of a consumer group to the topics that they came from, each once. Other
- * groups of these topics get the copies too. If `dry_run` is not 0, they are only counted. If `count`
- * is not NULL, it receives their number.
+ * Publishes the dead letters of a consumer group to the topics that they came from, each once.
+ * Other groups of these topics get the copies too. If `dry_run` is not 0, they are only counted.
+ * If `count` is not NULL, it receives their number.
  * Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
  * request. Call it from any thread, but not from a callback.
  *
  * Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`: the group has no dead-letter
- * topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some letters
- * may have been moved; the call can be repeated.
+ * topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some
+ * letters may have been moved; the call can be repeated.
  *
- * The caller promises:
+ * Preconditions:
  * `group` is NULL or NUL-terminated. `count` is NULL or points to memory for a number.
  */
 quorate_status_t quorate_group_redrive_dead_letters(struct quorate_client_t *client,

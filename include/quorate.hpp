@@ -173,12 +173,14 @@ class message {
     raw_.timestamp_us = micros;
     return *this;
   }
-  // Subscriptions and groups do not return the message after this time, in microseconds since the Unix epoch.
+  // Subscriptions and groups do not return the message after this time, in microseconds since the
+  // Unix epoch.
   message &expires_at_us(std::int64_t micros) {
     raw_.expires_at_us = micros;
     return *this;
   }
-  // Work queues deliver the message at this time or soon after it, in microseconds since the Unix epoch.
+  // Work queues deliver the message at this time or soon after it, in microseconds since the Unix
+  // epoch.
   message &deliver_at_us(std::int64_t micros) {
     raw_.deliver_at_us = micros;
     return *this;
@@ -326,7 +328,7 @@ class consumer {
   explicit consumer(quorate_consumer_t *handle) : handle_(handle) {}
 
   // Returns an empty batch if no record arrives in time, or at the end; see `at_end`. Throws
-  // QUORATE_E_GAP if records are missing; the next call continues behind them.
+  // QUORATE_E_GAP if records are missing; the next call continues after them.
   batch next(std::size_t most = 1000, milliseconds timeout = for_ever) {
     quorate_batch_t *raw = nullptr;
     const auto status =
@@ -348,20 +350,20 @@ class consumer {
   bool at_end_ = false;
 };
 
-// Records of a consumer group. Destroying it counts a failed attempt for each one without an answer.
-// An answer returns false if it came too late, so that the record is delivered again.
+// Records of a consumer group. Destroying it counts a failed attempt for each one without an
+// answer. An answer returns false if it came too late, so that the record is delivered again.
 class group_batch : public batch {
  public:
   using batch::batch;
 
-  // All records without an answer are done.
+  // Acknowledges all unanswered records.
   bool ack() { return get() == nullptr || detail::counted(quorate_batch_ack(get())); }
   bool ack(std::size_t index) { return detail::counted(quorate_batch_ack_at(get(), index)); }
   // As `ack`, and waits until a majority of the brokers has stored it.
   bool ack_wait(milliseconds timeout = for_ever) {
     return get() == nullptr || detail::counted(quorate_batch_ack_wait(get(), detail::count(timeout)));
   }
-  // The record is delivered again after `delay`; without one, after the group's back-off.
+  // The record is delivered again after `delay`; without one, after the group's backoff.
   bool nack(std::size_t index, const char *why, std::optional<milliseconds> delay = std::nullopt) {
     const std::int64_t wait = !delay ? -1 : delay->count() < 0 ? 0 : delay->count();
     return detail::counted(quorate_batch_nack_because_at(get(), index, why, wait));
@@ -370,7 +372,7 @@ class group_batch : public batch {
   bool reject(std::size_t index, const char *why) {
     return detail::counted(quorate_batch_reject_at(get(), index, why));
   }
-  // "group.handle_timeout_ms" begins anew.
+  // Extends the record's lease: restarts "group.handle_timeout_ms".
   bool extend(std::size_t index) { return detail::counted(quorate_batch_extend_at(get(), index)); }
   // Whether an answer would still count.
   bool is_owned(std::size_t index) const noexcept {
@@ -398,14 +400,14 @@ class group {
     detail::check(quorate_consumer_enable_notices(get()));
   }
   // Returns an empty batch if no record arrives in time. Throws QUORATE_E_GAP if records are
-  // missing; the next call continues behind them.
+  // missing; the next call continues after them.
   group_batch next(std::size_t most = 1, milliseconds timeout = for_ever) {
     return take([&](quorate_batch_t **raw) {
       return quorate_consumer_next(get(), most, detail::count(timeout), raw);
     });
   }
   // Calls `handler(record)` for each record until `stop` is true, which it notices within 100 ms.
-  // The record is done when the handler returns, and set aside after `reject`. Another
+  // The record is done when the handler returns, and parked if it throws `reject`. Another
   // std::exception is the reason of a failed attempt. Several threads may run at once; unless the
   // group is a work queue, the records of a partition are handled one after the other.
   template <typename Handler>
@@ -442,7 +444,7 @@ class group {
   void close(milliseconds timeout = for_ever) {
     detail::check(quorate_consumer_close(handle_.release(), detail::count(timeout)));
   }
-  // As `close`; a member with a name gives its partitions back too.
+  // As `close`, but a named member also releases its partitions.
   void leave(milliseconds timeout = for_ever) {
     detail::check(quorate_consumer_leave(handle_.release(), detail::count(timeout)));
   }
@@ -543,7 +545,8 @@ class client {
     detail::check(
         quorate_topic_create(handle_.get(), topic, options.get(), detail::count(timeout)));
   }
-  // Changes the `topic.*` options that `options` names. Returns JSON in the format of `quorate topic set --json`.
+  // Changes the `topic.*` options that `options` names. Returns JSON in the format of `quorate
+  // topic set --json`.
   std::string alter_topic(const char *topic, const config &options,
                           milliseconds timeout = for_ever) {
     char *json = nullptr;
@@ -565,7 +568,7 @@ class client {
     detail::check(quorate_topic_describe(handle_.get(), name, detail::count(timeout), &json));
     return detail::taken(json);
   }
-  // Returns what the client did or noticed by itself, as JSON.
+  // Returns the next background event of the client, as JSON.
   std::string next_event(milliseconds timeout = for_ever) {
     char *json = nullptr;
     detail::check(quorate_next_event(handle_.get(), detail::count(timeout), &json));

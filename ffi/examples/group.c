@@ -65,7 +65,7 @@ static quorate_status_t handle(struct shop *shop, struct member *member, quorate
   }
   if (order == UNLUCKY && record->attempt == 1) {
     shop->failed++;
-    return quorate_batch_nack_at(batch, at, 50); /* again after 50 ms; -1: the group's back-off */
+    return quorate_batch_nack_at(batch, at, 50); /* again after 50 ms; -1: the group's backoff */
   }
   if (order == UNLUCKY) {
     printf("order %lu succeeded at attempt %u\n", order, (unsigned)record->attempt);

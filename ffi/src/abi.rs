@@ -46,9 +46,9 @@ pub const QUORATE_MSG_HAS_PARTITION: u32 = 1;
 /// partition was returned before this one.
 pub const QUORATE_RECORD_LATE: u32 = 1;
 
-/// `quorate_notice_t.change`: the member has got the partition.
+/// `quorate_notice_t.change`: the partition was assigned to the member.
 pub const QUORATE_PARTITION_ASSIGNED: u32 = 1;
-/// `quorate_notice_t.change`: the partition goes to another member when the notice is freed.
+/// `quorate_notice_t.change`: the partition moves to another member when the notice is freed.
 pub const QUORATE_PARTITION_REVOKED: u32 = 2;
 /// `quorate_notice_t.change`: another member may own the partition already; a commit is too late.
 pub const QUORATE_PARTITION_LOST: u32 = 3;
@@ -57,9 +57,9 @@ pub const QUORATE_PARTITION_LOST: u32 = 3;
 pub const QUORATE_LOG_ERROR: i32 = 1;
 /// Errors and warnings.
 pub const QUORATE_LOG_WARN: i32 = 2;
-/// Also events that operators want to know.
+/// Also events of interest to operators.
 pub const QUORATE_LOG_INFO: i32 = 3;
-/// Also events that developers want to know.
+/// Also events of interest to developers.
 pub const QUORATE_LOG_DEBUG: i32 = 4;
 /// All log messages.
 pub const QUORATE_LOG_TRACE: i32 = 5;
@@ -112,7 +112,7 @@ pub struct quorate_table_t {
     _never: (),
 }
 
-/// A partition that a member of a consumer group gets or loses.
+/// A partition that is assigned to a member of a consumer group, or taken from it.
 #[repr(C)]
 #[derive(Debug, Clone, Copy)]
 pub struct quorate_notice_t {
@@ -143,7 +143,7 @@ pub struct quorate_header_t {
 pub struct quorate_message_t {
     /// Must be `sizeof(quorate_message_t)`.
     pub struct_size: usize,
-    /// The value. NULL: no value; together with a key, this means that the key was deleted.
+    /// The value. NULL: no value; with a key, that is a tombstone, which deletes the key.
     pub payload: *const c_void,
     /// Size of `payload` in bytes.
     pub payload_len: usize,
@@ -167,10 +167,11 @@ pub struct quorate_message_t {
     /// Must be 0.
     pub reserved: u32,
     /// Subscriptions, consumer groups and `quorate_get` do not return the message after this time,
-    /// in microseconds since the Unix epoch; 0: it does not expire. Stored as the header `quorate-expires`.
+    /// in microseconds since the Unix epoch; 0: it does not expire. Stored as the header
+    /// `quorate-expires`.
     pub expires_at_us: i64,
     /// Work queues deliver the message at this time or soon after it, a Unix time in microseconds;
-    /// 0: at once. Subscriptions, and groups that keep the order of partitions, take no notice.
+    /// 0: at once. Subscriptions, and groups that keep the order of partitions, ignore it.
     /// Stored as the header `quorate-deliver-at`.
     pub deliver_at_us: i64,
 }
@@ -229,8 +230,8 @@ pub struct quorate_record_t {
     pub term: u64,
     /// The hybrid time at which the record was appended. Comparable across partitions and brokers.
     pub hlc: u64,
-    /// When the leader appended the record, in microseconds since the Unix epoch. Never decreases within a
-    /// partition.
+    /// When the leader appended the record, in microseconds since the Unix epoch. Never decreases
+    /// within a partition.
     pub timestamp_us: i64,
     /// The record's partition.
     pub partition: u32,
@@ -246,8 +247,8 @@ pub struct quorate_record_t {
 #[repr(C)]
 #[derive(Debug, Clone, Copy)]
 pub struct quorate_close_report_t {
-    /// Messages that were answered while closing.
+    /// Messages that got a receipt or an error while closing.
     pub flushed: u64,
-    /// Messages that were abandoned without an answer.
+    /// Messages that were abandoned without a result.
     pub abandoned: u64,
 }

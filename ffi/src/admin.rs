@@ -45,7 +45,7 @@ pub unsafe extern "C" fn quorate_topic_create(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let mut request = call.admin.create_topic(topic);
         for (key, value) in settings::section_options(config, "topic")? {
@@ -58,15 +58,15 @@ pub unsafe extern "C" fn quorate_topic_create(
 
 /// Changes the `topic.*` options of a topic that `config` names, such as "topic.retention_time_ms",
 /// and nothing else. If `dry_run` is not 0, the change is only checked. If `json` is not NULL, it
-/// receives the settings and what the change does besides, for example which records it deletes, in
-/// the format of `quorate topic set --json`. Free it with `quorate_string_free`.
+/// receives the settings and the side effects of the change, for example which records it deletes,
+/// in the format of `quorate topic set --json`. Free it with `quorate_string_free`.
 /// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
 /// from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if
 /// `config` names no option of a topic, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
-/// answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the topic may have been
-/// changed; `quorate_topic_describe` shows its settings.
+/// answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the topic may have
+/// been changed; `quorate_topic_describe` shows its settings.
 ///
 /// # Safety
 /// `topic` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
@@ -80,10 +80,10 @@ pub unsafe extern "C" fn quorate_topic_alter(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(json) };
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let options = settings::section_options(config, "topic")?;
         if options.is_empty() {
@@ -105,17 +105,20 @@ pub unsafe extern "C" fn quorate_topic_alter(
     })
 }
 
-/// Deletes the records of a topic before a position such as "-30d" or "offset:1000"; "latest" deletes all. `partition` -1: in all
-/// partitions. If `dry_run` is not 0, nothing is deleted. If `json` is not NULL, it receives the deleted offsets in the format of
-/// `quorate topic delete-records --json`. Free it with `quorate_string_free`.
-/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from any thread, but not from a
-/// callback.
+/// Deletes the records of a topic before a position such as "-30d" or "offset:1000"; "latest"
+/// deletes all. `partition` -1: in all partitions. If `dry_run` is not 0, nothing is deleted. If
+/// `json` is not NULL, it receives the deleted offsets in the format of `quorate topic
+/// delete-records --json`. Free it with `quorate_string_free`.
+/// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
+/// from any thread, but not from a callback.
 ///
-/// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if the topic is compacted,
-/// `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some records may have been deleted then: the call can be repeated.
+/// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT`, also if the
+/// topic is compacted, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. Some records
+/// may have been deleted then: the call can be repeated.
 ///
 /// # Safety
-/// `topic` and `before` are NULL or NUL-terminated. `json` is NULL or points to memory for a string.
+/// `topic` and `before` are NULL or NUL-terminated. `json` is NULL or points to memory for a
+/// string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_topic_delete_records(
     client: *mut quorate_client_t,
@@ -127,12 +130,12 @@ pub unsafe extern "C" fn quorate_topic_delete_records(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(json) };
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let before = unsafe { boundary::text(before, "before") }?;
         let before: Start = before.parse().map_err(Failure::invalid)?;
         let mut request = call.admin.delete_records(topic, before);
@@ -168,7 +171,7 @@ pub unsafe extern "C" fn quorate_topic_delete(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         call.change(
             call.admin.delete_topic(topic),
@@ -193,7 +196,7 @@ pub unsafe extern "C" fn quorate_topic_list(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         let call = AdminCall::new(client, timeout_ms)?;
         let topics = call.query(call.admin.topics())?;
@@ -219,10 +222,10 @@ pub unsafe extern "C" fn quorate_topic_describe(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let description = call.query(call.admin.topic(topic))?;
         write_json(out, &DescriptionView::from(&description))
@@ -246,7 +249,7 @@ pub unsafe extern "C" fn quorate_cluster_status(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         let call = AdminCall::new(client, timeout_ms)?;
         let report = call.query(async {

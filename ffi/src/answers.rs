@@ -1,4 +1,4 @@
-//! Answers to the records of a consumer group: done, again later, or set aside.
+//! Ack, nack and reject for the records of a consumer group.
 
 use std::ffi::c_char;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ fn pending_records(batch: *const quorate_batch_t) -> Result<Arc<PendingRecords>,
 }
 
 /// Acknowledges all records of a group's batch that have no answer yet: they are done, and the
-/// group does not deliver them again. "group.commit" and "group.commit_interval_ms" set when this is
-/// stored; until then, the records may be delivered again if the process ends.
+/// group does not deliver them again. "group.commit" and "group.commit_interval_ms" set when this
+/// is stored; until then, the records may be delivered again if the process ends.
 /// Does not block. Use a batch from one thread at a time.
 ///
 /// Errors: `QUORATE_E_STALE_GENERATION`: some records were not acknowledged, and are delivered
 /// again: their partition was assigned to another member, or "group.handle_timeout_ms" has passed.
-/// `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not of a
-/// consumer group.
+/// `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not from
+/// a consumer group.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_ack(batch: *mut quorate_batch_t) -> quorate_status_t {
     boundary::guard_status(|| pending_records(batch)?.ack())
@@ -41,8 +41,8 @@ pub extern "C" fn quorate_batch_ack(batch: *mut quorate_batch_t) -> quorate_stat
 /// With `timeout_ms` -1, it waits until the records are stored or their partition is lost. Use a
 /// batch from one thread at a time, and not from a callback.
 ///
-/// Errors: those of `quorate_batch_ack`. `QUORATE_E_WAIT_TIMEOUT`: the records are acknowledged, but
-/// it is unknown whether that is stored.
+/// Errors: those of `quorate_batch_ack`. `QUORATE_E_WAIT_TIMEOUT`: the records are acknowledged,
+/// but it is unknown whether that is stored.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_ack_wait(
     batch: *mut quorate_batch_t,
@@ -83,8 +83,8 @@ pub extern "C" fn quorate_batch_ack_wait_at(
     })
 }
 
-/// The record at `index` could not be handled: the group delivers it again after `delay_ms`, or
-/// after its own back-off ("group.retry_backoff_ms") if `delay_ms` is -1. Until then, it delivers no
+/// Reports a failed attempt for the record at `index`: the group redelivers it after `delay_ms`, or
+/// after its own backoff ("group.retry_backoff_ms") if `delay_ms` is -1. Until then, it delivers no
 /// further records of the same partition; those that the program already has are not affected.
 /// After "group.retry_attempts_max" attempts the record is parked.
 /// Does not block. Use a batch from one thread at a time.
@@ -119,7 +119,7 @@ pub unsafe extern "C" fn quorate_batch_nack_because_at(
     delay_ms: i64,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let why = unsafe { boundary::reason(why) }?;
         let delay = delay(delay_ms)?;
         pending_records(batch)?
@@ -148,12 +148,12 @@ pub extern "C" fn quorate_batch_is_owned_at(batch: *const quorate_batch_t, index
     boundary::guard(|| pending_records(batch)?.is_owned(index)).map_or(0, u8::from)
 }
 
-/// The program still works on the record at `index`: "group.handle_timeout_ms" begins anew.
+/// Extends the lease of the record at `index`: restarts "group.handle_timeout_ms".
 /// Does not block. Use a batch from one thread at a time.
 ///
 /// Errors: `QUORATE_E_STALE_GENERATION`: another member gets the record, whatever the answer is.
-/// `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not of a
-/// consumer group, there is no such record, or it was answered before.
+/// `QUORATE_E_CLOSED`: the consumer was closed. `QUORATE_E_INVALID_ARGUMENT`: the batch is not from
+/// a consumer group, there is no such record, or it was answered before.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_extend_at(
     batch: *mut quorate_batch_t,
@@ -162,7 +162,7 @@ pub extern "C" fn quorate_batch_extend_at(
     boundary::guard_status(|| pending_records(batch)?.extend(index))
 }
 
-/// The record at `index` can never be handled: the group sets it aside and goes on without it.
+/// Rejects the record at `index`, which can never be handled: the group parks it and continues.
 /// `why` is the reason, which is stored with the failure, and which a dead letter carries.
 /// Does not block. Use a batch from one thread at a time.
 ///
@@ -177,7 +177,7 @@ pub unsafe extern "C" fn quorate_batch_reject_at(
     why: *const c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let why = unsafe { boundary::reason(why) }?;
         pending_records(batch)?.take(index)?.reject(&why);
         Ok(())

@@ -17,7 +17,7 @@ pub(crate) enum AnySubscription {
 }
 
 impl AnySubscription {
-    /// Subscribes to a topic, or to all topics of a list with commas whose names may contain `*`.
+    /// Subscribes to a topic, or to a comma-separated list of topics, whose names may contain `*`.
     pub(crate) async fn open(
         client: &Client,
         names: &str,

@@ -37,15 +37,16 @@ pub(crate) struct Batch {
     _ids: Vec<[u8; 16]>,
     _headers: Vec<quorate_header_t>,
     _texts: Vec<CString>,
-    /// None if the records are not of a consumer group.
+    /// None if the records are not from a consumer group.
     pending_records: Option<Arc<PendingRecords>>,
-    /// Empty if the records are not of a consumer group.
+    /// Empty if the records are not from a consumer group.
     topic_ids: Vec<TopicId>,
     notice: Option<Box<PendingNotice>>,
 }
 
 // SAFETY: the views point into the other fields, which never change and are dropped together with
-// them. They do not point into `pending_records`, which threads may share: a `Consumer` has the same.
+// them. They do not point into `pending_records`, which threads may share: a `Consumer` has the
+// same.
 unsafe impl Send for Batch {}
 // SAFETY: as above.
 unsafe impl Sync for Batch {}
@@ -212,12 +213,12 @@ pub extern "C" fn quorate_batch_len(batch: *const quorate_batch_t) -> usize {
     guard(|| Ok(BATCHES.get(batch)?.views.len())).unwrap_or(0)
 }
 
-/// Writes an id made from the record at `index`, counted from 0, and `number` to the 16 bytes at `id`. It is the
-/// same whenever and wherever the record is delivered, and no other record has it.
+/// Writes an id made from the record at `index`, counted from 0, and `number` to the 16 bytes at
+/// `id`. It is the same whenever and wherever the record is delivered, and no other record has it.
 ///
-/// A program that publishes messages about a record gives them this id, and one that writes to a database
-/// stores it there as a unique key: then a record that is delivered again changes nothing. `number` tells apart the
-/// messages about one record.
+/// A program that publishes messages about a record gives them this id, and one that writes to a
+/// database stores it there as a unique key: then a record that is delivered again changes nothing.
+/// `number` distinguishes the messages about one record.
 /// Does not block. Use a batch from one thread at a time.
 ///
 /// Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, or `id` is NULL.
@@ -237,16 +238,18 @@ pub unsafe extern "C" fn quorate_batch_derived_id_at(
             .records
             .get(index)
             .ok_or_else(|| no_record(index, batch.records.len()))?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { write_id(id, record.derived_id(number).get()) }
     })
 }
 
-/// Writes the id of the topic of the record at `index`, counted from 0, to the 16 bytes at `id`. With partition and offset it is
-/// the place of a consumer group's record: a topic that is deleted and created again has another id.
+/// Writes the id of the topic of the record at `index`, counted from 0, to the 16 bytes at `id`.
+/// With partition and offset it identifies a consumer group's record: a topic that is deleted and
+/// created again has another id.
 /// Does not block. Use a batch from one thread at a time.
 ///
-/// Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, the batch is not of a consumer group, or `id` is NULL.
+/// Errors: `QUORATE_E_INVALID_ARGUMENT`: there is no such record, the batch is not from a consumer
+/// group, or `id` is NULL.
 ///
 /// # Safety
 /// `id` is NULL or points to 16 bytes.
@@ -265,7 +268,7 @@ pub unsafe extern "C" fn quorate_batch_topic_id_at(
             .topic_ids
             .get(index)
             .ok_or_else(|| no_record(index, batch.records.len()))?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { write_id(id, topic.get()) }
     })
 }
@@ -276,18 +279,20 @@ unsafe fn write_id(id: *mut u8, value: u128) -> Result<(), Failure> {
     if id.is_null() {
         return Err(Failure::invalid("id is NULL; it must point to 16 bytes"));
     }
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { id.cast::<[u8; 16]>().write_unaligned(value.to_be_bytes()) };
     Ok(())
 }
 
-/// Moves a position past the record at `index`, counted from 0, and returns the new text in `*advanced`. Free it with
-/// `quorate_string_free`. `position` is a text of this function, or of `quorate_consumer_position` before the batch was taken
-/// from that consumer. So a program that has handled a part of a batch can store where it stands. Only the record's partition
-/// moves: call it for each record that was handled, in order.
+/// Moves a position past the record at `index`, counted from 0, and returns the new text in
+/// `*advanced`. Free it with `quorate_string_free`. `position` is a result of this function, or of
+/// `quorate_consumer_position` before the batch was taken from that consumer. So a program that has
+/// handled a part of a batch can store its progress. Only the record's partition moves: call it for
+/// each record that was handled, in order.
 /// Does not block. Use a batch from one thread at a time.
 ///
-/// Errors, with `*advanced` NULL: `QUORATE_E_INVALID_ARGUMENT`: `position` is no position, or there is no such record.
+/// Errors, with `*advanced` NULL: `QUORATE_E_INVALID_ARGUMENT`: `position` is not a valid position,
+/// or there is no such record.
 ///
 /// # Safety
 /// `position` is NULL or NUL-terminated. `advanced` is NULL or points to memory for a pointer.
@@ -299,9 +304,9 @@ pub unsafe extern "C" fn quorate_position_advance(
     advanced: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(advanced, "advanced") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let position = unsafe { boundary::text(position, "position") }?;
         let mut position = position.parse::<Position>().map_err(|_| {
             Failure::invalid(format!(
@@ -342,7 +347,7 @@ pub extern "C" fn quorate_batch_at(
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_batch_free(batch: *mut quorate_batch_t) {
     if !batch.is_null() {
-        // Ignores a failure: C has no use for it, and nothing is left to free.
+        // The function returns nothing, and an invalid handle leaves nothing to free.
         let _freed = guard(|| BATCHES.remove(batch)).is_ok();
     }
 }

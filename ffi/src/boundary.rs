@@ -91,7 +91,7 @@ pub(crate) unsafe fn text<'a>(pointer: *const c_char, what: &str) -> Result<&'a 
     if pointer.is_null() {
         return Err(Failure::invalid(format!("{what} is NULL")));
     }
-    // SAFETY: it is not NULL; the caller promises the rest.
+    // SAFETY: it is not NULL; the caller guarantees the rest.
     let text = unsafe { CStr::from_ptr(pointer) };
     text.to_str()
         .map_err(|_| Failure::invalid(format!("{what} is not UTF-8")))
@@ -108,12 +108,12 @@ pub(crate) unsafe fn optional_text<'a>(
     if pointer.is_null() {
         return Ok(None);
     }
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { text(pointer, what) }.map(Some)
 }
 
-/// The reason of a failure. Bytes that are not UTF-8 are replaced, since the answer counts more than
-/// its text.
+/// The reason of a failure. Bytes that are not UTF-8 are replaced, because a bad reason must not
+/// fail the nack or reject.
 ///
 /// # Safety
 /// As for [`text`].
@@ -121,7 +121,7 @@ pub(crate) unsafe fn reason<'a>(pointer: *const c_char) -> Result<Cow<'a, str>, 
     if pointer.is_null() {
         return Err(Failure::invalid("why is NULL"));
     }
-    // SAFETY: it is not NULL; the caller promises the rest.
+    // SAFETY: it is not NULL; the caller guarantees the rest.
     Ok(unsafe { CStr::from_ptr(pointer) }.to_string_lossy())
 }
 
@@ -133,7 +133,7 @@ pub(crate) unsafe fn out<'a, T: Default>(
     pointer: *mut T,
     what: &str,
 ) -> Result<Out<'a, T>, Failure> {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { optional_out(pointer) }.ok_or_else(|| Failure::invalid(format!("{what} is NULL")))
 }
 
@@ -142,7 +142,7 @@ pub(crate) unsafe fn out<'a, T: Default>(
 /// # Safety
 /// As for [`Out::new`].
 pub(crate) unsafe fn optional_out<'a, T: Default>(pointer: *mut T) -> Option<Out<'a, T>> {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { Out::new(pointer) }.inspect(|out| out.set(T::default()))
 }
 
@@ -165,8 +165,8 @@ impl<T> Out<'_, T> {
     }
 
     pub(crate) fn set(&self, value: T) {
-        // SAFETY: the caller of `new` promised that this memory may be written. The old content is
-        // not dropped.
+        // SAFETY: the caller of `new` guarantees that this memory may be written. The old content
+        // is not dropped.
         unsafe { self.pointer.write(value) }
     }
 }

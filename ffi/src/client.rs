@@ -61,7 +61,7 @@ pub unsafe extern "C" fn quorate_connect(
     out: *mut *mut quorate_client_t,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let connect_with = |settings: &Settings| {
@@ -92,7 +92,7 @@ pub unsafe extern "C" fn quorate_connect(
     })
 }
 
-/// Refuses new requests, waits at most `timeout_ms` for the answers to accepted messages, closes
+/// Refuses new requests, waits at most `timeout_ms` for the results of accepted messages, closes
 /// the connections, which takes up to a second more, and frees the client. The client's producers
 /// and consumers are closed too, but their handles must still be freed with their own close
 /// functions. Close members of consumer groups first: otherwise their latest acknowledgements may
@@ -124,7 +124,7 @@ pub unsafe extern "C" fn quorate_close(
         let closed = client.executor.wait(Wait::Forever, &open, closing);
         client.closed.cancel();
         let closed = closed?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         if let Some(report) = unsafe { Out::new(report) } {
             report.set(quorate_close_report_t {
                 flushed: closed.flushed,
@@ -140,7 +140,7 @@ pub unsafe extern "C" fn quorate_close(
 /// With `timeout_ms` -1, `producer.delivery_timeout_ms` is the limit. Call it from any thread, but
 /// not from a callback.
 ///
-/// Errors: those of a delivery. `quorate_last_error_outcome()` tells whether the message may have
+/// Errors: those of a delivery. `quorate_last_error_outcome()` says whether the message may have
 /// been stored. `QUORATE_E_WAIT_TIMEOUT`: no receipt arrived in time.
 ///
 /// # Safety
@@ -154,16 +154,17 @@ pub unsafe extern "C" fn quorate_publish(
     timeout_ms: i32,
     out: *mut quorate_delivery_t,
 ) -> quorate_status_t {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { publish(client, topic, message, None, timeout_ms, out) }
 }
 
-/// As `quorate_publish`, but stores the message only if it gets this offset: if nothing was appended to the partition since the offset
-/// was the next one. So several writers can add to a partition without overwriting each other's decisions. In a topic with several
-/// partitions the message must name its partition.
+/// As `quorate_publish`, but stores the message only if it gets this offset, that is, if the
+/// partition still ends there. This is optimistic concurrency control for several writers of a
+/// partition. In a topic with several partitions the message must name its partition.
 /// Waits as `quorate_publish` does. Call it from any thread, but not from a callback.
 ///
-/// Errors: those of `quorate_publish`, and `QUORATE_E_PRECONDITION_FAILED` if another message has the offset.
+/// Errors: those of `quorate_publish`, and `QUORATE_E_PRECONDITION_FAILED` if another message has
+/// the offset.
 ///
 /// # Safety
 /// As for `quorate_publish`.
@@ -176,19 +177,21 @@ pub unsafe extern "C" fn quorate_publish_at(
     timeout_ms: i32,
     out: *mut quorate_delivery_t,
 ) -> quorate_status_t {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         let condition = MessageCondition::End(offset);
         publish(client, topic, message, Some(condition), timeout_ms, out)
     }
 }
 
-/// As `quorate_publish`, but stores the message only if the newest message of its key has this offset; `QUORATE_NO_MESSAGE`: if the
-/// key has no message, or is deleted. So several writers can change a value without losing each other's changes. The topic must be
-/// compacted, see `quorate_get`.
+/// As `quorate_publish`, but stores the message only if the newest message of its key has this
+/// offset; `QUORATE_NO_MESSAGE`: if the key has no message, or is deleted. This is compare-and-set:
+/// several writers can change a value without losing updates. The topic must be compacted, see
+/// `quorate_get`.
 /// Waits as `quorate_publish` does. Call it from any thread, but not from a callback.
 ///
-/// Errors: those of `quorate_publish`, and `QUORATE_E_PRECONDITION_FAILED` if the newest message of the key is another one.
+/// Errors: those of `quorate_publish`, and `QUORATE_E_PRECONDITION_FAILED` if the newest message of
+/// the key is another one.
 ///
 /// # Safety
 /// As for `quorate_publish`.
@@ -203,7 +206,7 @@ pub unsafe extern "C" fn quorate_publish_after(
 ) -> quorate_status_t {
     let newest = Some(newest).filter(|newest| *newest != QUORATE_NO_MESSAGE);
     let condition = MessageCondition::Newest(newest);
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { publish(client, topic, message, Some(condition), timeout_ms, out) }
 }
 
@@ -229,9 +232,9 @@ unsafe fn publish(
     boundary::guard_status(|| {
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let client = CLIENTS.get(client)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let message = unsafe { message::read(message, |message| Ok(message::owned(message))) }?;
         let mut publishing = client.sdk.publish(topic, message);
         publishing = match condition {
@@ -260,7 +263,7 @@ unsafe fn publish(
                 _ => failure,
             }
         });
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         if let Some(out) = unsafe { Out::new(out) } {
             let status = failure.as_ref().map(Failure::status);
             out.set(quorate_delivery_t {

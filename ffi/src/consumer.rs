@@ -39,7 +39,7 @@ use crate::topic_reader::TopicReader;
 
 pub(crate) static CONSUMERS: Table<quorate_consumer_t, Consumer> = Table::new(Kind::Consumer);
 
-/// The most records of one batch; larger requests are reduced to it.
+/// The maximum number of records in a batch; larger requests are capped.
 const RECORDS_MAX: usize = 100_000;
 
 /// A subscription to a topic, or a member of a consumer group.
@@ -111,7 +111,7 @@ impl Consumer {
             PendingRecords::new(records, permit, self.closed.clone(), Arc::clone(executor))
         };
         Ok(match taken? {
-            // A loop that acknowledges every batch needs no exception for a notice.
+            // So a loop that acknowledges every batch needs no special case for a notice.
             Fetched::Notice(notice) => Batch::to_answer(open(Vec::new(), None)).with_notice(notice),
             Fetched::Records(records, permit) => {
                 let records = open(records, permit);
@@ -150,8 +150,8 @@ impl Consumer {
         })
     }
 
-    /// Makes the descriptor readable if records are available. That of a group's member is readable
-    /// until a call that does not wait finds none.
+    /// Makes the descriptor readable if records are available. A group member's descriptor stays
+    /// readable until a non-blocking call finds none.
     pub(crate) fn update_event_fd(&self) {
         if let Some(event) = self.event.get() {
             let _timers = self.client.executor.enter();
@@ -188,9 +188,9 @@ impl Consumer {
 /// them, and its other sections are ignored. "subscribe.from" sets where to start: earliest,
 /// latest, offset:N, time:T or last:N. "subscribe.only_key" and "subscribe.only_header"
 /// (name=value,name=value) limit it to the records with this key and with all of these headers.
-/// `topic` may be a list such as "audit,orders.*": `*` stands for any characters, and a topic that is
-/// created later joins with its first record. With "subscribe.ordered_within_ms", the records of all
-/// topics and partitions come in the order of `hlc`; one that comes too late has the flag
+/// `topic` may be a list such as "audit,orders.*": `*` matches any characters, and a topic that is
+/// created later is included from its first record. With "subscribe.ordered_within_ms", the records
+/// of all topics and partitions come in the order of `hlc`; one that comes too late has the flag
 /// `QUORATE_RECORD_LATE`.
 /// Waits for the brokers, at most `client.request_timeout_ms`. Call it from any thread, but not
 /// from a callback.
@@ -208,10 +208,10 @@ pub unsafe extern "C" fn quorate_subscribe(
     out: *mut *mut quorate_consumer_t,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let client = CLIENTS.get(client)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let options = settings::section_options(config, "subscribe")?;
         let closed = client.closed.child_token();
@@ -233,8 +233,8 @@ pub unsafe extern "C" fn quorate_subscribe(
 /// Returns `QUORATE_OK`, or `QUORATE_END` with `*out` NULL when "subscribe.until" is reached.
 /// Errors, with `*out` NULL: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: there are no new
 /// records. `QUORATE_E_GAP`: records are missing; `quorate_last_error()` says which, and the next
-/// call continues behind them. Other errors: a partition can no longer be read, or the member of a
-/// group cannot go on: another process has taken its name (`QUORATE_E_STALE_GENERATION`), or the
+/// call continues after them. Other errors: a partition can no longer be read, or the member of a
+/// group cannot continue: another process has taken its name (`QUORATE_E_STALE_GENERATION`), or the
 /// group was deleted (`QUORATE_E_UNKNOWN_GROUP`).
 ///
 /// # Safety
@@ -247,7 +247,7 @@ pub unsafe extern "C" fn quorate_consumer_next(
     out: *mut *mut quorate_batch_t,
 ) -> quorate_status_t {
     let taken = guard(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let wait = Wait::new(timeout_ms)?;
         let consumer = CONSUMERS.get(consumer)?;
@@ -269,9 +269,9 @@ pub unsafe extern "C" fn quorate_consumer_next(
 /// Waits for the brokers, at most `client.request_timeout_ms`. Call it from any thread, but not
 /// from a callback.
 ///
-/// Errors: `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position, or the consumer is a member of a
-/// group, which `quorate_group_reset` moves.
-/// `QUORATE_E_OFFSET_OUT_OF_RANGE`: the position is not in the log.
+/// Errors: `QUORATE_E_INVALID_ARGUMENT`: `start` is not a position, or the consumer is a member of
+/// a group, which `quorate_group_reset` moves. `QUORATE_E_OFFSET_OUT_OF_RANGE`: the position is not
+/// in the log.
 ///
 /// # Safety
 /// `start` is NULL or NUL-terminated.
@@ -282,7 +282,7 @@ pub unsafe extern "C" fn quorate_consumer_seek(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let consumer = CONSUMERS.get(consumer)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let start = unsafe { boundary::text(start, "start") }?;
         let start = start.parse::<Start>().map_err(Failure::invalid)?;
         consumer.seek(start)
@@ -311,9 +311,9 @@ pub extern "C" fn quorate_consumer_commit(
 
 /// Returns a file descriptor that is readable while records, the end or an error are waiting, for
 /// `poll` or `epoll`. When it is readable, call `quorate_consumer_next` with `timeout_ms` 0 until
-/// no records are left. That of a group's member may be readable without records; the same call
-/// changes that. Every call returns the same descriptor. It belongs to the library until the
-/// consumer is closed: do not read, write or close it.
+/// no records are left. The descriptor of a group member may be readable spuriously; the same call
+/// clears it. Every call returns the same descriptor. It belongs to the library until the consumer
+/// is closed: do not read, write or close it.
 /// Does not block. Call it from any thread.
 ///
 /// Errors: returns -1; `quorate_last_error()` has the reason.
@@ -337,8 +337,9 @@ pub extern "C" fn quorate_consumer_lag(consumer: *mut quorate_consumer_t) -> u64
     lag.unwrap_or(0)
 }
 
-/// Returns in `*position` where the subscription stands, after the records that were taken, as text to store. Free it with
-/// `quorate_string_free`. A subscription that is opened with this text as "subscribe.position" continues there.
+/// Returns in `*position` the position of the subscription after the records that were taken, as a
+/// string to store. Free it with `quorate_string_free`. A subscription that is opened with this
+/// text as "subscribe.position" continues there.
 /// Does not block. Call it from any thread.
 ///
 /// Errors, with `*position` NULL: `QUORATE_E_WOULD_BLOCK`: another thread waits for records.
@@ -352,7 +353,7 @@ pub unsafe extern "C" fn quorate_consumer_position(
     position: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(position, "position") }?;
         let position = match &CONSUMERS.get(consumer)?.source {
             RecordSource::Topic(reader) => reader.position()?,
@@ -369,10 +370,10 @@ pub unsafe extern "C" fn quorate_consumer_position(
 /// stay valid until they are freed. Calls that are waiting in other threads return
 /// `QUORATE_E_CLOSED`. Does nothing if `consumer` is NULL.
 /// Closing a subscription does not block. A member of a group stores what was acknowledged, unless
-/// "group.commit" is "manual", and gives its partitions back, so that other members get them and the
-/// records without an answer; for a member with a name see `quorate_consumer_leave`. It waits for
-/// that at most `timeout_ms`, and never more than 10 s; then the member leaves in the background
-/// while the client is open. Call it from any thread; in a callback it does not wait.
+/// "group.commit" is "manual", and releases its partitions, so that other members get them and the
+/// unanswered records; for a named member see `quorate_consumer_leave`. It waits for that at most
+/// `timeout_ms`, and never more than 10 s; then the member leaves in the background while the
+/// client is open. Call it from any thread; in a callback it does not wait.
 ///
 /// Errors: `QUORATE_E_CLOSED`: the consumer was closed before.
 #[unsafe(no_mangle)]
@@ -415,13 +416,13 @@ pub unsafe extern "C" fn quorate_read(
     next_cursor: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let next_cursor = unsafe { boundary::optional_out(next_cursor) };
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let client = CLIENTS.get(client)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let mut read = client.sdk.read(topic);
         for (key, value) in settings::section_options(config, "read")? {
@@ -437,16 +438,19 @@ pub unsafe extern "C" fn quorate_read(
     })
 }
 
-/// Looks up the newest message of a key in a compacted topic, among all messages that were acknowledged before the call. Free the
-/// batch with `quorate_batch_free`; it has one record, or none if the key has no message or is deleted.
-/// Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from any thread, but not from a
-/// callback.
+/// Looks up the newest message of a key in a compacted topic, among all messages that were
+/// acknowledged before the call. Free the batch with `quorate_batch_free`; it has one record, or
+/// none if the key has no message or is deleted.
+/// Waits for a broker. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it from
+/// any thread, but not from a callback.
 ///
-/// Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic is not compacted,
-/// `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker answered.
+/// Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic
+/// is not compacted, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker
+/// answered.
 ///
 /// # Safety
-/// `topic` is NULL or NUL-terminated. `key` points to `key_len` bytes. `out` is NULL or points to memory for a handle.
+/// `topic` is NULL or NUL-terminated. `key` points to `key_len` bytes. `out` is NULL or points to
+/// memory for a handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_get(
     client: *mut quorate_client_t,
@@ -457,13 +461,13 @@ pub unsafe extern "C" fn quorate_get(
     out: *mut *mut quorate_batch_t,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let client = CLIENTS.get(client)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let key = unsafe { message::bytes(key, key_len, "key") }?;
         let getting = client
             .sdk

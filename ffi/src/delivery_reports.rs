@@ -30,7 +30,7 @@ use crate::failure;
 use crate::failure::Failure;
 use crate::status;
 
-/// The most reports that one invocation of a callback receives.
+/// The maximum number of reports that one invocation of a callback receives.
 const CALLBACK_REPORTS_MAX: usize = 64;
 
 /// The callback that C sets for reports.
@@ -60,7 +60,7 @@ struct Callback {
     context: *mut c_void,
 }
 
-// SAFETY: the header demands that the function may be called with this context from the library's
+// SAFETY: the header requires that the function may be called with this context from the library's
 // thread. The library itself never dereferences the context.
 unsafe impl Send for Callback {}
 // SAFETY: as above.
@@ -159,7 +159,7 @@ impl Callback {
         if deliveries.is_empty() {
             return;
         }
-        // SAFETY: the header demands a function that may be called with its context from the
+        // SAFETY: the header requires a function that may be called with its context from the
         // library's thread until the producer is closed, and that accepts an array of reports.
         unsafe { (self.function)(deliveries.as_ptr(), deliveries.len(), self.context) }
     }

@@ -13,7 +13,7 @@ use crate::client::CLIENTS;
 use crate::failure::Failure;
 use crate::strings::write_json;
 
-/// Returns in `*json` what the client did or noticed by itself, such as
+/// Returns in `*json` the next background event of the client, such as
 /// `{"event":"disconnected","address":"b1:4747","error":{..}}`. Free it with `quorate_string_free`.
 /// The events are `connected`, `disconnected`, `reconnecting`, `leader_changed`, `topic_created`,
 /// `throttled`, `quota_reached`, `delivery_failed`, `unavailable`, `lagging`, `settings_inherited`,
@@ -34,7 +34,7 @@ pub unsafe extern "C" fn quorate_next_event(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         let wait = Wait::new(timeout_ms)?;
         let client = CLIENTS.get(client)?;

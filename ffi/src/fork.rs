@@ -1,4 +1,4 @@
-//! Lets a forked child open clients of its own, and tells its objects from those of its parent.
+//! Fork safety: lets a child open its own clients, and detects handles inherited from its parent.
 //!
 //! A child has a copy of every lock, but only the thread that called `fork`. So during a fork, the
 //! library's threads pause between two tasks, and no thread changes the tables of handles.
@@ -32,10 +32,10 @@ static DEPTH: AtomicUsize = AtomicUsize::new(0);
 /// The library's threads in this process. Locked for writing during a fork.
 static THREADS: RwLock<Threads> = RwLock::new(Vec::new());
 
-/// What the thread that forks holds meanwhile.
+/// The locks that the forking thread holds during the fork.
 struct Forking {
     threads: RwLockWriteGuard<'static, Threads>,
-    /// Dropping one lets a thread go on.
+    /// Dropping one resumes a paused thread.
     paused: Vec<mpsc::SyncSender<()>>,
 }
 
@@ -43,7 +43,7 @@ thread_local! {
     static FORKING: Cell<Option<Forking>> = const { Cell::new(None) };
 }
 
-/// Notes a thread of the library. The first call registers the fork handlers.
+/// Registers a thread of the library. The first call registers the fork handlers.
 pub(crate) fn add_thread(id: ThreadId, runtime: Handle) {
     static REGISTERED: Once = Once::new();
     REGISTERED.call_once(|| {
@@ -59,7 +59,7 @@ pub(crate) fn add_thread(id: ThreadId, runtime: Handle) {
     lock_threads().push((id, runtime));
 }
 
-/// Forgets a thread that ends.
+/// Unregisters a thread that is about to exit.
 pub(crate) fn remove_thread(id: ThreadId) {
     lock_threads().retain(|(known, _)| *known != id);
 }

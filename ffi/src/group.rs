@@ -1,4 +1,4 @@
-//! Members of consumer groups: joining, taking records for several threads, leaving.
+//! Joins and leaves consumer groups, and fetches records for parallel handlers.
 
 use std::ffi::c_char;
 
@@ -22,7 +22,7 @@ use crate::group_reader::GroupReader;
 use crate::settings;
 use crate::strings::write_json;
 
-/// The most topics of a member. A larger number is refused before the array is read.
+/// The maximum number of topics of a member. A larger number is refused before the array is read.
 const TOPICS_MAX: usize = 64;
 
 /// # Safety
@@ -38,10 +38,10 @@ unsafe fn topic_names<'a>(
     if topics.is_null() || !topics.is_aligned() {
         return Err(Failure::invalid("topics is NULL or not aligned"));
     }
-    // SAFETY: not NULL, aligned, and an array of `count` as the caller promises.
+    // SAFETY: not NULL, aligned, and an array of `count` as the caller guarantees.
     let topics = unsafe { std::slice::from_raw_parts(topics, count) };
     let names = topics.iter().enumerate().map(|(at, topic)| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { boundary::text(*topic, &format!("topics[{at}]")) }
     });
     names.collect()
@@ -50,8 +50,8 @@ unsafe fn topic_names<'a>(
 /// Joins a consumer group, whose members share the partitions of `count` topics. Returns a consumer
 /// for the records of the partitions that this member owns; free it with `quorate_consumer_close`.
 /// Answer each record: `quorate_batch_ack`, `quorate_batch_ack_at`, `quorate_batch_nack_at`,
-/// `quorate_batch_reject_at`. The first member creates the group. In the name of a topic, `*` stands
-/// for any characters. If `config` is NULL, the client's `group.*` options apply; otherwise the
+/// `quorate_batch_reject_at`. The first member creates the group. In the name of a topic, `*`
+/// matches any characters. If `config` is NULL, the client's `group.*` options apply; otherwise the
 /// `group.*` options of `config` override them, and its other sections are ignored.
 /// Waits until a broker has accepted the member, at most `client.request_timeout_ms`. Call it from
 /// any thread, but not from a callback.
@@ -61,8 +61,8 @@ unsafe fn topic_names<'a>(
 /// first. `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_CLOSED`, or the reason why no broker answered.
 ///
 /// # Safety
-/// `group` is NULL or NUL-terminated. `topics` is NULL or an array of `count` pointers, each NULL or
-/// to NUL-terminated text. `out` is NULL or points to memory for a handle.
+/// `group` is NULL or NUL-terminated. `topics` is NULL or an array of `count` pointers, each NULL
+/// or to NUL-terminated text. `out` is NULL or points to memory for a handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_group_join(
     client: *mut quorate_client_t,
@@ -73,12 +73,12 @@ pub unsafe extern "C" fn quorate_group_join(
     out: *mut *mut quorate_consumer_t,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let client = CLIENTS.get(client)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topics = unsafe { topic_names(topics, count) }?;
         let mut builder = client.sdk.group(group).topics(topics);
         let options = settings::section_options(config, "group")?;
@@ -101,8 +101,8 @@ pub unsafe extern "C" fn quorate_group_join(
 }
 
 /// As `quorate_consumer_next`, for a member whose threads handle records at the same time: returns
-/// a batch of one record, or a notice. Unless the group is a work queue, the next record of the same
-/// partition comes when this one is answered and freed. It never acknowledges earlier records,
+/// a batch of one record, or a notice. Unless the group is a work queue, the next record of the
+/// same partition comes when this one is answered and freed. It never acknowledges earlier records,
 /// whatever "group.commit" is.
 /// Waits as `quorate_consumer_next` does. Call it from any thread.
 ///
@@ -118,7 +118,7 @@ pub unsafe extern "C" fn quorate_consumer_next_independent(
     out: *mut *mut quorate_batch_t,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let wait = Wait::new(timeout_ms)?;
         let consumer = CONSUMERS.get(consumer)?;
@@ -135,7 +135,8 @@ pub unsafe extern "C" fn quorate_consumer_next_independent(
 /// `quorate_string_free`.
 /// Does not block. Call it from any thread.
 ///
-/// Errors, with `*json` NULL: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a group.
+/// Errors, with `*json` NULL: `QUORATE_E_INVALID_ARGUMENT`: the consumer is not a member of a
+/// group.
 ///
 /// # Safety
 /// `json` is NULL or points to memory for a string.
@@ -145,14 +146,14 @@ pub unsafe extern "C" fn quorate_consumer_assignment(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         write_json(out, &CONSUMERS.get(consumer)?.member()?.assignment()?)
     })
 }
 
-/// As `quorate_consumer_close`. A member with a name ("group.member") gives its partitions back too,
-/// which it would otherwise keep for its session time.
+/// As `quorate_consumer_close`. A named member ("group.member") also releases its partitions, which
+/// it would otherwise keep until its session times out.
 /// Waits as `quorate_consumer_close` does. Call it from any thread.
 ///
 /// Errors: `QUORATE_E_CLOSED`: the consumer was closed before.

@@ -1,6 +1,7 @@
-//! Creates, lists, describes, changes, moves, redrives and deletes consumer groups.
+//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups.
 //!
-//! A call that needs a partition without a leader waits up to 3 s for one, and then fails with `QUORATE_E_LEADER_UNKNOWN`.
+//! A call that needs a partition without a leader waits up to 3 s for one, and then fails with
+//! `QUORATE_E_LEADER_UNKNOWN`.
 
 use std::ffi::c_char;
 
@@ -38,7 +39,7 @@ pub unsafe extern "C" fn quorate_group_list(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         let call = AdminCall::new(client, timeout_ms)?;
         let groups = call.query(call.admin.groups())?;
@@ -51,8 +52,8 @@ pub unsafe extern "C" fn quorate_group_list(
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
 /// from any thread, but not from a callback.
 ///
-/// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why
-/// no broker answered.
+/// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason
+/// why no broker answered.
 ///
 /// # Safety
 /// `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
@@ -64,10 +65,10 @@ pub unsafe extern "C" fn quorate_group_describe(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
         let description = call.query(call.admin.group(group))?;
         write_json(out, &GroupDescriptionView::from(&description))
@@ -85,10 +86,10 @@ unsafe fn configure(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(json) };
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
         let mut request = begin(&call.admin, group);
         for (key, value) in settings::section_options(config, "group")? {
@@ -102,14 +103,14 @@ unsafe fn configure(
 
 /// Creates a consumer group before its first member joins, with the `group.*` options of `config`
 /// that all members share, such as "group.order". `config` may be NULL. A group that exists with
-/// these settings is left as it is. If `json` is not NULL, it receives the settings in the format of
-/// `quorate group create --json`. Free it with `quorate_string_free`.
+/// these settings is left as it is. If `json` is not NULL, it receives the settings in the format
+/// of `quorate group create --json`. Free it with `quorate_string_free`.
 /// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
 /// from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_ALREADY_EXISTS`: the group has other settings;
-/// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. The
-/// call can be repeated.
+/// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+/// The call can be repeated.
 ///
 /// # Safety
 /// `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
@@ -121,20 +122,20 @@ pub unsafe extern "C" fn quorate_group_create(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { configure(Admin::create_group, client, group, config, timeout_ms, json) }
 }
 
-/// Changes the settings of a consumer group that `config` names, such as "group.retry_attempts_max".
-/// Members that are connected go on with the new ones. "group.order" and "group.from" cannot change.
-/// If `json` is not NULL, it receives the settings in the format of `quorate group set --json`. Free
-/// it with `quorate_string_free`.
+/// Changes the settings of a consumer group that `config` names, such as
+/// "group.retry_attempts_max". Connected members continue with the new ones. "group.order" and
+/// "group.from" cannot change. If `json` is not NULL, it receives the settings in the format of
+/// `quorate group set --json`. Free it with `quorate_string_free`.
 /// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
 /// from any thread, but not from a callback.
 ///
 /// Errors, with `*json` NULL: `QUORATE_E_UNKNOWN_GROUP`,
-/// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered. The
-/// call can be repeated.
+/// `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
+/// The call can be repeated.
 ///
 /// # Safety
 /// `group` is NULL or NUL-terminated. `json` is NULL or points to memory for a string.
@@ -146,7 +147,7 @@ pub unsafe extern "C" fn quorate_group_alter(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { configure(Admin::alter_group, client, group, config, timeout_ms, json) }
 }
 
@@ -169,11 +170,11 @@ pub unsafe extern "C" fn quorate_group_aside(
     timeout_ms: i32,
     json: *mut *mut c_char,
 ) -> quorate_status_t {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { quorate_group_aside_page(client, group, topic, std::ptr::null(), 0, timeout_ms, json) }
 }
 
-/// Lets a consumer group continue at another position: "earliest", "latest", "offset:N", "time:T" or
+/// Moves a consumer group to another position: "earliest", "latest", "offset:N", "time:T" or
 /// "last:N". Its members may be connected; they continue there at once. If `topic` is NULL, the
 /// positions in all topics that the group has consumed are moved. If `dry_run` is not 0, nothing is
 /// changed. If `json` is not NULL, it receives the old and new positions, in the format of
@@ -187,8 +188,8 @@ pub unsafe extern "C" fn quorate_group_aside(
 /// moved; the call can be repeated.
 ///
 /// # Safety
-/// `group`, `topic` and `start` are NULL or NUL-terminated. `json` is NULL or points to memory for a
-/// string.
+/// `group`, `topic` and `start` are NULL or NUL-terminated. `json` is NULL or points to memory for
+/// a string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_group_reset(
     client: *mut quorate_client_t,
@@ -200,16 +201,16 @@ pub unsafe extern "C" fn quorate_group_reset(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(json) };
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let start = unsafe { boundary::text(start, "start") }?;
         let start: Start = start.parse().map_err(Failure::invalid)?;
         let mut request = call.admin.reset_group(group, start);
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         if let Some(topic) = unsafe { boundary::optional_text(topic, "topic") }? {
             request = request.topic(topic);
         }
@@ -222,9 +223,9 @@ pub unsafe extern "C" fn quorate_group_reset(
     })
 }
 
-/// Delivers the records again that a consumer group has parked. If `topic` is NULL, those of all
-/// topics. If `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives their
-/// number.
+/// Redelivers the parked records of a consumer group. If `topic` is NULL, those of all
+/// topics. If `dry_run` is not 0, they are only counted. If `records` is not NULL, it receives
+/// their number.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
 /// from any thread, but not from a callback.
 ///
@@ -232,7 +233,8 @@ pub unsafe extern "C" fn quorate_group_reset(
 /// reason why no broker answered. Some records may be delivered again; the call can be repeated.
 ///
 /// # Safety
-/// `group` and `topic` are NULL or NUL-terminated. `records` is NULL or points to memory for a number.
+/// `group` and `topic` are NULL or NUL-terminated. `records` is NULL or points to memory for a
+/// number.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_group_redrive(
     client: *mut quorate_client_t,
@@ -243,12 +245,12 @@ pub unsafe extern "C" fn quorate_group_redrive(
     records: *mut u64,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(records) };
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::optional_text(topic, "topic") }?;
         let hint = "some records may be delivered again; repeat the call";
         let count = match dry_run {
@@ -262,13 +264,13 @@ pub unsafe extern "C" fn quorate_group_redrive(
     })
 }
 
-/// Deletes a consumer group and its positions. Its members end.
+/// Deletes a consumer group and its positions. Its members stop with an error.
 /// Waits for the cluster. With `timeout_ms` -1, `client.request_timeout_ms` is the limit. Call it
 /// from any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker
-/// answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the group may have been
-/// deleted; `quorate_group_list` shows whether it exists.
+/// answered. If `quorate_last_error_outcome()` is `QUORATE_OUTCOME_UNKNOWN`, the group may have
+/// been deleted; `quorate_group_list` shows whether it exists.
 ///
 /// # Safety
 /// `group` is NULL or NUL-terminated.
@@ -280,7 +282,7 @@ pub unsafe extern "C" fn quorate_group_delete(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
         let hint = format!(
             "the group `{group}` may have been deleted: quorate_group_list() shows whether it exists"

@@ -1,4 +1,4 @@
-//! Pages of the records that consumer groups have parked, dropping them, and moving dead letters back.
+//! Lists and drops the parked records of consumer groups, and redrives dead letters.
 
 use std::ffi::c_char;
 
@@ -17,7 +17,7 @@ fn address(text: &str) -> Result<RecordAddress, Failure> {
     text.parse().map_err(|why: String| Failure::invalid(why))
 }
 
-/// As `quorate_group_aside`, with up to `limit` records (at most 1,024; 0 stands for that) after the
+/// As `quorate_group_aside`, with up to `limit` records (at most 1,024, which 0 selects) after the
 /// record `after`, such as "jobs/0@17". If `after` is NULL, from the first. The field `next` of the
 /// result is `after` for the next page, or null.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
@@ -26,8 +26,8 @@ fn address(text: &str) -> Result<RecordAddress, Failure> {
 /// Errors, with `*json` NULL: as for `quorate_group_aside`, and `QUORATE_E_INVALID_ARGUMENT`.
 ///
 /// # Safety
-/// `group`, `topic` and `after` are NULL or NUL-terminated. `json` is NULL or points to memory for a
-/// string.
+/// `group`, `topic` and `after` are NULL or NUL-terminated. `json` is NULL or points to memory for
+/// a string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_group_aside_page(
     client: *mut quorate_client_t,
@@ -39,14 +39,14 @@ pub unsafe extern "C" fn quorate_group_aside_page(
     json: *mut *mut c_char,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(json, "json") }?;
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::optional_text(topic, "topic") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let after = unsafe { boundary::optional_text(after, "after") }?;
         let after = after.map(address).transpose()?;
         let limit = match limit {
@@ -60,7 +60,7 @@ pub unsafe extern "C" fn quorate_group_aside_page(
     })
 }
 
-/// Counts records as done that a consumer group has parked. `records` names them, separated by
+/// Marks parked records of a consumer group as done. `records` names them, separated by
 /// commas: "jobs/0@17,jobs/2@5". If `count` is not NULL, it receives their number.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
 /// request. Call it from any thread, but not from a callback.
@@ -70,7 +70,8 @@ pub unsafe extern "C" fn quorate_group_aside_page(
 /// `QUORATE_E_LEADER_UNKNOWN`, `QUORATE_E_WAIT_TIMEOUT`, or the reason why no broker answered.
 ///
 /// # Safety
-/// `group` and `records` are NULL or NUL-terminated. `count` is NULL or points to memory for a number.
+/// `group` and `records` are NULL or NUL-terminated. `count` is NULL or points to memory for a
+/// number.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn quorate_group_drop(
     client: *mut quorate_client_t,
@@ -80,12 +81,12 @@ pub unsafe extern "C" fn quorate_group_drop(
     count: *mut u64,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(count) };
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let records = unsafe { boundary::text(records, "records") }?
             .split(',')
             .map(|text| address(text.trim()))
@@ -99,15 +100,15 @@ pub unsafe extern "C" fn quorate_group_drop(
     })
 }
 
-/// Publishes the dead letters of a consumer group to the topics that they came from, each once. Other
-/// groups of these topics get the copies too. If `dry_run` is not 0, they are only counted. If `count`
-/// is not NULL, it receives their number.
+/// Publishes the dead letters of a consumer group to the topics that they came from, each once.
+/// Other groups of these topics get the copies too. If `dry_run` is not 0, they are only counted.
+/// If `count` is not NULL, it receives their number.
 /// Waits for the brokers. With `timeout_ms` -1, `client.request_timeout_ms` is the limit of each
 /// request. Call it from any thread, but not from a callback.
 ///
 /// Errors: `QUORATE_E_UNKNOWN_GROUP`, `QUORATE_E_INVALID_ARGUMENT`: the group has no dead-letter
-/// topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some letters
-/// may have been moved; the call can be repeated.
+/// topic; `QUORATE_E_WAIT_TIMEOUT`, or the reason why a letter was not read or published. Some
+/// letters may have been moved; the call can be repeated.
 ///
 /// # Safety
 /// `group` is NULL or NUL-terminated. `count` is NULL or points to memory for a number.
@@ -120,10 +121,10 @@ pub unsafe extern "C" fn quorate_group_redrive_dead_letters(
     count: *mut u64,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::optional_out(count) };
         let call = AdminCall::new(client, timeout_ms)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let group = unsafe { boundary::text(group, "group") }?;
         let request = call.admin.redrive_dead_letters(group);
         let hint = "some letters may have been moved; repeat the call";

@@ -1,4 +1,4 @@
-//! The member of a consumer group behind a consumer that `quorate_group_join` has returned.
+//! The implementation of a consumer from `quorate_group_join`: a consumer group member.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -30,7 +30,7 @@ use crate::permit::BatchPermits;
 pub(crate) enum Demand {
     /// At least one record, and at most this many.
     Records(usize),
-    /// One record that does not have to wait for a record that the program has.
+    /// One record that does not depend on any record that the program has not answered.
     Independent,
 }
 
@@ -58,10 +58,10 @@ struct MemberState {
     /// None unless the program has asked for them.
     notices: Option<PartitionNotices>,
     permits: BatchPermits,
-    /// An error that was found behind the records of a batch. Records are never taken deferred_error: one
-    /// that fails has to hold back those after it.
+    /// An error that followed the records of a batch, for the next call. Records are never
+    /// prefetched: one that fails has to block those after it.
     deferred_error: Option<Failure>,
-    /// Why the member cannot go on.
+    /// Why the member cannot continue.
     fatal_error: Option<quorate::Error>,
     /// The batches that the next call acknowledges.
     returned: Vec<Arc<PendingRecords>>,
@@ -162,8 +162,8 @@ impl GroupReader {
         poll_fn(|context| self.state.lock().poll_batch(demand, context)).await
     }
 
-    /// The records that are available now. If there are none, `event` is readable when this may have
-    /// changed.
+    /// The records that are available now. If there are none, `event` is readable when this may
+    /// have changed.
     pub(crate) fn try_next(
         &self,
         demand: Demand,
@@ -200,7 +200,7 @@ impl GroupReader {
         }
     }
 
-    /// Notes a batch that the program gets.
+    /// Remembers a batch that is returned to the program, for the next call to acknowledge.
     pub(crate) fn track_returned(&self, demand: Demand, batch: &Arc<PendingRecords>) {
         if self.acks_on_next && demand != Demand::Independent {
             self.state.lock().returned.push(Arc::clone(batch));
@@ -247,7 +247,7 @@ impl GroupReader {
         Ok(json!({"inherited": inherited, "order": order, "partitions": owned.collect::<Vec<_>>()}))
     }
 
-    /// Closes the member; with `leave`, one with a name gives its partitions back too. Stops waiting
+    /// Closes the member; with `leave`, a named one also releases its partitions. Stops waiting
     /// when `wait` is over; the member leaves in the background then.
     pub(crate) fn close(&self, leave: bool, wait: Wait, executor: &Executor) {
         let mut state = self.state.lock();

@@ -43,7 +43,7 @@ enum Sink {
     Function(Function, *mut c_void),
 }
 
-// SAFETY: the header demands that the function may be called with its context from any thread. The
+// SAFETY: the header requires that the function may be called with its context from any thread. The
 // library itself never dereferences the context.
 unsafe impl Send for Sink {}
 // SAFETY: as above.
@@ -162,7 +162,7 @@ fn write(metadata: &Metadata<'_>, line: LogLine) {
             let target = plain(metadata.target().to_owned());
             let text = plain(text);
             let level = number(*metadata.level());
-            // SAFETY: the header demands a function that may be called like this from any thread
+            // SAFETY: the header requires a function that may be called like this from any thread
             // until it is replaced. Replacing it waits for this lock.
             unsafe { function(level, target.as_ptr(), text.as_ptr(), *context) };
         }

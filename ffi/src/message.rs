@@ -16,7 +16,7 @@ use crate::failure::Failure;
 
 /// The largest field of a message, whatever the topic allows.
 const FIELD_BYTES_MAX: usize = 8 << 20;
-/// The most headers of one message.
+/// The maximum number of headers in a message.
 const HEADERS_MAX: usize = 4096;
 /// Up to this many headers are read without allocating memory.
 const HEADERS_INLINE: usize = 16;
@@ -30,7 +30,7 @@ const SECOND_STRUCT_BYTES: usize = offset_of!(quorate_message_t, deliver_at_us);
 const DELIVER_AT_HEADER: &str = "quorate-deliver-at";
 /// The header that `Message::expires_at` sets.
 const EXPIRES_HEADER: &str = "quorate-expires";
-/// The most decimal digits of a `u64`.
+/// The maximum number of decimal digits of a `u64`.
 const DIGITS_MAX: usize = 20;
 
 type Header<'a> = (&'a str, Option<&'a [u8]>);
@@ -45,15 +45,15 @@ pub(crate) unsafe fn read<T>(
     message: *const quorate_message_t,
     visit: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     let message = unsafe { checked(message) }?;
     let plain = MessageRef {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         value: unsafe { bytes(message.payload, message.payload_len, "payload") }?,
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         key: unsafe { bytes(message.key, message.key_len, "key") }?,
         headers: &[],
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         id: unsafe { id(message.id) },
         partition: match message.flags {
             0 => None,
@@ -69,7 +69,7 @@ pub(crate) unsafe fn read<T>(
     if message.headers_len == 0 && message.expires_at_us | message.deliver_at_us == 0 {
         return visit(&plain);
     }
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { with_headers(&message, &plain, visit) }
 }
 
@@ -86,7 +86,7 @@ fn time(micros: i64, what: &str) -> Result<Option<u64>, Failure> {
 /// # Safety
 /// As for [`read`], for the first message.
 pub(crate) unsafe fn stride(messages: *const quorate_message_t) -> Result<usize, Failure> {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     Ok(unsafe { checked(messages) }?.struct_size)
 }
 
@@ -103,14 +103,14 @@ pub(crate) unsafe fn read_at<T>(
     visit: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let message = messages.wrapping_byte_add(at.saturating_mul(stride));
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     let size = unsafe { struct_size(message) }?;
-    // A larger structure would reach into the next message or behind the end of the array.
+    // A larger structure would reach into the next message or past the end of the array.
     if size != stride {
         let text = format!("message {at} has struct_size {size}, but the first one has {stride}");
         return Err(Failure::new(ErrorCode::ABI_MISMATCH, text));
     }
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { read(message, visit) }
 }
 
@@ -144,7 +144,7 @@ pub(crate) fn owned(message: &MessageRef<'_>) -> Message {
 /// As for [`read`].
 #[inline]
 unsafe fn checked(message: *const quorate_message_t) -> Result<quorate_message_t, Failure> {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     let size = unsafe { struct_size(message) }?;
     if size == FIRST_STRUCT_BYTES || size == SECOND_STRUCT_BYTES {
         // SAFETY: all fields are numbers or pointers, which may be 0.
@@ -155,7 +155,7 @@ unsafe fn checked(message: *const quorate_message_t) -> Result<quorate_message_t
         return Ok(copy);
     }
     if size != size_of::<quorate_message_t>() {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { check_newer(message, size) }?;
     }
     // SAFETY: aligned, and at least as large as this version's.
@@ -217,7 +217,7 @@ pub(crate) unsafe fn bytes<'a>(
     if len > FIELD_BYTES_MAX {
         return Err(too_large(len, what));
     }
-    // SAFETY: not NULL, of a possible size, and valid as the caller promises.
+    // SAFETY: not NULL, of a possible size, and valid as the caller guarantees.
     Ok(Some(unsafe {
         std::slice::from_raw_parts(data.cast(), len)
     }))
@@ -236,7 +236,7 @@ unsafe fn id(id: *const u8) -> Option<MessageId> {
     if id.is_null() {
         return None;
     }
-    // SAFETY: as the caller promises; bytes need no alignment.
+    // SAFETY: guaranteed by the caller; bytes need no alignment.
     let bytes = unsafe { id.cast::<[u8; 16]>().read() };
     Some(MessageId::new(u128::from_be_bytes(bytes)))
 }
@@ -255,7 +255,7 @@ unsafe fn given_headers(message: &quorate_message_t) -> Result<&[quorate_header_
         let text = format!("headers_len is {len}; a message has at most {HEADERS_MAX} headers");
         return Err(Failure::invalid(text));
     }
-    // SAFETY: not NULL, aligned, of a possible size, and valid as the caller promises.
+    // SAFETY: not NULL, aligned, of a possible size, and valid as the caller guarantees.
     Ok(unsafe { std::slice::from_raw_parts(message.headers, len) })
 }
 
@@ -280,7 +280,7 @@ unsafe fn with_headers<T>(
     plain: &MessageRef<'_>,
     visit: impl FnOnce(&MessageRef<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     let headers = unsafe { given_headers(message) }?;
     let (mut expires, mut due) = ([0; DIGITS_MAX], [0; DIGITS_MAX]);
     let expires = time(message.expires_at_us, "expires_at_us")?.map(|at| decimal(at, &mut expires));
@@ -299,9 +299,9 @@ unsafe fn with_headers<T>(
     };
     let mut free = slots.iter_mut();
     for given in headers {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let given = unsafe { header(given) }?;
-        // A field replaces its header, which a message may have from the record that it repeats.
+        // The field overrides a header of the same name, which a republished record may carry.
         if !times().any(|(name, _)| name == given.0)
             && let Some(slot) = free.next()
         {
@@ -321,9 +321,9 @@ unsafe fn with_headers<T>(
 /// # Safety
 /// The header's pointers are NULL or valid.
 unsafe fn header(given: &quorate_header_t) -> Result<Header<'_>, Failure> {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     let name = unsafe { boundary::text(given.name, "a header's name") }?;
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     let value = unsafe { bytes(given.value, given.value_len, "value") }?;
     Ok((name, Some(value.unwrap_or_default())))
 }

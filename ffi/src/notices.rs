@@ -1,4 +1,4 @@
-//! Notices about the partitions that a member of a consumer group gets and loses.
+//! Rebalance notices: the partitions that are assigned to a group member or taken from it.
 
 use std::ptr::null;
 
@@ -10,7 +10,7 @@ use crate::batch::BATCHES;
 use crate::boundary;
 use crate::consumer::CONSUMERS;
 
-/// Lets a member of a consumer group tell the program which partitions it gets and loses: besides
+/// Makes a member of a consumer group report its assigned and revoked partitions: besides
 /// records, `quorate_consumer_next` then returns batches that have no records but a notice; see
 /// `quorate_batch_notice`. Call it before the first records are taken. A work queue has no notices.
 /// Does not block. Call it from any thread.
@@ -30,7 +30,7 @@ pub extern "C" fn quorate_consumer_enable_notices(
 
 /// Returns the notice of a batch, or NULL if it has none. It is valid until `quorate_batch_free`,
 /// which confirms it. Until then, no record of an assigned partition is delivered, so the program
-/// can load its state; a revoked partition is not given back, so the program can commit; and no
+/// can load its state; a revoked partition is not released, so the program can commit; and no
 /// other notice comes. The group waits for that at most "group.session_timeout_ms".
 /// Does not block. Use a batch from one thread at a time.
 #[unsafe(no_mangle)]

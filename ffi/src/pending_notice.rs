@@ -11,7 +11,7 @@ use crate::abi::QUORATE_PARTITION_REVOKED;
 use crate::abi::quorate_notice_t;
 use crate::permit::BatchPermit;
 
-/// A notice that the program has. Dropping it confirms it, and then lets the next one come.
+/// A notice that the program holds. Dropping it confirms it, and then unblocks the next one.
 pub(crate) struct PendingNotice {
     pub(crate) view: quorate_notice_t,
     _topic: CString,

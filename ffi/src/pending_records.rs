@@ -21,7 +21,7 @@ use crate::executor::Executor;
 use crate::failure::Failure;
 use crate::permit::BatchPermit;
 
-/// The unanswered records of one batch, by their place in it. Fields are dropped in order, so the
+/// The unanswered records of one batch, by index. Fields are dropped in order, so the
 /// thread that serves them ends last.
 #[derive(Debug)]
 pub(crate) struct PendingRecords {
@@ -84,7 +84,7 @@ impl PendingRecords {
         Ok(record.is_some_and(GroupRecord::is_owned))
     }
 
-    /// The program still works on the record at `index`.
+    /// Extends the lease of the record at `index`.
     pub(crate) fn extend(&self, index: usize) -> Result<(), Failure> {
         self.refuse_if_closed()?;
         match open(&mut self.records.lock(), index)? {
@@ -109,7 +109,7 @@ impl PendingRecords {
     /// Acknowledges one record or all without an answer, and waits until brokers have stored that.
     pub(crate) fn ack_wait(&self, index: Option<usize>, wait: Wait) -> Result<(), Failure> {
         self.refuse_if_closed()?;
-        // Refused later, the call would drop the records without an answer.
+        // Checked first, because a later failure would drop the records without an answer.
         self.executor.refuse_in_callback()?;
         let storing = ack_and_wait(match index {
             Some(index) => vec![self.take(index)?],
@@ -185,7 +185,7 @@ fn answered(index: usize) -> Failure {
     Failure::invalid(format!("record {index} of the batch was answered before"))
 }
 
-/// The error for a place that the batch does not have.
+/// The error for an index beyond the end of the batch.
 pub(crate) fn no_record(index: usize, len: usize) -> Failure {
     Failure::invalid(format!("there is no record {index}; the batch has {len}"))
 }

@@ -1,4 +1,4 @@
-//! Wakes the call that waits for a member's next batch when the batch before it is freed.
+//! Permits of batches that block the next one: freeing such a batch wakes the waiting call.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -15,7 +15,7 @@ struct PermitState {
     notice_is_pending: bool,
 }
 
-/// Belongs to a batch that holds back another one. Dropping it wakes the call that waits.
+/// Held by a batch that blocks the next one. Dropping it wakes the call that waits.
 #[derive(Debug)]
 pub(crate) struct BatchPermit {
     state: Arc<Mutex<PermitState>>,

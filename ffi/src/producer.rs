@@ -162,10 +162,10 @@ pub unsafe extern "C" fn quorate_producer_open(
     out: *mut *mut quorate_producer_t,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let client = CLIENTS.get(client)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let reports = Arc::new(DeliveryReports::default());
         let sink: Arc<dyn ReportSink> = Arc::<DeliveryReports>::clone(&reports);
@@ -191,8 +191,8 @@ pub unsafe extern "C" fn quorate_producer_open(
 /// delivery is reported once, with `user_data`; if `user_data` is NULL, it is not reported.
 /// Waits only while the buffers are full (`producer.in_flight_bytes_max`,
 /// `client.in_flight_bytes_max`), with `timeout_ms` 0 not at all and with -1 without a limit. Space
-/// becomes free when brokers answer, not when reports are taken. Call it from any thread; from a
-/// callback only with `timeout_ms` 0.
+/// becomes free when brokers acknowledge messages, not when reports are taken. Call it from any
+/// thread; from a callback only with `timeout_ms` 0.
 ///
 /// After an error the message was not accepted and will not be reported. `QUORATE_E_WOULD_BLOCK`,
 /// `QUORATE_E_WAIT_TIMEOUT`: the buffers are full. `QUORATE_E_BATCH_TOO_LARGE`,
@@ -212,7 +212,7 @@ pub unsafe extern "C" fn quorate_producer_send(
     boundary::guard_status(|| {
         let wait = Wait::new(timeout_ms)?;
         let producer = PRODUCERS.get(producer)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { message::read(message, |message| producer.send(message, user_data, wait)) }
     })
 }
@@ -244,7 +244,7 @@ pub unsafe extern "C" fn quorate_producer_send_batch(
         if n == 0 {
             return Ok(());
         }
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let stride = unsafe { message::stride(messages) }?;
         let mut next = || -> Result<SendStep, Failure> {
             if count == n {
@@ -256,7 +256,7 @@ pub unsafe extern "C" fn quorate_producer_send_batch(
                 false => unsafe { user_data.wrapping_add(count).read() },
             };
             let send = |message: &MessageRef<'_>| producer.try_send(message, tag);
-            // SAFETY: as the caller promises; `count` is below `n`.
+            // SAFETY: guaranteed by the caller; `count` is below `n`.
             let full = unsafe { message::read_at(messages, count, stride, send) }?;
             count += usize::from(full.is_none());
             Ok(full.map_or(SendStep::Sent, SendStep::Full))
@@ -264,7 +264,7 @@ pub unsafe extern "C" fn quorate_producer_send_batch(
         producer.send_all(wait, &mut next)
     });
     if !accepted.is_null() {
-        // SAFETY: not NULL, and a place for a number as the caller promises.
+        // SAFETY: not NULL, and a place for a number as the caller guarantees.
         unsafe { accepted.write(count) };
     }
     sent
@@ -318,7 +318,7 @@ pub extern "C" fn quorate_producer_event_fd(producer: *mut quorate_producer_t) -
     guard(|| PRODUCERS.get(producer)?.reports.event_fd()).unwrap_or(-1)
 }
 
-/// Returns the number of messages that were accepted and not answered yet, or 0 if the handle is
+/// Returns the number of messages that were accepted and have no result yet, or 0 if the handle is
 /// invalid.
 /// Does not block. Call it from any thread.
 #[unsafe(no_mangle)]
@@ -356,12 +356,12 @@ pub unsafe extern "C" fn quorate_producer_set_callback(
     })
 }
 
-/// Sends all accepted messages at once, without lingering, and waits until they are answered. Their
+/// Sends all accepted messages at once, without lingering, and waits for their results. Their
 /// reports remain to be taken.
 /// Call it from any thread; from a callback only with `timeout_ms` 0.
 ///
 /// Errors: that of the first message that has failed since the last flush. `QUORATE_E_WOULD_BLOCK`,
-/// `QUORATE_E_WAIT_TIMEOUT`: some messages are not answered yet; they are still being sent.
+/// `QUORATE_E_WAIT_TIMEOUT`: some messages have no result yet; they are still being sent.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_producer_flush(
     producer: *mut quorate_producer_t,
@@ -382,7 +382,7 @@ pub extern "C" fn quorate_producer_flush(
     })
 }
 
-/// Refuses new messages, waits at most `timeout_ms` for the answers to accepted ones, abandons the
+/// Refuses new messages, waits at most `timeout_ms` for the results of accepted ones, abandons the
 /// rest, and frees the producer. When it returns, a callback has received all reports. Reports that
 /// wait for `quorate_producer_poll` are dropped: flush and poll first if they matter. Calls that
 /// are waiting in other threads return `QUORATE_E_CLOSED`. `report` may be NULL. Does nothing if
@@ -416,7 +416,7 @@ pub unsafe extern "C" fn quorate_producer_close(
         let closed = producer.client.executor.wait(Wait::Forever, &open, closing);
         producer.closed.cancel();
         let closed = closed?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         if let Some(report) = unsafe { Out::new(report) } {
             report.set(quorate_close_report_t {
                 flushed: closed.flushed,

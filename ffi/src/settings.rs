@@ -98,7 +98,7 @@ pub extern "C" fn quorate_config_new() -> *mut quorate_config_t {
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_config_free(config: *mut quorate_config_t) {
     if !config.is_null() {
-        // Ignores a failure: C has no use for it, and nothing is left to free.
+        // The function returns nothing, and an invalid handle leaves nothing to free.
         let _freed = guard(|| CONFIGS.remove(config)).is_ok();
     }
 }
@@ -121,9 +121,9 @@ pub unsafe extern "C" fn quorate_config_set(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let settings = CONFIGS.get(config)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let key = unsafe { boundary::text(key, "key") }?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let value = unsafe { boundary::text(value, "value") }?;
         settings.lock().set(key, value)
     })
@@ -146,7 +146,7 @@ pub unsafe extern "C" fn quorate_config_load(
 ) -> quorate_status_t {
     boundary::guard_status(|| {
         let settings = CONFIGS.get(config)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let context = unsafe { boundary::optional_text(context, "context") }?;
         settings.lock().load(context)
     })

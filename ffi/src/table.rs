@@ -40,7 +40,7 @@ struct KeyTable {
 
 /// What has happened to a table since the program last asked.
 struct TableChanges {
-    /// A failure stays here.
+    /// The latest change that was not reported yet. A failure is never cleared.
     latest: Mutex<Option<quorate::Result<()>>>,
     /// Readable while `latest` has something.
     event: EventFd,
@@ -87,8 +87,9 @@ impl TableChanges {
 /// Waits until the table has everything that was acknowledged before. Call it from any thread, but
 /// not from a callback.
 ///
-/// Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic is
-/// not compacted, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker answered.
+/// Errors, with `*out` NULL: `QUORATE_E_UNKNOWN_TOPIC`, `QUORATE_E_INVALID_ARGUMENT` if the topic
+/// is not compacted, `QUORATE_E_WAIT_TIMEOUT`, `QUORATE_E_CLOSED`, or the reason why no broker
+/// answered.
 ///
 /// # Safety
 /// `topic` is NULL or NUL-terminated. `out` is NULL or points to memory for a handle.
@@ -100,11 +101,11 @@ pub unsafe extern "C" fn quorate_table_open(
     out: *mut *mut quorate_table_t,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let wait = Wait::new(timeout_ms)?.refuse_try()?;
         let client = CLIENTS.get(client)?;
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
         let closed = client.closed.child_token();
         let opening = client.sdk.table(topic).into_future();
@@ -139,7 +140,7 @@ unsafe fn look_up(
     find: impl FnOnce(&quorate::Table) -> Result<Vec<Record>, Failure>,
 ) -> quorate_status_t {
     boundary::guard_status(|| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let out = unsafe { boundary::out(out, "out") }?;
         let table = TABLES.get(table)?;
         if table.closed.is_cancelled() {
@@ -166,11 +167,11 @@ pub unsafe extern "C" fn quorate_table_get(
     out: *mut *mut quorate_batch_t,
 ) -> quorate_status_t {
     let find = |table: &quorate::Table| {
-        // SAFETY: as the caller promises.
+        // SAFETY: guaranteed by the caller.
         let key = unsafe { message::bytes(key, key_len, "key") }?;
         Ok(table.get(key.unwrap_or_default()).into_iter().collect())
     };
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { look_up(table, out, find) }
 }
 
@@ -187,7 +188,7 @@ pub unsafe extern "C" fn quorate_table_records(
     table: *mut quorate_table_t,
     out: *mut *mut quorate_batch_t,
 ) -> quorate_status_t {
-    // SAFETY: as the caller promises.
+    // SAFETY: guaranteed by the caller.
     unsafe { look_up(table, out, |table| Ok(table.records())) }
 }
 
@@ -198,13 +199,13 @@ pub extern "C" fn quorate_table_len(table: *mut quorate_table_t) -> usize {
     guard(|| Ok(TABLES.get(table)?.sdk.len())).unwrap_or(0)
 }
 
-/// Waits until the table has changed since the last call. Several changes may be one, and reading
-/// the topic at the beginning is the first. With `timeout_ms` 0 it does not wait, with -1 without a
-/// limit. Call it from any thread; each change is reported to one caller.
+/// Waits until the table has changed since the last call. Changes may be coalesced, and the initial
+/// load counts as one. With `timeout_ms` 0 it does not wait, with -1 without a limit. Call it from
+/// any thread; each change is reported to one caller.
 ///
-/// Errors: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: nothing has changed. Others: the table
-/// does not follow the topic any more, for example because the topic was deleted. The records stay
-/// as they were.
+/// Errors: `QUORATE_E_WOULD_BLOCK`, `QUORATE_E_WAIT_TIMEOUT`: nothing has changed. Others: the
+/// table does not follow the topic any more, for example because the topic was deleted. The records
+/// stay as they were.
 #[unsafe(no_mangle)]
 pub extern "C" fn quorate_table_changed(
     table: *mut quorate_table_t,

@@ -1,4 +1,4 @@
-//! The subscription behind a consumer that reads topics.
+//! The implementation of a consumer from `quorate_subscribe`: a subscription.
 
 use std::pin::pin;
 use std::sync::Arc;

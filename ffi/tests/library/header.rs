@@ -51,7 +51,7 @@ fn generated() -> String {
     let mut lines = header.lines().peekable();
     while let Some(line) = lines.next() {
         let line = match line.trim_start() {
-            "* # Safety" => line.replace("# Safety", "The caller promises:"),
+            "* # Safety" => line.replace("# Safety", "Preconditions:"),
             "/**" => one_line_comment(line, &mut lines).unwrap_or_else(|| line.to_owned()),
             _ => code_in_hex(line).unwrap_or_else(|| line.to_owned()),
         };

@@ -74,7 +74,7 @@ fn install_updates_the_cache_of_the_loader() {
     let dir = support::scratch();
     let (prefix, tools) = (dir.path().join("installed"), dir.path().join("tools"));
     std::fs::create_dir(&tools).unwrap();
-    // Stands in for ldconfig: lists the library's directory, and notes each update of the cache.
+    // A fake ldconfig: lists the library's directory, and records each update of the cache.
     let updates = dir.path().join("updates");
     let script = format!(
         "#!/bin/sh\ncase \"$*\" in\n*-v*) echo \"{}: (from a test)\" ;;\n*) echo x >> \"{}\" ;;\nesac\n",

@@ -258,7 +258,7 @@ class Producer(Resource):
         handle = self._check()
         self._submit()
         await self._wait_for_space()
-        # Sends incomplete batches without lingering, if `producer.linger_us` is set.
+        # Makes the library send its incomplete batches now, if `producer.linger_us` is set.
         quick.quorate_producer_flush(handle, 0)
         for batch in list(self._batches.values()):
             await asyncio.shield(batch.done)
