@@ -34,7 +34,7 @@ class MissingNoticeError(Exception):
 
 @dataclass
 class Component:
-    """Code of others, with the texts that must accompany it."""
+    """Third-party code, with the texts that must accompany it."""
 
     title: str
     texts: list[str]
@@ -84,7 +84,7 @@ def of_crate(crate: dict[str, Any], apache: str) -> Component:
 
 
 def vendored(crate: Path) -> list[Component]:
-    """The files in the `vendor` directories of a crate of ours. NAME.LICENSE covers NAME.*."""
+    """The files in the `vendor` directories of a workspace crate. NAME.LICENSE covers NAME.*."""
     files = [file for file in crate.glob("**/vendor/*") if file.name != "README.md"]
     components = []
     for name in sorted({file.parent / file.name.split(".")[0] for file in files}):
@@ -111,7 +111,7 @@ def c_library() -> Component:
         if all(Path(name).is_file() for name in names):
             return Component("The GNU C library", [read(Path(name)) for name in names])
     raise MissingNoticeError(
-        f"the terms of the C library are not in {LIBC_FILES}; add their place to LIBC_FILES"
+        f"the terms of the C library are not in {LIBC_FILES}; add their path to LIBC_FILES"
     )
 
 

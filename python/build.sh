@@ -39,7 +39,7 @@ if [ -z "$library" ]; then
 fi
 [ -f "$library" ] || fail "$library does not exist"
 
-# The tag names the oldest C library that has every function that libquorate calls.
+# The platform tag names the oldest glibc that has every function that libquorate calls.
 case $(objdump -f "$library") in
   *x86-64*) machine=x86_64 ;;
   *aarch64*) machine=aarch64 ;;
@@ -56,7 +56,7 @@ version=$(printf '2.17\n%s\n' "$version" | sort -V | tail -n 1)
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-# Without the symbols for debuggers, the wheel is a third as large.
+# Without debug symbols, the wheel is a third as large.
 strip --strip-unneeded -o "$work/libquorate.so" "$library"
 export QUORATE_WHEEL_LIBRARY=$work/libquorate.so
 export QUORATE_WHEEL_PLATFORM=manylinux_${version/./_}_$machine

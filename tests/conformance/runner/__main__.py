@@ -83,8 +83,9 @@ def prepare(client: str, arguments: argparse.Namespace, directory: Path) -> Star
             return {"http": TakeMember, "websocket": SocketMember}[client]
 
 
-def place_for_data() -> Path | None:
-    """Memory, if there is enough: no scenario depends on a flush, and a busy disk delays all."""
+def data_directory() -> Path | None:
+    """A tmpfs, if it has enough space: no scenario depends on a flush, and a busy disk delays
+    all."""
     return MEMORY if MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 4 << 30 else None
 
 
@@ -93,7 +94,7 @@ def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -
     with ExitStack() as stack:
         temporary = partial(tempfile.TemporaryDirectory, prefix="conformance-")
         directory = Path(stack.enter_context(temporary()))
-        data = Path(stack.enter_context(temporary(dir=place_for_data())))
+        data = Path(stack.enter_context(temporary(dir=data_directory())))
         clients = {client for _, client in plays}
         starts = {client: prepare(client, arguments, directory) for client in clients}
         quorate = built(arguments.broker)

@@ -20,7 +20,7 @@ POLL_S = 0.1
 class CommandMember(Member):
     def __init__(self, command: Sequence[object], joining: Joining) -> None:
         self._joining = joining
-        # A member with a name has the id of its predecessor.
+        # A named member has the same id as its predecessor.
         self._others = set() if "member" in joining.settings else self._connected()
         self._process = Process(command, joining.cluster.environment)
 

@@ -12,7 +12,7 @@ from runner.member import Answer, Delivery, Joining, Member
 from runner.process import DEADLINE_S, Ended, Failure
 from runner.websocket import WebSocket
 
-# Callers with equal arguments may share a member of the gateway; these keep them apart.
+# The gateway may share one member among callers with equal arguments; these make them differ.
 _holds_ms = itertools.count(600_000)
 
 

@@ -26,13 +26,13 @@ class Joining:
 
 @dataclass(frozen=True)
 class Delivery:
-    """A record that a member has got."""
+    """A record that a member has received."""
 
     receipt: str
     topic: str
     partition: int
     offset: int
-    # None if the client does not tell.
+    # None if the client does not report it.
     attempt: int | None
     key: str
     value: str
@@ -65,7 +65,7 @@ class Answer:
 
 
 class Member(ABC):
-    """A member of a group. Methods raise `Ended` if the client reports that it cannot go on.
+    """A member of a group. Methods raise `Ended` if the client reports a fatal error.
 
     A client that lacks a capability in clients.json needs no method for it.
     """
@@ -84,11 +84,11 @@ class Member(ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """Ends in order."""
+        """Shuts down gracefully."""
 
     @abstractmethod
     def kill(self) -> None:
-        """Ends at once, without a word to the broker. Also frees a member that has ended."""
+        """Kills the member without notifying the broker. Also cleans up one that has exited."""
 
     def commit(self) -> None:
         raise NotImplementedError("commit")
@@ -97,7 +97,7 @@ class Member(ABC):
         raise NotImplementedError("leave")
 
     def raise_error(self) -> None:
-        """Ends the program by an error that it does not handle."""
+        """Crashes the program with an unhandled error."""
         raise NotImplementedError("raise")
 
     def notice(self, seconds: float) -> tuple[str, str] | None:

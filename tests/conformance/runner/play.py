@@ -231,7 +231,7 @@ class Play:
             member, delivery = self._held[label] if name == "extend" else self._held.pop(label)
             if not late:
                 self._answer(member, delivery, answer)
-            # Of the other answers, not every client can tell.
+            # For the other answers, not every client reports lateness.
             elif member.answer(delivery, answer) and name == "extend":
                 raise Failure(f"{delivery} was extended after its time")
 
@@ -244,7 +244,7 @@ class Play:
     ) -> None:
         name, missing = self._newest, set(expand(done))
         counts: Counter[str] = Counter()
-        # The time begins anew with each record that is new to the member.
+        # The timeout restarts with each record that is new to the member.
         seen: set[str] = set()
         deadline = time.monotonic() + DEADLINE_S
         while missing or not (until or {}).items() <= self._totals().items():

@@ -7,7 +7,7 @@ import tempfile
 import threading
 from collections.abc import Mapping, Sequence
 
-# How long anything may take that has to happen. Only a failing scenario waits so long.
+# The timeout for expected events. Only a failing scenario waits this long.
 DEADLINE_S = 30.0
 
 

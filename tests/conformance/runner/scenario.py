@@ -31,7 +31,7 @@ Step = dict[str, Any]
 
 
 def capabilities() -> set[str]:
-    """All that a client may have. The settings are those of the page that the SDK generates."""
+    """Every capability of a client. The settings come from the page that the SDK generates."""
     page = (ROOT / "docs/reference/client-options.md").read_text()
     settings = re.findall(r"^\| `(group\.\w+)` \|", page, re.MULTILINE)
     values = [f"group.{name}={value}" for name in CHOICES for value in CHOICES[name]]
@@ -39,7 +39,7 @@ def capabilities() -> set[str]:
 
 
 def expand(values: str | list[str]) -> list[str]:
-    """`job-{1..3}` stands for `job-1`, `job-2` and `job-3`."""
+    """`job-{1..3}` expands to `job-1`, `job-2` and `job-3`."""
     expanded = []
     for value in [values] if isinstance(values, str) else values:
         if found := re.fullmatch(r"(.*)\{(\d+)\.\.(\d+)\}(.*)", value):
@@ -162,7 +162,7 @@ def load_clients() -> list[Client]:
 
 
 def gaps(scenarios: list[Scenario], clients: list[Client]) -> Iterator[str]:
-    """What the scenarios leave out, and names that mean nothing."""
+    """Coverage gaps of the scenarios, and unknown names."""
     known = capabilities()
     for scenario in scenarios:
         for unknown in sorted(scenario.needs - known):

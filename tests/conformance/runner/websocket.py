@@ -1,4 +1,4 @@
-"""As much of a WebSocket client (RFC 6455) as a conversation with the gateway needs."""
+"""A minimal WebSocket client (RFC 6455) for the gateway."""
 
 import base64
 import os
@@ -10,7 +10,7 @@ from runner.process import DEADLINE_S, Failure
 
 FINAL, MASKED = 0x80, 0x80
 TEXT, PING, PONG = 0x1, 0x9, 0xA
-# Lengths that stand for a longer field, with the bytes of that field.
+# Length values that announce an extended length field, with the size of that field.
 LONG_LENGTHS = {126: 2, 127: 8}
 
 
