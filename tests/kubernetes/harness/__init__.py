@@ -1,1 +1,1 @@
-"""Does to processes what Kubernetes does to pods, and plays docs/operations/kubernetes.md on them."""
+"""Treats processes as Kubernetes treats pods, and runs docs/operations/kubernetes.md on them."""
