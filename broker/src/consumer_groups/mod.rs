@@ -1,47 +1,46 @@
-//! Consumer groups: which member consumes which partition, and what the group has settled.
+//! Consumer groups: which member consumes which records, and what each group has settled.
 //!
-//! A broker serves the partitions that it leads. Every broker chooses owners by the same rule (`balance`),
-//! so there is no coordinator: if brokers know different members for a moment, a partition still has one
-//! owner, the one in its log.
+//! There is no group coordinator. Each broker serves the partitions that it leads, and a group's
+//! position is stored in the log of each partition. All brokers choose owners by the same rule; if
+//! they briefly disagree about the members, a partition still has one owner, the one in its log.
 //!
-//! `dispatcher` runs one group. `state` decides for it which member owns which partition; for a work queue,
-//! `queue` decides which member gets which records.
+//! `runtime` runs one task per group. The task feeds events to a `strategy`, which is `partitioned`
+//! or `queue` depending on `group.order`, and executes the resulting actions through `log`.
 
-mod balance;
-mod crashes;
-mod delayed_records;
-mod describe;
-mod dispatcher;
-mod events;
-mod failed_attempts;
-mod free_records;
-mod holder;
-mod key_order;
-mod lag;
-mod lag_meter;
-mod lending;
-mod members;
-mod moves;
-mod parked;
-mod positions;
+mod admin;
+mod log;
+mod partitioned;
 mod queue;
-mod queue_partition;
-mod receipts;
 mod release;
-mod scanning;
-mod service;
-mod session_left;
-mod settled_records;
-mod sharing;
-mod side_effects;
-mod state;
-mod survey;
-mod viewer;
-mod work_counts;
-mod workers;
+mod runtime;
+mod strategy;
 
-pub use service::ConsumerGroups;
-pub use service::GroupError;
-pub use service::GroupParts;
-pub(crate) use service::Membership;
-pub(crate) use viewer::Viewer;
+use std::sync::Arc;
+
+pub(crate) use admin::viewer::Viewer;
+pub(crate) use runtime::membership::Membership;
+pub use runtime::service::ConsumerGroups;
+pub use runtime::service::GroupError;
+pub use runtime::service::GroupParts;
+
+impl ConsumerGroups {
+    /// Starts the background tasks that all groups share.
+    pub fn start(parts: GroupParts) -> Self {
+        let groups = Self::new(parts);
+        groups.spawn(groups.clone().follow_leaderships());
+        groups.spawn(groups.clone().sweep());
+        let shared = Arc::clone(&groups.shared);
+        groups.spawn(async move {
+            let parts = &shared.parts;
+            release::run(
+                &parts.metadata,
+                &shared.participants,
+                &*parts.clock,
+                &parts.metrics,
+            )
+            .await;
+        });
+        groups.spawn(groups.clone().measure_lag());
+        groups
+    }
+}

@@ -5,19 +5,19 @@ use crate::planted::Planted;
 pub(super) const ALL: &[Planted] = &[
     Planted {
         name: "owner-not-awaited",
-        file: "broker/src/consumer_groups/state.rs",
+        file: "broker/src/consumer_groups/partitioned/mod.rs",
         right: "let over = partition.released ||",
         wrong: "let over = PLANTED || partition.released ||",
     },
     Planted {
         name: "session-end-missed",
-        file: "broker/src/consumer_groups/state.rs",
+        file: "broker/src/consumer_groups/partitioned/mod.rs",
         right: "        if now >= self.look_at {",
         wrong: "        if !PLANTED && now >= self.look_at {",
     },
     Planted {
         name: "holders-not-awaited",
-        file: "broker/src/consumer_groups/queue_partition.rs",
+        file: "broker/src/consumer_groups/queue/partition/mod.rs",
         right: "            self.unknown_below = self.end;",
         wrong: "            self.unknown_below = match PLANTED {
                 true => Offset::ZERO,
@@ -35,7 +35,7 @@ pub(super) const ALL: &[Planted] = &[
     },
     Planted {
         name: "key-at-two-members",
-        file: "broker/src/consumer_groups/key_order.rs",
+        file: "broker/src/consumer_groups/queue/partition/key_order.rs",
         right: "        key.is_none_or(|key| self.next_of(key) == Some(offset))",
         wrong: "        PLANTED || key.is_none_or(|key| self.next_of(key) == Some(offset))",
     },

@@ -63,7 +63,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         test: "jobs_wait_when_leader_and_member_end_together",
         bug: Planted {
             name: "earlier-leader-not-awaited",
-            file: "broker/src/consumer_groups/dispatcher.rs",
+            file: "broker/src/consumer_groups/runtime/dispatcher/mod.rs",
             right: "parts.election_max * 2",
             wrong: "parts.election_max * 2 * u32::from(!PLANTED)",
         },
@@ -90,7 +90,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         test: "next_record_of_a_key_waits_until_the_log_has_the_ack",
         bug: Planted {
             name: "key-free-before-the-log",
-            file: "broker/src/consumer_groups/queue_partition.rs",
+            file: "broker/src/consumer_groups/queue/partition/mod.rs",
             right: "self.settling.insert(start, end);",
             wrong: "if PLANTED { self.free.finish(start, end) } else { self.settling.insert(start, end) }",
         },
@@ -126,7 +126,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         test: "next_leader_knows_which_record_failed_and_when_it_is_due",
         bug: Planted {
             name: "delay-lost-with-the-leader",
-            file: "broker/src/consumer_groups/queue_partition/failures.rs",
+            file: "broker/src/consumer_groups/queue/partition/failures.rs",
             right: "failure.delay.left(wall_start + now)",
             wrong: "failure.delay.left(wall_start + now) * u32::from(!PLANTED)",
         },
@@ -164,7 +164,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         test: "group_from_latest_gets_what_came_before_its_first_read",
         bug: Planted {
             name: "latest-at-first-read",
-            file: "broker/src/consumer_groups/positions.rs",
+            file: "broker/src/consumer_groups/log/positions.rs",
             right: "GroupStart::Latest => {",
             wrong: "GroupStart::Latest if PLANTED => Start::Latest, GroupStart::Latest => {",
         },
@@ -182,7 +182,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         test: "record_is_at_one_member_and_none_is_forgotten",
         bug: Planted {
             name: "lent-before-holder-is-stored",
-            file: "broker/src/consumer_groups/queue/turns.rs",
+            file: "broker/src/consumer_groups/queue/leasing.rs",
             right: "if partition.add_holder(id, member.joining.session) {",
             wrong: "if partition.add_holder(id, member.joining.session) {
                 if let Some(holder) = partition.holders.get_mut(&id).filter(|_| PLANTED) {

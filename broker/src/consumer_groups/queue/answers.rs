@@ -15,13 +15,13 @@ use quorate_protocol::Settle;
 use quorate_protocol::offset_runs;
 use quorate_protocol::retry_wait;
 
-use crate::consumer_groups::balance::PartitionKey;
-use crate::consumer_groups::events::Action;
-use crate::consumer_groups::events::DeadLetterWriter;
-use crate::consumer_groups::events::ReceiptAnswers;
-use crate::consumer_groups::events::UnusedAnswers;
 use crate::consumer_groups::queue::WorkQueue;
-use crate::consumer_groups::queue_partition::QueuePartition;
+use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::strategy::events::Action;
+use crate::consumer_groups::strategy::events::DeadLetterWriter;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::ReceiptAnswers;
+use crate::consumer_groups::strategy::events::UnusedAnswers;
 use crate::partition::cursors::RetryDelay;
 
 /// Records in the list of failed ones of a LoansAnswered frame.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use quorate_protocol::MemberId;
 
-use crate::consumer_groups::balance::PartitionKey;
-use crate::consumer_groups::events::Action;
 use crate::consumer_groups::queue::WorkQueue;
-use crate::consumer_groups::queue_partition::QueuePartition;
-use crate::consumer_groups::sharing::attempts_max;
+use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::strategy::attempts_max;
+use crate::consumer_groups::strategy::events::Action;
+use crate::consumer_groups::strategy::events::PartitionKey;
 
 impl WorkQueue {
     /// Tells a connected member about the partitions of which it may have records.

@@ -1,7 +1,7 @@
 //! Members, leaders and a log, driven by random events: a record is at one member at a time, none is
 //! forgotten, and the records of each key are handled in order if the group asks for it.
 
-mod loans;
+mod leases;
 mod member;
 mod receipts;
 mod records;
@@ -19,9 +19,6 @@ use quorate_protocol::TopicPatterns;
 
 use super::*;
 use crate::auth::PrincipalKey;
-use crate::consumer_groups::events::Led;
-use crate::consumer_groups::events::Loan;
-use crate::consumer_groups::key_order::KeyHash;
 use crate::consumer_groups::queue::tests::member::FakeMember;
 use crate::consumer_groups::queue::tests::records::Place;
 use crate::consumer_groups::queue::tests::records::are_ordered;
@@ -29,6 +26,9 @@ use crate::consumer_groups::queue::tests::records::key;
 use crate::consumer_groups::queue::tests::records::key_of;
 use crate::consumer_groups::queue::tests::steps::ModelStep;
 use crate::consumer_groups::queue::tests::steps::event;
+use crate::consumer_groups::strategy::events::KeyHash;
+use crate::consumer_groups::strategy::events::Led;
+use crate::consumer_groups::strategy::events::Loan;
 use crate::partition::cursors::Cursors;
 use crate::partition::cursors::encode_changes;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::consumer_groups::balance::PartitionKey;
-use crate::consumer_groups::events::StreamNumber;
 use crate::consumer_groups::queue::tests::records::Place;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::StreamNumber;
 
 /// A member as a client runs it.
 #[derive(Debug, Clone, Default)]

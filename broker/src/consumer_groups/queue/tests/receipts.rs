@@ -9,11 +9,11 @@ use quorate_protocol::MemberId;
 use quorate_protocol::SettleLoans;
 use quorate_protocol::Text;
 
-use crate::consumer_groups::events::DeadLetterWriter;
-use crate::consumer_groups::events::ReceiptAnswers;
 use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::Place;
-use crate::consumer_groups::sharing::Sharing;
+use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::events::DeadLetterWriter;
+use crate::consumer_groups::strategy::events::ReceiptAnswers;
 
 impl World {
     /// Programs with receipts answer for the records of a member, also if it has ended.

@@ -6,8 +6,8 @@ use quorate_protocol::Offset;
 use quorate_protocol::PartitionId;
 use quorate_protocol::TopicId;
 
-use crate::consumer_groups::balance::PartitionKey;
-use crate::consumer_groups::key_order::KeyHash;
+use crate::consumer_groups::strategy::events::KeyHash;
+use crate::consumer_groups::strategy::events::PartitionKey;
 
 pub(super) type Place = (PartitionKey, Offset);
 

@@ -1,0 +1,208 @@
+//! Measures for the metrics how far consumer groups are behind, also those without members.
+//!
+//! A scrape only reads the result. Each measurement takes one look at every partition that this broker leads,
+//! and reads a bounded number of records for their time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::GroupId;
+use quorate_protocol::Offset;
+use quorate_protocol::TopicName;
+
+use crate::consumer_groups::admin::work_counts::OpenRecords;
+use crate::consumer_groups::admin::work_counts::is_queue;
+use crate::consumer_groups::log::lag::appended;
+use crate::consumer_groups::log::lag::positions;
+use crate::consumer_groups::log::lag::range;
+use crate::consumer_groups::runtime::service::ConsumerGroups;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::metadata::ConsumerGroup;
+use crate::metrics::GroupFigures;
+use crate::partition::Partition;
+
+/// Time between two measurements.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Records that one measurement reads for their time.
+const READS_MAX: usize = 250;
+/// How long reading one of them may take.
+const READ_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The first record that a group has not settled and that is not delayed, and when it was appended, in microseconds since the Unix epoch.
+type OldestRecord = (Offset, u64);
+
+/// Measures the lag of all consumer groups.
+struct LagMeter {
+    groups: ConsumerGroups,
+    /// What the last measurement found, by partition and group.
+    oldest: BTreeMap<(GroupId, ConsumerGroupId), OldestRecord>,
+    /// The partition with which the next measurement begins.
+    first: usize,
+}
+
+/// The reads of one measurement.
+#[derive(Default)]
+struct TimeReads {
+    count: usize,
+    /// Positions whose record was not read, and for how many of them no earlier time is known.
+    skipped: usize,
+    unknown: usize,
+}
+
+impl TimeReads {
+    /// The record at `first` with its time. If the reads are used up, the `known` one: it is older, so its time is an upper bound.
+    async fn oldest(
+        &mut self,
+        partition: &Partition,
+        first: Offset,
+        known: Option<OldestRecord>,
+    ) -> Option<OldestRecord> {
+        let known = known.filter(|(offset, _)| *offset <= first);
+        if known.is_some_and(|(offset, _)| offset == first) {
+            return known;
+        }
+        if self.count < READS_MAX {
+            self.count += 1;
+            tokio::task::yield_now().await;
+            match tokio::time::timeout(READ_TIME_MAX, appended(partition, first)).await {
+                Ok(appended) => return appended.map(|appended| (first, appended)),
+                // The disk is slow: the next measurement goes on.
+                Err(_) => self.count = READS_MAX,
+            }
+        }
+        self.skipped += 1;
+        self.unknown += usize::from(known.is_none());
+        known
+    }
+}
+
+impl LagMeter {
+    async fn measure(&mut self) {
+        let groups = self.groups.clone();
+        let parts = &groups.shared.parts;
+        let began = parts.clock.monotonic();
+        let topology = parts.metadata.topology();
+        let by_id = topology.consumer_groups().map(|group| (group.id, group));
+        let by_id: BTreeMap<ConsumerGroupId, &Arc<ConsumerGroup>> = by_id.collect();
+        let led = parts.partitions.led();
+        let counts = groups.count_work(&led, &by_id).await;
+        let mut figures = BTreeMap::<(&str, &str), GroupFigures>::new();
+        let mut oldest = BTreeMap::new();
+        let (mut reads, mut unread) = (TimeReads::default(), None);
+        let (before, from) = led.split_at(self.first.min(led.len()));
+        for (number, partition) in from.iter().chain(before).enumerate() {
+            // Other tasks of the broker must not wait for all partitions.
+            tokio::task::yield_now().await;
+            let spec = partition.spec();
+            for (id, position) in positions(partition) {
+                let Some(group) = by_id.get(&id) else {
+                    continue;
+                };
+                let counts = counts.get(&id);
+                let counts = counts.and_then(|counts| counts.get(&(spec.topic, spec.partition)));
+                let span = (position.next, range(partition).1);
+                let open = OpenRecords::new(span, position.lag, counts);
+                let key = (spec.group, id);
+                let known = self.oldest.get(&key).copied();
+                let record = match open.first_due {
+                    Some(first) => reads.oldest(partition, first, known).await,
+                    None => None,
+                };
+                let lag = record.map(|(_, appended)| {
+                    Duration::from_micros(parts.clock.now_micros().saturating_sub(appended))
+                });
+                oldest.extend(record.map(|record| (key, record)));
+                let pair = (group.name.as_str(), spec.name.as_str());
+                figures.entry(pair).or_default().add(&GroupFigures {
+                    lag_records: position.lag,
+                    lag: lag.unwrap_or_default(),
+                    members: 0,
+                    aside: position.aside,
+                    is_queue: is_queue(group),
+                    waiting: open.waiting,
+                    running: open.running,
+                    delayed: open.delayed,
+                });
+            }
+            // A partition with more groups than reads must not keep the others from their turn.
+            unread = unread.or_else(|| (reads.skipped > 0).then_some(number.max(1)));
+        }
+        self.oldest = oldest;
+        self.first = unread.map_or(0, |number| (self.first + number) % led.len().max(1));
+        groups.count_members(&mut figures).await;
+        parts.metrics.set_groups(figures, |group, topic| {
+            let topic = TopicName::try_from(topic);
+            let has_topic = topic.is_ok_and(|topic| topology.topic_named(&topic).is_some());
+            has_topic && topology.consumer_group(group).is_some()
+        });
+        if reads.unknown > 0 {
+            tracing::info!(
+                positions = reads.unknown,
+                "quorate_group_lag_seconds leaves out some positions until a later measurement has read their records"
+            );
+        }
+        let (partitions, took) = (led.len(), parts.clock.monotonic().saturating_sub(began));
+        let reads = reads.count;
+        tracing::trace!(partitions, reads, ?took, "measured the lag of groups");
+    }
+}
+
+impl ConsumerGroups {
+    /// Measures the lag of all groups again and again. Never returns.
+    pub(in crate::consumer_groups) async fn measure_lag(self) {
+        let mut meter = LagMeter {
+            groups: self,
+            oldest: BTreeMap::new(),
+            first: 0,
+        };
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            meter.measure().await;
+        }
+    }
+
+    /// The counts of the work queues that have a lag in these partitions. Each may take a second, so all are asked at once.
+    async fn count_work(
+        &self,
+        led: &[Partition],
+        groups: &BTreeMap<ConsumerGroupId, &Arc<ConsumerGroup>>,
+    ) -> BTreeMap<ConsumerGroupId, BTreeMap<PartitionKey, WorkCounts>> {
+        let mut queues = BTreeMap::new();
+        for partition in led {
+            tokio::task::yield_now().await;
+            for (id, position) in positions(partition) {
+                if let Some(group) = groups.get(&id)
+                    && is_queue(group)
+                    && position.lag > 0
+                {
+                    queues.insert(id, self.work_counts(group));
+                }
+            }
+        }
+        let ids: Vec<_> = queues.keys().copied().collect();
+        let counts = join_all(queues.into_values()).await;
+        ids.into_iter().zip(counts).collect()
+    }
+
+    /// Sets the number of members that consume each topic.
+    async fn count_members(&self, figures: &mut BTreeMap<(&str, &str), GroupFigures>) {
+        let topology = self.shared.parts.metadata.topology();
+        let mut last = None;
+        for ((name, topic), figures) in figures {
+            if last.as_ref().is_none_or(|(known, _)| known != name) {
+                let members = match topology.consumer_group(name) {
+                    Some(group) => self.members(group).await,
+                    None => Vec::new(),
+                };
+                last = Some((*name, members));
+            }
+            let members = last.iter().flat_map(|(_, members)| members);
+            let consuming = members.filter(|(member, _)| member.topics.match_topic(topic));
+            figures.members = consuming.count();
+        }
+    }
+}

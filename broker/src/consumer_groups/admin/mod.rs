@@ -1,0 +1,9 @@
+//! Operations on consumer groups for operators: list, describe, reset, redrive, and lag metrics.
+
+mod changes;
+mod describe;
+mod lag_meter;
+mod parked;
+mod survey;
+pub(super) mod viewer;
+mod work_counts;

@@ -1,0 +1,204 @@
+//! Lists, redrives and drops the records that a consumer group has parked, in the partitions that this broker leads.
+//!
+//! A parked record that was removed from its topic does not count as parked.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_protocol::AsideList;
+use quorate_protocol::Bounded;
+use quorate_protocol::ChangeGroup;
+use quorate_protocol::DropParked;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupChanged;
+use quorate_protocol::ListAside;
+use quorate_protocol::ListParked;
+use quorate_protocol::Offset;
+use quorate_protocol::ParkedList;
+use quorate_protocol::ParkedRecord;
+use quorate_protocol::PartitionCursor;
+use quorate_protocol::Text;
+use quorate_protocol::offset_runs;
+
+use crate::consumer_groups::admin::describe::PAGE;
+use crate::consumer_groups::admin::describe::place;
+use crate::consumer_groups::admin::describe::position;
+use crate::consumer_groups::admin::viewer::Viewer;
+use crate::consumer_groups::log::lag::range;
+use crate::consumer_groups::runtime::service::ConsumerGroups;
+use crate::consumer_groups::runtime::service::GroupError;
+use crate::metadata::ConsumerGroup;
+use crate::partition::Partition;
+use crate::partition::cursors::CursorChange;
+use crate::partition::cursors::GroupCursor;
+
+impl ConsumerGroups {
+    /// The first page of [`Self::list_parked`], without reasons.
+    ///
+    /// # Errors
+    /// There is no such group.
+    pub(crate) fn list_aside(
+        &self,
+        wanted: ListAside,
+        viewer: &Viewer<'_>,
+    ) -> Result<AsideList, GroupError> {
+        let (ListAside { name, topic }, after) = (wanted, None);
+        let list = self.list_parked(&ListParked { name, topic, after }, viewer)?;
+        let records = list.records.into_vec().into_iter();
+        Ok(AsideList {
+            records: Bounded::clipped(records.map(|record| (record.at, record.offset))),
+            total: list.total,
+        })
+    }
+
+    /// A page of the records that a group has parked.
+    ///
+    /// # Errors
+    /// There is no such group.
+    pub(crate) fn list_parked(
+        &self,
+        wanted: &ListParked,
+        viewer: &Viewer<'_>,
+    ) -> Result<ParkedList, GroupError> {
+        let group = self.group(wanted.name.as_str())?;
+        let after = wanted.after.as_ref();
+        let after = after.map(|(at, offset)| ((at.topic.as_str(), at.partition), *offset));
+        let (mut records, mut total) = (Vec::new(), 0);
+        for partition in self.led_for(viewer, wanted.topic.as_str()) {
+            total += position(&partition, &group).map_or(0, |known| known.aside);
+            let first = match after {
+                Some((at, _)) if place(&partition) < at => continue,
+                Some((at, offset)) if place(&partition) == at => offset.get().saturating_add(1),
+                _ => 0,
+            };
+            let first = first.max(range(&partition).0.get());
+            let at = PartitionCursor {
+                topic: partition.spec().name.to_text(),
+                partition: partition.spec().partition,
+            };
+            let cursors = partition.cursors().read();
+            let Some(cursor) = cursors.get(group.id) else {
+                continue;
+            };
+            let offsets = cursor.aside_ranges();
+            let offsets = offsets.flat_map(|(from, to)| from.get().max(first)..to.get());
+            // One more than a page shows whether there are more.
+            for offset in offsets.map(Offset::new).take(PAGE + 1 - records.len()) {
+                let failure = cursor.park_reason(offset);
+                records.push(ParkedRecord {
+                    at: at.clone(),
+                    offset,
+                    failure: failure.map(|why| (why.attempts, Text::clipped(&why.reason))),
+                });
+            }
+        }
+        Ok(ParkedList {
+            more: records.len() > PAGE,
+            records: Bounded::clipped(records),
+            total,
+        })
+    }
+
+    /// Delivers the parked records again.
+    pub(super) async fn redrive(
+        &self,
+        group: &Arc<ConsumerGroup>,
+        wanted: &ChangeGroup,
+    ) -> Result<GroupChanged, GroupError> {
+        let mut redriven = 0;
+        for partition in self.led_in(wanted.topic.as_str()) {
+            let parked = position(&partition, group).map_or(0, |known| known.aside);
+            redriven += parked;
+            if wanted.dry_run {
+                continue;
+            }
+            // Members would get a gap for these.
+            for removed in removed_ranges(&partition, group).chunks(PAGE) {
+                self.settle(group, &partition, removed).await?;
+            }
+            if parked > 0 {
+                self.move_position(group, &partition, CursorChange::Reopen)
+                    .await?;
+            }
+        }
+        Ok(GroupChanged {
+            changed: redriven > 0,
+            positions: Bounded::empty(),
+            redriven,
+        })
+    }
+
+    /// Counts parked records as done.
+    ///
+    /// # Errors
+    /// There is no such group, this broker does not lead the partition, or one of the records is not parked.
+    pub(crate) async fn drop_parked(
+        &self,
+        wanted: &DropParked,
+    ) -> Result<GroupChanged, GroupError> {
+        let group = self.group(wanted.name.as_str())?;
+        let (topic, number) = (wanted.at.topic.as_str(), wanted.at.partition);
+        let mut led = self.led_in(topic).into_iter();
+        let Some(partition) = led.find(|partition| place(partition) == (topic, number)) else {
+            let detail = format!("{topic}/{number}: this broker does not lead the partition");
+            return Err(GroupError::new(ErrorCode::NOT_LEADER, detail));
+        };
+        let offsets: BTreeSet<Offset> = wanted.offsets.iter().copied().collect();
+        if let Some(offset) = first_not_parked(&partition, &group, offsets.clone()) {
+            let name = &group.name;
+            let detail = format!("{topic}/{number}@{offset} is not set aside by group {name}");
+            return Err(GroupError::new(ErrorCode::PRECONDITION_FAILED, detail));
+        }
+        if !wanted.dry_run {
+            let ranges: Vec<_> = offsets.iter().map(|at| (*at, at.next())).collect();
+            self.settle(&group, &partition, &ranges).await?;
+        }
+        Ok(GroupChanged {
+            changed: !offsets.is_empty(),
+            positions: Bounded::empty(),
+            redriven: 0,
+        })
+    }
+
+    /// Counts ascending ranges of records as done.
+    async fn settle(
+        &self,
+        group: &Arc<ConsumerGroup>,
+        partition: &Partition,
+        ranges: &[(Offset, Offset)],
+    ) -> Result<(), GroupError> {
+        let Some(&(from, _)) = ranges.first() else {
+            return Ok(());
+        };
+        let runs = offset_runs(from, ranges.iter().copied(), usize::MAX);
+        self.move_position(group, partition, CursorChange::Settle { from, runs })
+            .await
+    }
+}
+
+/// The records that a group has parked and that the partition does not store any more.
+fn removed_ranges(partition: &Partition, group: &ConsumerGroup) -> Vec<(Offset, Offset)> {
+    let (log_start, _) = range(partition);
+    let cursors = partition.cursors().read();
+    let cursor = cursors.get(group.id).into_iter();
+    let parked = cursor.flat_map(GroupCursor::aside_ranges);
+    let removed = parked.take_while(|(from, _)| *from < log_start);
+    removed
+        .map(|(from, to)| (from, to.min(log_start)))
+        .collect()
+}
+
+fn first_not_parked(
+    partition: &Partition,
+    group: &ConsumerGroup,
+    mut offsets: BTreeSet<Offset>,
+) -> Option<Offset> {
+    let (log_start, _) = range(partition);
+    let cursors = partition.cursors().read();
+    let cursor = cursors.get(group.id).into_iter();
+    for (from, to) in cursor.flat_map(GroupCursor::aside_ranges) {
+        let parked = offsets.extract_if(from..to, |offset| *offset >= log_start);
+        parked.for_each(drop);
+    }
+    offsets.first().copied()
+}

@@ -1,0 +1,98 @@
+//! What a principal sees of consumer groups: everything with `monitor`, otherwise what they do in the topics that it may consume.
+
+use std::sync::Arc;
+
+use quorate_protocol::ErrorCode;
+use quorate_protocol::Permission;
+
+use crate::auth::AccessRules;
+use crate::auth::Principal;
+use crate::consumer_groups::runtime::service::ConsumerGroups;
+use crate::consumer_groups::runtime::service::GroupError;
+use crate::metadata::ConsumerGroup;
+use crate::metadata::Topic;
+
+/// The principal that asks about consumer groups.
+#[derive(Debug)]
+pub(crate) struct Viewer<'a> {
+    principal: &'a Principal,
+    rules: Arc<AccessRules>,
+    pub(crate) sees_all: bool,
+}
+
+impl<'a> Viewer<'a> {
+    pub(crate) fn new(principal: &'a Principal, rules: Arc<AccessRules>) -> Self {
+        Self {
+            sees_all: rules.monitors(principal),
+            principal,
+            rules,
+        }
+    }
+
+    /// Whether it sees what groups do in a topic, or in all that a pattern matches.
+    pub(crate) fn sees_topic(&self, topic: &str) -> bool {
+        self.sees_all
+            || self
+                .rules
+                .check(self.principal, Permission::DescribeGroup, Some(topic))
+                .is_ok()
+    }
+
+    /// Whether no rule hides the group by its name.
+    pub(super) fn sees_name(&self, group: &ConsumerGroup) -> bool {
+        self.sees_all
+            || self
+                .rules
+                .check_group(self.principal, Permission::DescribeGroup, &group.name)
+                .is_ok()
+    }
+
+    /// Whether the group is its own also without a position in its topics: it may consume whatever the group's creator may.
+    pub(crate) fn shares_author(&self, group: &ConsumerGroup) -> bool {
+        let author = group
+            .authors
+            .group
+            .as_deref()
+            .map(|name| Principal::named(name, self.principal.trust_domain()));
+        match author {
+            Some(Ok(author)) => self.rules.consumes_as_much(self.principal, &author),
+            _ => self
+                .rules
+                .check(self.principal, Permission::Subscribe, Some("*"))
+                .is_ok(),
+        }
+    }
+}
+
+impl ConsumerGroups {
+    /// Whether a group has a position in one of the topics for which `is_meant` holds, on any broker.
+    ///
+    /// # Errors
+    /// It has none in their partitions with a leader, and there are others.
+    pub(crate) async fn consumes_any(
+        &self,
+        group: &ConsumerGroup,
+        is_meant: impl Fn(&str) -> bool,
+    ) -> Result<bool, GroupError> {
+        let metadata = &self.shared.parts.metadata;
+        let topology = metadata.topology();
+        let topics = topology.topics().map(|topic| &**topic);
+        let topics: Vec<&Topic> = topics
+            .filter(|topic| is_meant(topic.name.as_str()))
+            .collect();
+        let found = metadata
+            .leaders()
+            .consumers(&topics, metadata.feature_level())
+            .await;
+        let consumes = found.groups.contains(&group.id);
+        if consumes || found.unknown.is_empty() {
+            return Ok(consumes);
+        }
+        // The principal may not be allowed to know the topic.
+        let detail = format!(
+            "which topics group {} consumes is unknown while a partition of the cluster has no leader",
+            group.name
+        );
+        Err(GroupError::new(ErrorCode::LEADER_UNKNOWN, detail))
+    }
+}

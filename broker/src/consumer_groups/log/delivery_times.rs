@@ -1,0 +1,55 @@
+//! Reads records of a work queue before they are leased, to find those that are to be delivered later.
+
+use quorate_protocol::DELIVER_AT_HEADER;
+use quorate_protocol::Offset;
+use quorate_protocol::RecordBatch;
+use quorate_protocol::records;
+
+use crate::consumer_groups::log::lease_reads::refused;
+use crate::consumer_groups::log::lease_reads::report_missing;
+use crate::consumer_groups::strategy::events::LoanResult;
+use crate::consumer_groups::strategy::events::TimesRead;
+use crate::partition::Partition;
+
+/// How many bytes of records are read at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// Reads the delivery times of the records from `from` on.
+pub(crate) async fn read_times(partition: &Partition, from: Offset) -> TimesRead {
+    let batches = match partition.read(from, READ_BYTES).await {
+        Ok(batches) => batches,
+        Err(error) => {
+            return match refused(partition, from, &error) {
+                LoanResult::Removed { start } => TimesRead::Removed { start },
+                LoanResult::Sent { .. } | LoanResult::Failed => TimesRead::Failed,
+            };
+        }
+    };
+    let (mut to, mut times) = (from, Vec::new());
+    for batch in batches.iter().filter(|batch| !batch.attributes().control) {
+        add_times(&mut times, from, batch);
+        to = to.max(batch.next_offset());
+    }
+    if to == from {
+        report_missing(partition, from);
+        return TimesRead::Failed;
+    }
+    TimesRead::Times { to, times }
+}
+
+/// Adds the records from `from` on that have a time. A damaged record has none: its member reports it.
+fn add_times(times: &mut Vec<(Offset, u64)>, from: Offset, batch: &RecordBatch) {
+    let Ok(plain) = batch.decompressed() else {
+        return;
+    };
+    let payload = plain.payload();
+    let records = records(&payload, plain.record_count(), plain.base_timestamp_us());
+    let offsets = (batch.base_offset().get()..).map(Offset::new);
+    for (offset, record) in offsets.zip(records.map_while(Result::ok)) {
+        let header = record
+            .headers()
+            .find(|(name, _)| *name == DELIVER_AT_HEADER);
+        let time = header.and_then(|(_, value)| std::str::from_utf8(value?).ok()?.parse().ok());
+        times.extend(time.filter(|_| offset >= from).map(|time| (offset, time)));
+    }
+}

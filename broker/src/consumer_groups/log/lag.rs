@@ -1,0 +1,116 @@
+//! What consumer groups have left of the records that a partition stores.
+
+use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::Offset;
+
+use crate::partition::Partition;
+use crate::partition::cursors::GroupCursor;
+
+/// What a group has left in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct GroupPosition {
+    /// The first stored record that is not settled.
+    pub(crate) next: Offset,
+    /// Committed records that are stored and not settled.
+    pub(crate) lag: u64,
+    /// Records that were parked and are stored.
+    pub(crate) aside: u64,
+    /// Records that are not settled, and not stored any more.
+    pub(crate) missed: u64,
+}
+
+impl GroupPosition {
+    pub(crate) fn new(cursor: &GroupCursor, log_start: Offset, high_watermark: Offset) -> Self {
+        let (mut next, mut lag) = (cursor.next(), cursor.lag(high_watermark));
+        if next < log_start {
+            // Retention has removed records that the group has not settled.
+            let mut lost = log_start.distance_from(next);
+            next = log_start;
+            for (from, to) in cursor.settled() {
+                lost = lost.saturating_sub(to.min(log_start).distance_from(from));
+                if from <= next {
+                    next = next.max(to);
+                }
+            }
+            lag = lag.saturating_sub(lost);
+        }
+        let parked = cursor.aside_ranges();
+        let removed = parked.take_while(|(from, _)| *from < log_start);
+        let removed = removed.map(|(from, to)| to.min(log_start).distance_from(from));
+        Self {
+            next,
+            lag,
+            aside: cursor.aside() - removed.sum::<u64>(),
+            missed: cursor.lag(high_watermark) - lag,
+        }
+    }
+}
+
+/// The first stored offset of a partition, and the first that is not committed.
+pub(crate) fn range(partition: &Partition) -> (Offset, Offset) {
+    // The end is read last: since it never decreases, it is not below the start.
+    let log_start = *partition.log_start().borrow();
+    (log_start, *partition.high_watermark().borrow())
+}
+
+/// When a record was appended, in microseconds since the Unix epoch; `None` if it cannot be read.
+pub(crate) async fn appended(partition: &Partition, offset: Offset) -> Option<u64> {
+    let read = partition.read(offset, 1).await.unwrap_or_default();
+    read.first().map(|batch| batch.append_time().micros())
+}
+
+/// The positions of all groups that have consumed a partition.
+pub(crate) fn positions(partition: &Partition) -> Vec<(ConsumerGroupId, GroupPosition)> {
+    let cursors = partition.cursors().read();
+    if cursors.is_empty() {
+        return Vec::new();
+    }
+    let (log_start, high_watermark) = range(partition);
+    let positions = cursors.groups().filter_map(|group| {
+        let position = GroupPosition::new(cursors.get(group)?, log_start, high_watermark);
+        Some((group, position))
+    });
+    positions.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::cursors::CursorChange;
+    use crate::partition::cursors::Cursors;
+    use crate::partition::cursors::encode_changes;
+
+    #[test]
+    fn lag_leaves_out_records_that_retention_removed() {
+        let (group, at) = (ConsumerGroupId::new(1), Offset::new);
+        let settle = CursorChange::Settle {
+            from: at(0),
+            runs: vec![(2, 4), (3, 1)],
+        };
+        let mut cursors = Cursors::default();
+        let changes = [
+            (group, CursorChange::Begin { next: at(0) }),
+            (group, settle),
+        ];
+        cursors.apply(&encode_changes(&changes)).unwrap();
+        // Settled are 2 to 5, and 9. The partition ends at 12.
+        let cursor = cursors.get(group).unwrap();
+        for (log_start, next, lag) in [
+            (0, 0, 7),
+            (1, 1, 6),
+            (2, 6, 5),
+            (4, 6, 5),
+            (8, 8, 3),
+            (9, 10, 2),
+            (11, 11, 1),
+        ] {
+            let position = GroupPosition::new(cursor, at(log_start), at(12));
+            assert_eq!(
+                (position.next, position.lag),
+                (at(next), lag),
+                "{log_start}"
+            );
+            assert_eq!(position.missed, 7 - lag, "{log_start}");
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Reads the records that a work queue lends, and makes the frames that carry them.
+
+use std::hash::DefaultHasher;
+use std::hash::Hash;
+use std::hash::Hasher;
+use std::num::NonZeroU64;
+
+use bytes::Bytes;
+use bytes::BytesMut;
+use quorate_protocol::Bounded;
+use quorate_protocol::Lend;
+use quorate_protocol::Message;
+use quorate_protocol::Offset;
+use quorate_protocol::RecordBatch;
+use quorate_protocol::offset_runs;
+use quorate_protocol::records;
+use quorate_protocol::records_header;
+
+use crate::consumer_groups::strategy::events::KeyHash;
+use crate::consumer_groups::strategy::events::KeysRead;
+use crate::consumer_groups::strategy::events::Loan;
+use crate::consumer_groups::strategy::events::LoanResult;
+use crate::partition::Partition;
+use crate::partition::PartitionReadError;
+
+/// How many bytes one loan has, if its first record is not larger.
+const LOAN_BYTES_MAX: u64 = 1 << 20;
+/// How many bytes of the log are read at first for a loan. Each further read has twice as many.
+const READ_BYTES: usize = 64 << 10;
+/// How many times the log is read for one loan.
+const READS_MAX: usize = 8;
+/// Batches whose records are longer than this without compression are not divided.
+const DECOMPRESSED_MAX: usize = 4 << 20;
+/// How many bytes of records are read at once for their keys.
+const KEYS_BYTES: usize = 256 << 10;
+
+/// Reads the records of a loan. Returns the frames for the member, in pieces.
+pub(crate) async fn read(partition: &Partition, loan: &Loan) -> (LoanResult, Vec<Bytes>) {
+    let bytes_max = usize::try_from(loan.bytes_max.min(LOAN_BYTES_MAX)).unwrap_or(usize::MAX);
+    let wanted: Vec<_> = loan.records.iter().collect();
+    let first = loan.records.first().unwrap_or_default();
+    let mut lent = LentBatches {
+        to: first,
+        batches: Vec::new(),
+        bytes: 0,
+    };
+    for number in 0..READS_MAX {
+        let next = wanted.iter().map(|(from, to)| (*from.max(&lent.to), *to));
+        let next = next.filter(|(from, to)| from < to).map(|(from, _)| from);
+        let Some(next) = next.min().filter(|_| lent.bytes < bytes_max) else {
+            break;
+        };
+        let bytes = (READ_BYTES << number).min(bytes_max - lent.bytes);
+        match partition.read(next, bytes).await {
+            Ok(batches) if lent.add(next, &batches, &wanted) => {}
+            // What was read already is sent, and the rest with a later loan.
+            _ if !lent.batches.is_empty() => break,
+            Ok(_) => {
+                report_missing(partition, next);
+                return (LoanResult::Failed, Vec::new());
+            }
+            Err(error) => return (refused(partition, next, &error), Vec::new()),
+        }
+    }
+    frames(loan, &lent)
+}
+
+/// What a failed read means for the work queue.
+pub(crate) fn refused(
+    partition: &Partition,
+    from: Offset,
+    error: &PartitionReadError,
+) -> LoanResult {
+    let partition = partition.spec().label();
+    match error {
+        PartitionReadError::OutOfRange { start, .. } if *start > from => {
+            tracing::warn!(partition, %from, to = %start, "retention removed records that a work queue had not handled");
+            LoanResult::Removed { start: *start }
+        }
+        error => {
+            tracing::warn!(partition, %error, "could not read records for a work queue; will retry");
+            LoanResult::Failed
+        }
+    }
+}
+
+pub(crate) fn report_missing(partition: &Partition, from: Offset) {
+    let partition = partition.spec().label();
+    tracing::warn!(partition, %from, "the records for a work queue are missing in the log; will retry");
+}
+
+/// What was read for a loan.
+struct LentBatches {
+    /// Everything wanted before this offset was read.
+    to: Offset,
+    batches: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl LentBatches {
+    /// Adds what is wanted of these batches, which were read from `from` on. Returns whether there was
+    /// something.
+    fn add(&mut self, from: Offset, batches: &[RecordBatch], wanted: &[(Offset, Offset)]) -> bool {
+        let before = self.batches.len();
+        for batch in batches {
+            let (base, end) = (batch.base_offset(), batch.next_offset());
+            if batch.attributes().control || end <= from {
+                continue;
+            }
+            let of_batch = wanted.partition_point(|(_, to)| *to <= base.max(from));
+            let wanted = wanted.get(of_batch..).unwrap_or_default();
+            let count = wanted.partition_point(|(from, _)| *from < end);
+            let wanted = wanted.get(..count).unwrap_or_default();
+            for part in parts(batch, wanted) {
+                self.bytes += part.len();
+                self.batches.push(part.into_bytes());
+            }
+            self.to = end;
+        }
+        self.batches.len() > before
+    }
+}
+
+/// The wanted records of a batch. Compressed records are decompressed, unless all of them are wanted or they
+/// are so long that doing it for each loan would take too much time.
+fn parts(batch: &RecordBatch, wanted: &[(Offset, Offset)]) -> Vec<RecordBatch> {
+    let all =
+        |(from, to): &(Offset, Offset)| *from <= batch.base_offset() && *to >= batch.next_offset();
+    if wanted.is_empty() || wanted.iter().any(all) {
+        return wanted.first().map(|_| batch.clone()).into_iter().collect();
+    }
+    let is_long = usize::try_from(batch.uncompressed_len()).is_ok_and(|len| len > DECOMPRESSED_MAX);
+    let plain = (!is_long).then(|| batch.decompressed().ok()).flatten();
+    match plain.map(|plain| plain.slices(wanted)) {
+        Some(parts) if parts.len() == wanted.len() => parts,
+        // The member finds its records in the whole batch, or reports that they are damaged.
+        _ => vec![batch.clone()],
+    }
+}
+
+fn frames(loan: &Loan, lent: &LentBatches) -> (LoanResult, Vec<Bytes>) {
+    let from = loan.records.first().unwrap_or_default();
+    let sent = loan.records.iter();
+    let sent = sent.map(|(from, to)| (from, to.min(lent.to)));
+    let lend = Lend {
+        assignment: loan.assignment,
+        from,
+        lent: Bounded::clipped(offset_runs(from, sent, usize::MAX)),
+        failed: Bounded::clipped(loan.failed.iter().copied()),
+    };
+    let header = records_header(u32::try_from(lent.bytes).unwrap_or(u32::MAX));
+    let mut pieces: Vec<Bytes> = loan.suspects.iter().map(Message::to_frame).collect();
+    pieces.extend([lend.to_frame(), Bytes::copy_from_slice(&header)]);
+    // Many small batches would fill the queue of the member's stream.
+    match lent.batches.len() {
+        0..=8 => pieces.extend(lent.batches.iter().cloned()),
+        _ => {
+            let mut bytes = BytesMut::with_capacity(lent.bytes);
+            lent.batches
+                .iter()
+                .for_each(|batch| bytes.extend_from_slice(batch));
+            pieces.push(bytes.freeze());
+        }
+    }
+    let (to, bytes) = (lent.to, u64::try_from(lent.bytes).unwrap_or(u64::MAX));
+    (LoanResult::Sent { to, bytes }, pieces)
+}
+
+/// Reads the keys of the records from `from` on.
+pub(crate) async fn read_keys(partition: &Partition, from: Offset) -> KeysRead {
+    let batches = match partition.read(from, KEYS_BYTES).await {
+        Ok(batches) => batches,
+        Err(error) => {
+            return match refused(partition, from, &error) {
+                LoanResult::Removed { start } => KeysRead::Removed { start },
+                LoanResult::Sent { .. } | LoanResult::Failed => KeysRead::Failed,
+            };
+        }
+    };
+    let mut keys = Vec::new();
+    let mut at = from;
+    for batch in &batches {
+        add_keys(&mut keys, &mut at, batch);
+    }
+    if keys.is_empty() {
+        report_missing(partition, from);
+        return KeysRead::Failed;
+    }
+    KeysRead::Keys(keys)
+}
+
+/// Adds the keys of the records from `at` on. A record that is missing or damaged has none.
+fn add_keys(keys: &mut Vec<KeyHash>, at: &mut Offset, batch: &RecordBatch) {
+    let (base, end) = (batch.base_offset(), batch.next_offset());
+    let mut add = |offset: Offset, key: KeyHash| {
+        while *at < offset {
+            keys.push(None);
+            *at = at.next();
+        }
+        if *at == offset && offset < end {
+            keys.push(key);
+            *at = at.next();
+        }
+    };
+    if !batch.attributes().control
+        && let Ok(plain) = batch.decompressed()
+    {
+        let payload = plain.payload();
+        let records = records(&payload, plain.record_count(), plain.base_timestamp_us());
+        let mut offset = base;
+        for record in records.map_while(Result::ok) {
+            add(offset, record.key.map(hash));
+            offset = offset.next();
+        }
+    }
+    add(end, None);
+}
+
+fn hash(key: &[u8]) -> NonZeroU64 {
+    let mut hasher = DefaultHasher::new();
+    key.hash(&mut hasher);
+    NonZeroU64::new(hasher.finish()).unwrap_or(NonZeroU64::MIN)
+}

@@ -1,0 +1,141 @@
+//! Writes the positions of consumer groups to the logs of partitions.
+
+use std::time::Duration;
+
+use quorate_protocol::ErrorCode;
+use quorate_protocol::Generation;
+use quorate_protocol::GroupStart;
+use quorate_protocol::MemberId;
+use quorate_protocol::Offset;
+use quorate_protocol::Start;
+use quorate_protocol::StorageMode;
+
+use crate::metadata::ConsumerGroup;
+use crate::partition::Partition;
+use crate::partition::cursors::CURSORS_MAX;
+use crate::partition::cursors::CursorChange;
+
+/// Records that are appended this long before a group is created may count as later ones, because the
+/// clocks of brokers differ.
+const CLOCK_MARGIN: Duration = Duration::from_secs(1);
+/// About how many bytes of changes one control record has at most.
+const RECORD_BYTES_MAX: usize = 256 << 10;
+
+/// Writes changes of a group's cursor, and creates the cursor if there is none. `level` is the cluster's feature level,
+/// `now_us` the Unix time. After an error, the first changes may have been written.
+pub(crate) async fn write(
+    partition: &Partition,
+    group: &ConsumerGroup,
+    changes: Vec<CursorChange>,
+    (level, now_us): (u16, u64),
+) -> Result<(), ErrorCode> {
+    let changes: Vec<_> = changes
+        .into_iter()
+        .filter_map(|change| change.at_level(level))
+        .collect();
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let (known, count) = {
+        let cursors = partition.cursors().read();
+        (cursors.get(group.id).is_some(), cursors.len())
+    };
+    let mut all = Vec::with_capacity(changes.len() + 1);
+    if !known {
+        if count >= CURSORS_MAX {
+            return Err(too_many(partition, group));
+        }
+        let next = first_offset(partition, group).await?;
+        all.push((group.id, CursorChange::Begin { next }));
+        all.extend(first_generation(partition, now_us).map(|change| (group.id, change)));
+    }
+    let ends = changes.iter().any(|one| matches!(one, CursorChange::End));
+    all.extend(changes.into_iter().map(|change| (group.id, change)));
+    for part in parts(&all) {
+        let written = partition.change_cursors(part).await;
+        written.map_err(|error| error.code)?;
+    }
+    // Another group may have taken the last place meanwhile.
+    let cursors = partition.cursors().read();
+    if !ends && cursors.len() >= CURSORS_MAX && cursors.get(group.id).is_none() {
+        return Err(too_many(partition, group));
+    }
+    Ok(())
+}
+
+/// Divides changes into control records.
+fn parts<T>(changes: &[(T, CursorChange)]) -> impl Iterator<Item = &[(T, CursorChange)]> {
+    let mut bytes = 0;
+    changes.split_inclusive(move |(_, change)| {
+        bytes += match change {
+            CursorChange::Settle { runs, .. } => 32 + 10 * runs.len(),
+            CursorChange::Fail { reason, .. } | CursorChange::Park { reason, .. } => {
+                48 + reason.len()
+            }
+            _ => 48,
+        };
+        let is_full = bytes >= RECORD_BYTES_MAX;
+        bytes = if is_full { 0 } else { bytes };
+        is_full
+    })
+}
+
+/// A log in memory begins anew when its brokers restart, while members live on. Its generations start at a number made from the
+/// time, so that a member does not take the new log for the one that it knows.
+fn first_generation(partition: &Partition, now_us: u64) -> Option<CursorChange> {
+    let first = u32::try_from(now_us / 1_000 % (1 << 31)).unwrap_or_default();
+    (partition.settings().get().storage == StorageMode::MEMORY).then_some(CursorChange::Own {
+        generation: Generation::new(first),
+        member: MemberId::default(),
+        session_ms: 0,
+    })
+}
+
+/// The first record of a group in a partition that it has not consumed yet. In a partition that is younger than the group, that may
+/// be a record that was removed: the group then gets a gap.
+async fn first_offset(partition: &Partition, group: &ConsumerGroup) -> Result<Offset, ErrorCode> {
+    let is_younger = group
+        .later_partitions
+        .is_some_and(|first| partition.spec().group >= first);
+    let starts_later =
+        matches!(group.settings.from, GroupStart::Time(micros) if micros > group.created_us);
+    if is_younger && !starts_later {
+        return Ok(Offset::ZERO);
+    }
+    let next = partition.resolve_start(first_record(group)).await;
+    next.map_err(|error| error.code())
+}
+
+fn too_many(partition: &Partition, group: &ConsumerGroup) -> ErrorCode {
+    let (partition, group) = (partition.spec().label(), &group.name);
+    tracing::warn!(
+        partition,
+        group,
+        "too many consumer groups: the partition has {CURSORS_MAX}"
+    );
+    ErrorCode::QUOTA_EXCEEDED
+}
+
+/// Where a group begins in a partition that it has not consumed yet.
+fn first_record(group: &ConsumerGroup) -> Start {
+    match group.settings.from {
+        GroupStart::Time(micros) => Start::Time(micros),
+        GroupStart::Latest => {
+            let margin = u64::try_from(CLOCK_MARGIN.as_micros()).unwrap_or_default();
+            Start::Time(group.created_us.saturating_sub(margin))
+        }
+        _ => Start::Earliest,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_changes_take_several_records_in_their_order() {
+        let changes: Vec<_> = (0..70_000).map(|at| (at, CursorChange::Reopen)).collect();
+        assert!(parts(&changes).all(|part| part.len() < 6_000));
+        assert!(parts(&changes).flatten().eq(&changes));
+    }
+}

@@ -1,0 +1,144 @@
+//! What became of the records of a partition: its owner says so, or has crashed.
+
+use quorate_protocol::ErrorCode;
+use quorate_protocol::LentRecord;
+use quorate_protocol::Offset;
+use quorate_protocol::Settle;
+use quorate_protocol::offset_ranges;
+
+use crate::consumer_groups::partitioned::GroupState;
+use crate::consumer_groups::strategy::events::Action;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::members::CRASH_REASON;
+use crate::consumer_groups::strategy::members::MemberAssignment;
+use crate::partition::cursors::CursorChange;
+use crate::partition::cursors::RetryDelay;
+
+/// How many records one request may skip without settling them. The position takes a bit for each.
+const SKIPPED_MAX: u64 = 1 << 26;
+
+/// Says why a request cannot be stored. `reach`: the first record after all that are settled.
+fn check_range(settle: &Settle, reach: Offset, high_watermark: Offset) -> Result<(), &'static str> {
+    let (mut last, mut settled) = (Offset::ZERO, 0);
+    for (from, to) in offset_ranges(settle.from, &settle.settled) {
+        (last, settled) = (to, settled + to.distance_from(from.max(reach)));
+    }
+    let failed = settle.failed.iter().map(|failed| failed.offset.next());
+    let last = failed.fold(last, Offset::max);
+    if last > high_watermark {
+        return Err("refused an answer for a record beyond the end of the partition");
+    }
+    match last.distance_from(reach).saturating_sub(settled) > SKIPPED_MAX {
+        true => Err("refused an answer that leaves too many earlier records without one"),
+        false => Ok(()),
+    }
+}
+
+impl GroupState {
+    pub(super) fn try_settle(
+        &mut self,
+        stream: StreamNumber,
+        settle: &Settle,
+        high_watermark: &dyn Fn(PartitionKey) -> Offset,
+    ) -> Result<(), ErrorCode> {
+        let member = self.members.of_mut(stream);
+        let key = member.and_then(|member| member.assignments.get(&settle.assignment).copied());
+        let key = key.ok_or(ErrorCode::STALE_GENERATION)?;
+        let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
+        let assignment = MemberAssignment {
+            stream,
+            number: settle.assignment,
+        };
+        if partition
+            .told
+            .is_none_or(|told| told.assignment != assignment)
+        {
+            return Err(ErrorCode::STALE_GENERATION);
+        }
+        if let Err(what) = check_range(settle, partition.led.ownership.reach, high_watermark(key)) {
+            self.actions.push(Action::Warn {
+                partition: key,
+                what,
+            });
+            return Err(ErrorCode::INVALID_ARGUMENT);
+        }
+        self.members.note_answers(stream, settle);
+        if !settle.settled.is_empty() {
+            partition.queue.push(CursorChange::Settle {
+                from: settle.from,
+                runs: settle.settled.to_vec(),
+            });
+        }
+        let failed = settle.failed.iter().map(|failed| CursorChange::Fail {
+            offset: failed.offset,
+            attempts: failed.attempts,
+            aside: failed.aside,
+            // The member itself waits before it delivers the record again.
+            delay: RetryDelay::default(),
+            reason: failed.reason.as_str().to_owned(),
+        });
+        partition.queue.extend(failed);
+        partition.released |= settle.release;
+        partition.queued.push((stream, settle.request));
+        self.changed.insert(key);
+        Ok(())
+    }
+
+    /// Counts an attempt for the record that each crashed member had, or notes that it may have had any.
+    pub(super) fn count_crashes(&mut self) {
+        for crash in self.members.take_crashes() {
+            for (key, partition) in &mut self.partitions {
+                if !partition.is_owned_by(crash.member) || partition.released {
+                    continue;
+                }
+                let running = match crash.running {
+                    Some((of, _)) if of != *key => continue,
+                    running => running.map(|(_, record)| record),
+                };
+                if let Some(LentRecord { offset, attempt }) = running {
+                    partition.queue.push(CursorChange::Fail {
+                        offset,
+                        attempts: attempt,
+                        aside: self.attempts_max > 0 && attempt >= self.attempts_max,
+                        delay: RetryDelay::default(),
+                        reason: CRASH_REASON.to_owned(),
+                    });
+                    // A successor of the same name gets the partition only after the log has the attempt.
+                    partition.released = self.members.get(crash.member).is_some();
+                    self.changed.insert(*key);
+                }
+                let record = running.map(|record| record.offset);
+                self.actions.push(Action::Suspect {
+                    partition: *key,
+                    record,
+                });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::Bounded;
+
+    use super::*;
+
+    #[test]
+    fn only_records_without_an_answer_count_as_skipped() {
+        let check = |gap: u64, length: u32| {
+            let settle = Settle {
+                request: 1,
+                assignment: 1,
+                from: Offset::new(gap),
+                settled: Bounded::clipped([(0, length)]),
+                failed: Bounded::empty(),
+                returned: Bounded::empty(),
+                release: false,
+            };
+            check_range(&settle, Offset::ZERO, Offset::new(1 << 31)).is_ok()
+        };
+        assert!(check(0, 1 << 31) && !check(1, 1 << 31));
+        assert!(check(SKIPPED_MAX, 1) && !check(SKIPPED_MAX + 1, 1));
+    }
+}

@@ -1,0 +1,497 @@
+//! Decides which member of a consumer group owns each partition that this broker leads. No I/O, no clock.
+//!
+//! The owner of a partition is what its log says. A partition gets another owner only after the present
+//! one has released it, or has sent no heartbeat for its session time. While the owner is silent, the log
+//! also says how much of that time is left, so that the next leader does not wait for all of it again.
+
+mod answers;
+mod balance;
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_protocol::ErrorCode;
+use quorate_protocol::Generation;
+use quorate_protocol::GroupSettings;
+use quorate_protocol::MemberId;
+use quorate_protocol::Offset;
+use quorate_protocol::Settle;
+
+use crate::consumer_groups::partitioned::balance::Candidate;
+use crate::consumer_groups::partitioned::balance::choose_owners;
+use crate::consumer_groups::strategy::RETRY_DELAY;
+use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::attempts_max;
+use crate::consumer_groups::strategy::events::Action;
+use crate::consumer_groups::strategy::events::GroupPartitions;
+use crate::consumer_groups::strategy::events::JoinRefusal;
+use crate::consumer_groups::strategy::events::Joining;
+use crate::consumer_groups::strategy::events::Led;
+use crate::consumer_groups::strategy::events::Ownership;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::members::MemberAssignment;
+use crate::consumer_groups::strategy::members::Members;
+use crate::consumer_groups::strategy::session_remainder::left_to_note;
+use crate::consumer_groups::strategy::session_remainder::next_note;
+use crate::consumer_groups::strategy::session_remainder::stored_ms;
+use crate::partition::cursors::CursorChange;
+
+/// How long members may come and go before partitions move between those that are there.
+const MOVE_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+struct LedPartition {
+    led: Led,
+    /// How the owner was told.
+    told: Option<Told>,
+    /// The owner has finished.
+    released: bool,
+    /// The member that the log is getting as the next owner, until it leaves.
+    next_owner: Option<MemberId>,
+    /// Whether that member has left.
+    abandoned: bool,
+    queue: Vec<CursorChange>,
+    queued: Vec<(StreamNumber, u64)>,
+    /// The requests that are being written. One record at a time is written per partition.
+    writing: Option<Vec<(StreamNumber, u64)>>,
+    retry_at: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Told {
+    assignment: MemberAssignment,
+    recalled: bool,
+}
+
+/// The owners of the partitions of one consumer group on one broker.
+#[derive(Debug, Default)]
+pub(super) struct GroupState {
+    members: Members,
+    /// After how many failed attempts this broker parks a record; 0 = never.
+    attempts_max: u32,
+    /// All partitions of the cluster, with the names of their topics.
+    cluster: Vec<(PartitionKey, String)>,
+    partitions: BTreeMap<PartitionKey, LedPartition>,
+    targets: BTreeMap<PartitionKey, MemberId>,
+    /// From when on partitions may move between members.
+    moves_at: Duration,
+    /// Partitions to look at.
+    changed: BTreeSet<PartitionKey>,
+    /// When to look at all partitions.
+    look_at: Duration,
+    actions: Vec<Action>,
+}
+
+impl Sharing for GroupState {
+    fn members(&self) -> &Members {
+        &self.members
+    }
+
+    fn members_mut(&mut self) -> &mut Members {
+        &mut self.members
+    }
+
+    fn set_settings(&mut self, settings: &GroupSettings) {
+        self.attempts_max = attempts_max(settings);
+    }
+
+    fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal> {
+        let joined = self.members.join(now, joining)?;
+        self.count_crashes();
+        self.actions.extend(joined.replaced);
+        match joined.as_before {
+            true => self.look_at_all(),
+            false => self.rebalance(now),
+        }
+        Ok(joined.stream)
+    }
+
+    fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {
+        if let Some(id) = self.members.closed(stream, finished) {
+            self.count_crashes();
+            for partition in self.partitions.values_mut() {
+                partition.released |= partition.is_owned_by(id);
+                partition.abandoned |= partition.next_owner == Some(id);
+            }
+            self.rebalance(now);
+        }
+    }
+
+    fn settle(
+        &mut self,
+        _now: Duration,
+        stream: StreamNumber,
+        settle: &Settle,
+        high_watermark: &dyn Fn(PartitionKey) -> Offset,
+    ) {
+        if let Err(code) = self.try_settle(stream, settle, high_watermark) {
+            let request = settle.request;
+            self.actions.push(Action::Answer {
+                stream,
+                request,
+                code,
+            });
+        }
+    }
+
+    fn change(&mut self, request: u64, key: PartitionKey, change: CursorChange) {
+        let Some(partition) = self.partitions.get_mut(&key) else {
+            let code = ErrorCode::NOT_LEADER;
+            self.actions.push(Action::Answer {
+                stream: 0,
+                request,
+                code,
+            });
+            return;
+        };
+        partition.queue.push(change);
+        partition.queued.push((0, request));
+        self.changed.insert(key);
+    }
+
+    fn set_partitions(&mut self, now: Duration, partitions: GroupPartitions<'_>) {
+        let GroupPartitions { cluster, led, .. } = partitions;
+        let keys: Vec<PartitionKey> = self.partitions.keys().copied().collect();
+        for key in keys {
+            let same = |partition: &LedPartition| {
+                led.get(&key)
+                    .is_some_and(|now| now.term == partition.led.term)
+            };
+            if !self.partitions.get(&key).is_some_and(same) {
+                let exists = cluster.iter().any(|(known, _)| *known == key);
+                self.stop_leading(key, exists);
+            }
+        }
+        for (key, led) in led {
+            self.partitions.entry(key).or_insert_with(|| LedPartition {
+                led,
+                told: None,
+                released: false,
+                next_owner: None,
+                abandoned: false,
+                queue: Vec::new(),
+                queued: Vec::new(),
+                writing: None,
+                retry_at: Duration::ZERO,
+            });
+        }
+        if self.cluster != cluster {
+            self.cluster = cluster;
+            self.rebalance(now);
+        }
+        self.look_at_all();
+    }
+
+    fn written(
+        &mut self,
+        now: Duration,
+        (key, term): (PartitionKey, u64),
+        result: Result<(), ErrorCode>,
+        ownership: Ownership,
+    ) -> bool {
+        let current = self.partitions.get_mut(&key);
+        let Some(partition) = current.filter(|partition| partition.led.term == term) else {
+            return false;
+        };
+        let code = result.err().unwrap_or(ErrorCode::OK);
+        for (stream, request) in partition.writing.take().into_iter().flatten() {
+            self.actions.push(Action::Answer {
+                stream,
+                request,
+                code,
+            });
+        }
+        if result.is_err() {
+            partition.retry_at = now + RETRY_DELAY;
+        }
+        let before = std::mem::replace(&mut partition.led.ownership, ownership);
+        let (next_owner, abandoned) = (
+            partition.next_owner.take(),
+            std::mem::take(&mut partition.abandoned),
+        );
+        if before.generation != ownership.generation {
+            partition.released =
+                abandoned && next_owner.is_some_and(|id| partition.is_owned_by(id));
+            if let Some(told) = partition.told.take() {
+                self.unassign(told, ErrorCode::STALE_GENERATION);
+            }
+        }
+        self.changed.insert(key);
+        false
+    }
+
+    fn term(&self, key: PartitionKey) -> Option<u64> {
+        Some(self.partitions.get(&key)?.led.term)
+    }
+
+    fn poll(&mut self, now: Duration) -> (Vec<Action>, Duration) {
+        for (stream, end) in self.members.quiet(now) {
+            self.closed(now, stream, false);
+            self.actions.push(end);
+        }
+        if !self.members.take_silent(now).is_empty() {
+            self.count_crashes();
+            self.rebalance(now);
+        }
+        if now >= self.look_at {
+            self.look_at_all();
+        }
+        for key in std::mem::take(&mut self.changed) {
+            self.decide(now, key);
+        }
+        let mut wake = now + Duration::from_secs(60);
+        wake = wake.min(self.members.next_silence().unwrap_or(wake));
+        for (key, partition) in &self.partitions {
+            if partition.writing.is_some() {
+                continue;
+            }
+            let due = [
+                (partition.retry_at > now).then_some(partition.retry_at),
+                self.session_end(partition).filter(|end| *end > now),
+                self.next_note(partition).filter(|at| *at > now),
+                (self.is_to_move(*key, partition) && self.moves_at > now).then_some(self.moves_at),
+            ];
+            let due = due.into_iter().flatten().min();
+            wake = wake.min(due.unwrap_or(wake));
+        }
+        self.look_at = wake;
+        (std::mem::take(&mut self.actions), wake)
+    }
+
+    fn end(&mut self, code: ErrorCode, detail: &'static str) {
+        let ends = self.members.end(code, detail);
+        self.actions.extend(ends);
+        self.targets.clear();
+    }
+
+    fn is_idle(&self) -> bool {
+        let free = |partition: &LedPartition| {
+            partition.writing.is_none()
+                && partition.queued.is_empty()
+                && partition.led.ownership.owner.is_none()
+        };
+        self.members.is_empty() && self.partitions.values().all(free)
+    }
+}
+
+impl GroupState {
+    /// `exists`: the topic was not deleted, so that the next leader assigns the partition again.
+    fn stop_leading(&mut self, key: PartitionKey, exists: bool) {
+        let Some(partition) = self.partitions.remove(&key) else {
+            return;
+        };
+        let code = ErrorCode::NOT_LEADER;
+        // What is being written may be committed; settling it again does no harm.
+        let writing = partition.writing.into_iter().flatten();
+        for (stream, request) in writing.chain(partition.queued) {
+            self.actions.push(Action::Answer {
+                stream,
+                request,
+                code,
+            });
+        }
+        if let Some(told) = partition.told {
+            let code = if exists {
+                code
+            } else {
+                ErrorCode::STALE_GENERATION
+            };
+            self.unassign(told, code);
+        }
+    }
+
+    fn unassign(&mut self, told: Told, code: ErrorCode) {
+        self.actions
+            .extend(self.members.unassign(told.assignment, code));
+    }
+
+    fn is_to_move(&self, key: PartitionKey, partition: &LedPartition) -> bool {
+        let target = self.targets.get(&key).copied();
+        // An owner that was disconnected meanwhile may not know that it was asked.
+        let is_asked =
+            |told: Told| told.recalled && self.members.id_of(told.assignment.stream).is_some();
+        let recalled = partition.told.is_some_and(is_asked);
+        // An owner that has passed open records gets the partition again after it has given it back.
+        let Ownership { owner, passed, .. } = partition.led.ownership;
+        !recalled && owner.is_some_and(|(owner, _)| passed || target != Some(owner))
+    }
+
+    /// When the session of a partition's owner ends if the owner stays silent.
+    fn session_end(&self, partition: &LedPartition) -> Option<Duration> {
+        let (owner, session) = partition.led.ownership.owner?;
+        let heard = self.members.get(owner).map(|member| member.heard);
+        Some(heard.unwrap_or_default().max(partition.led.since) + session)
+    }
+
+    /// When the log is to say how much is left of the session of a partition's owner, if the owner stays away.
+    fn next_note(&self, partition: &LedPartition) -> Option<Duration> {
+        let (owner, session) = partition.led.ownership.owner?;
+        let member = self.members.get(owner);
+        let is_away = member.is_none_or(|member| member.stream.is_none());
+        next_note(self.session_end(partition)?, session).filter(|_| is_away)
+    }
+
+    /// The session time that the log is to have for the owner of a partition, if it has another one: all of it before
+    /// the owner learns that it still has the partition, and what is left of it while the owner is away.
+    fn session_to_store(&self, now: Duration, partition: &LedPartition) -> Option<Duration> {
+        let (owner, session) = partition.led.ownership.owner?;
+        let member = self.members.get(owner);
+        match member.filter(|member| member.stream.is_some()) {
+            Some(member) => Some(member.joining.session).filter(|all| *all != session),
+            None => left_to_note(now, self.session_end(partition)?, session),
+        }
+    }
+
+    /// The session time that the log gets now counts from now on.
+    fn count_from(&mut self, now: Duration, key: PartitionKey) {
+        if let Some(partition) = self.partitions.get_mut(&key) {
+            partition.led.since = partition.led.since.max(now);
+        }
+    }
+
+    fn decide(&mut self, now: Duration, key: PartitionKey) {
+        let Some(partition) = self.partitions.get(&key) else {
+            return;
+        };
+        if partition.writing.is_some() || now < partition.retry_at {
+            return;
+        }
+        let Ownership {
+            owner,
+            generation,
+            passed,
+            ..
+        } = partition.led.ownership;
+        let target = self.targets.get(&key).copied();
+        let over = partition.released || self.session_end(partition).is_none_or(|end| end <= now);
+        let to_move = self.is_to_move(key, partition) && (passed || now >= self.moves_at);
+        let mut next_generation = generation.get();
+        let session_to_store = self.session_to_store(now, partition);
+        let mut changes = self.take_queue(key, &mut next_generation);
+        match owner {
+            Some((owner, _)) if !over => match session_to_store {
+                Some(session) => {
+                    changes.push(CursorChange::Own {
+                        generation: Generation::new(next_generation),
+                        member: owner,
+                        session_ms: stored_ms(session),
+                    });
+                    self.count_from(now, key);
+                }
+                None => self.keep(key, owner, to_move),
+            },
+            None if target.is_none() => {}
+            _ => {
+                let session = target.and_then(|target| self.members.get(target));
+                let session = session.map_or(Duration::ZERO, |member| member.joining.session);
+                changes.push(CursorChange::Own {
+                    generation: Generation::new(next_generation.saturating_add(1)),
+                    member: target.unwrap_or_default(),
+                    session_ms: stored_ms(session),
+                });
+            }
+        }
+        if let Some(partition) = self.partitions.get_mut(&key)
+            && (!changes.is_empty() || !partition.queued.is_empty())
+        {
+            partition.writing = Some(std::mem::take(&mut partition.queued));
+            partition.next_owner = changes.iter().rev().find_map(|change| match change {
+                CursorChange::Own { member, .. } => Some(*member),
+                _ => None,
+            });
+            let partition = key;
+            self.actions.push(Action::Write { partition, changes });
+        }
+    }
+
+    /// The queued changes, with increasing generations for resets.
+    fn take_queue(&mut self, key: PartitionKey, last: &mut u32) -> Vec<CursorChange> {
+        let queue = self
+            .partitions
+            .get_mut(&key)
+            .map(|partition| &mut partition.queue);
+        let mut changes = queue.map(std::mem::take).unwrap_or_default();
+        for change in &mut changes {
+            if let CursorChange::Reset { generation, .. } = change {
+                *last = last.saturating_add(1);
+                *generation = Generation::new(*last);
+            }
+        }
+        changes
+    }
+
+    /// Makes sure that the owner knows that it has the partition; asks for it if it is to move.
+    fn keep(&mut self, key: PartitionKey, owner: MemberId, to_move: bool) {
+        let Some(partition) = self.partitions.get_mut(&key) else {
+            return;
+        };
+        let stream = self.members.get(owner).and_then(|member| member.stream);
+        let Some(stream) = stream else {
+            return;
+        };
+        if partition
+            .told
+            .is_none_or(|told| told.assignment.stream != stream)
+            && let Some(assignment) = self.members.assign(owner, key)
+        {
+            partition.told = Some(Told {
+                assignment,
+                recalled: false,
+            });
+            self.actions.push(Action::Assign {
+                stream,
+                assignment: assignment.number,
+                partition: key,
+            });
+        }
+        if let Some(told) = &mut partition.told
+            && to_move
+            && !told.recalled
+        {
+            told.recalled = true;
+            let assignment = told.assignment.number;
+            self.actions.push(Action::Recall { stream, assignment });
+        }
+    }
+
+    /// Chooses the members that should own the partitions.
+    fn rebalance(&mut self, now: Duration) {
+        self.moves_at = now + MOVE_DELAY;
+        let members: Vec<MemberId> = self.members.ids().collect();
+        let mut last: Option<(&str, Vec<usize>)> = None;
+        let mut candidates = Vec::with_capacity(self.cluster.len());
+        for (partition, topic) in &self.cluster {
+            let known = last.take().filter(|(name, _)| *name == topic.as_str());
+            let (_, eligible) = known.unwrap_or_else(|| {
+                let all = self.members.all().enumerate();
+                let eligible = all.filter(|(_, member)| member.joining.topics.match_topic(topic));
+                (topic.as_str(), eligible.map(|(at, _)| at).collect())
+            });
+            candidates.push(Candidate {
+                partition: *partition,
+                eligible: eligible.clone(),
+            });
+            last = Some((topic, eligible));
+        }
+        self.targets = choose_owners(&members, candidates);
+        self.look_at_all();
+    }
+
+    fn look_at_all(&mut self) {
+        self.changed.extend(self.partitions.keys());
+    }
+}
+
+impl LedPartition {
+    fn is_owned_by(&self, member: MemberId) -> bool {
+        self.led
+            .ownership
+            .owner
+            .is_some_and(|(owner, _)| owner == member)
+    }
+}
+
+#[cfg(test)]
+mod tests;

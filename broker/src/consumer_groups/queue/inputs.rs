@@ -1,0 +1,98 @@
+//! What only a work queue is told: the demand of members, and the results of reads from the log.
+
+use std::time::Duration;
+
+use quorate_protocol::Offset;
+
+use crate::consumer_groups::queue::WorkQueue;
+use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::strategy::events::Loan;
+use crate::consumer_groups::strategy::events::LoanResult;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::QueueEvent;
+
+impl WorkQueue {
+    pub(super) fn handle_event(&mut self, now: Duration, event: QueueEvent) {
+        let wall = self.wall_start + now;
+        match event {
+            QueueEvent::Demand { stream, demand } => {
+                if let Some(worker) = self.workers.get_mut(&stream) {
+                    worker.demand = demand;
+                }
+            }
+            QueueEvent::Claim {
+                stream,
+                assignment,
+                held,
+            } => self.claim(stream, assignment, &held),
+            QueueEvent::Lent { loan, term, result } => self.handle_lent(now, &loan, term, result),
+            QueueEvent::Keys {
+                partition,
+                term,
+                from,
+                read,
+            } => self.update(partition, term, |led| led.keys_read(now, from, &read)),
+            QueueEvent::Times {
+                partition,
+                term,
+                from,
+                read,
+            } => {
+                self.update(partition, term, |led| {
+                    led.times_read((now, wall), from, read)
+                });
+            }
+            QueueEvent::Committed {
+                partition,
+                term,
+                high_watermark,
+            } => self.update(partition, term, |led| led.committed(high_watermark)),
+        }
+    }
+
+    /// Changes a partition, if this broker still leads it in this term.
+    fn update(&mut self, key: PartitionKey, term: u64, change: impl FnOnce(&mut QueuePartition)) {
+        let partition = self.partitions.get_mut(&key);
+        if let Some(partition) = partition.filter(|partition| partition.term == term) {
+            change(partition);
+            self.changed.insert(key);
+        }
+    }
+
+    fn handle_lent(&mut self, now: Duration, loan: &Loan, term: u64, result: LoanResult) {
+        let Loan {
+            stream,
+            partition: key,
+            ref records,
+            ..
+        } = *loan;
+        let worker = self.workers.get_mut(&stream);
+        let id = self.members.id_of(stream);
+        let partition = self.partitions.get_mut(&key);
+        let partition = partition.filter(|partition| partition.term == term);
+        let mut returned = 0;
+        // If the member was disconnected, what it did not get is missing in its next claim.
+        if let (Some(id), Some(partition)) = (id, partition) {
+            let unsent = match result {
+                LoanResult::Sent { to, .. } => to,
+                LoanResult::Removed { .. } | LoanResult::Failed => Offset::ZERO,
+            };
+            for (from, to) in records.iter() {
+                returned += partition.take_back(id, from.max(unsent), to);
+            }
+            match result {
+                LoanResult::Sent { .. } => {}
+                LoanResult::Removed { start } => partition.miss(start),
+                LoanResult::Failed => partition.pause(now),
+            }
+        }
+        if let Some(worker) = worker {
+            let bytes = match result {
+                LoanResult::Sent { bytes, .. } => bytes,
+                LoanResult::Removed { .. } | LoanResult::Failed => 0,
+            };
+            worker.sent(bytes, returned);
+        }
+        self.changed.insert(key);
+    }
+}

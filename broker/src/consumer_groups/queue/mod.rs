@@ -1,0 +1,451 @@
+//! Decides which member of a work queue gets which records of the partitions that this broker leads. No
+//! I/O, no clock.
+//!
+//! A record is at one member at a time. Only this struct knows at which one; the log knows which members may
+//! have any. A new leader asks these what they have, and lends no record that one of them may have until
+//! it has answered, or its session is over.
+
+mod answers;
+mod inputs;
+mod leasing;
+mod member_load;
+mod partition;
+mod sessions;
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupOrder;
+use quorate_protocol::GroupSettings;
+use quorate_protocol::MemberId;
+use quorate_protocol::Offset;
+use quorate_protocol::Settle;
+use quorate_protocol::offset_ranges;
+
+use crate::consumer_groups::queue::member_load::Worker;
+use crate::consumer_groups::queue::partition::OpenWork;
+use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::attempts_max;
+use crate::consumer_groups::strategy::events::Action;
+use crate::consumer_groups::strategy::events::GroupPartitions;
+use crate::consumer_groups::strategy::events::JoinRefusal;
+use crate::consumer_groups::strategy::events::Joining;
+use crate::consumer_groups::strategy::events::Ownership;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::QueueEvent;
+use crate::consumer_groups::strategy::events::ReceiptAnswers;
+use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::events::UnusedAnswers;
+use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::consumer_groups::strategy::members::Members;
+use crate::partition::cursors::CursorChange;
+
+/// A smaller difference between two readings of the clocks is no change of the Unix time.
+const CLOCK_STEP_MIN: Duration = Duration::from_millis(1);
+
+/// The work queue of one group on one broker.
+#[derive(Debug)]
+pub(super) struct WorkQueue {
+    settings: GroupSettings,
+    members: Members,
+    workers: BTreeMap<StreamNumber, Worker>,
+    /// The number of the last loan.
+    last_loan: u64,
+    partitions: BTreeMap<PartitionKey, QueuePartition>,
+    /// Partitions with records that may be lent now.
+    ready: BTreeSet<PartitionKey>,
+    /// Partitions to look at.
+    changed: BTreeSet<PartitionKey>,
+    /// When to look at a partition again.
+    timers: BTreeSet<(Duration, PartitionKey)>,
+    /// When to look at the sessions of members that are away.
+    sessions_at: Duration,
+    /// The time since the Unix epoch at the monotonic time 0.
+    wall_start: Duration,
+    actions: Vec<Action>,
+}
+
+impl WorkQueue {
+    pub(super) fn new(settings: &GroupSettings) -> Self {
+        Self {
+            settings: settings.clone(),
+            members: Members::default(),
+            workers: BTreeMap::new(),
+            last_loan: 0,
+            partitions: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            changed: BTreeSet::new(),
+            timers: BTreeSet::new(),
+            sessions_at: Duration::ZERO,
+            wall_start: Duration::ZERO,
+            actions: Vec::new(),
+        }
+    }
+
+    fn answer(&mut self, stream: StreamNumber, request: u64, code: ErrorCode) {
+        self.actions.push(Action::Answer {
+            stream,
+            request,
+            code,
+        });
+    }
+
+    /// A member has left in order, and has no records any more.
+    fn forget(&mut self, id: MemberId) {
+        for (key, partition) in &mut self.partitions {
+            if partition.forget(id) {
+                self.changed.insert(*key);
+            }
+        }
+    }
+
+    fn try_settle(
+        &mut self,
+        now: Duration,
+        stream: StreamNumber,
+        settle: &Settle,
+        high_watermark: &dyn Fn(PartitionKey) -> Offset,
+    ) -> Result<(), ErrorCode> {
+        let id = self.members.id_of(stream).unwrap_or_default();
+        let member = self.members.of_mut(stream);
+        let key = member.and_then(|member| member.assignments.get(&settle.assignment).copied());
+        let key = key.ok_or(ErrorCode::STALE_GENERATION)?;
+        let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
+        if !partition.is_told(id, stream, settle.assignment) {
+            return Err(ErrorCode::STALE_GENERATION);
+        }
+        let last = offset_ranges(settle.from, &settle.settled).last();
+        let failed = settle.failed.iter().map(|failed| failed.offset.next());
+        let last = last.map(|(_, end)| end).max(failed.max());
+        if last.is_some_and(|last| last > high_watermark(key)) {
+            return Err(ErrorCode::INVALID_ARGUMENT);
+        }
+        self.members.note_answers(stream, settle);
+        let freed = self.take_answers(now, (id, key), settle, false);
+        let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
+        if let Some(worker) = self.workers.get_mut(&stream) {
+            worker.give_back(freed);
+        }
+        if settle.release {
+            partition.forget(id);
+            if let Some(member) = self.members.of_mut(stream) {
+                member.assignments.remove(&settle.assignment);
+            }
+        }
+        partition.requests.push((stream, settle.request));
+        self.changed.insert(key);
+        Ok(())
+    }
+
+    /// Takes what a member says that it has. The member may have got it from an earlier leader.
+    fn claim(&mut self, stream: StreamNumber, assignment: u32, held: &[(Offset, Offset)]) {
+        let id = self.members.id_of(stream).unwrap_or_default();
+        let member = self.members.of_mut(stream);
+        let key = member.and_then(|member| member.assignments.get(&assignment).copied());
+        let partition = key.and_then(|key| Some((key, self.partitions.get_mut(&key)?)));
+        let Some((key, partition)) = partition else {
+            return;
+        };
+        if partition.is_told(id, stream, assignment) {
+            let records = partition.claim(id, held);
+            self.workers.entry(stream).or_default().lent += records;
+            self.changed.insert(key);
+        }
+    }
+
+    /// Looks at a partition: writes what is to be written, and notes whether records may be lent.
+    fn visit(&mut self, now: Duration, key: PartitionKey) {
+        let attempts_max = attempts_max(&self.settings);
+        let Some(partition) = self.partitions.get_mut(&key) else {
+            self.ready.remove(&key);
+            return;
+        };
+        partition.end_waits(now, attempts_max);
+        partition.end_delays(now, self.wall_start + now);
+        if let Some(changes) = partition.take_changes() {
+            let partition = key;
+            self.actions.push(Action::Write { partition, changes });
+        }
+        self.actions.extend(partition.take_missed(&self.members));
+        if let Some(from) = partition.take_times_read(now) {
+            let partition = key;
+            self.actions.push(Action::ReadTimes { partition, from });
+        }
+        if partition.is_held_by_keys() {
+            let what = "too many records wait for earlier ones of their keys; records of other keys wait behind them";
+            self.actions.push(Action::Warn {
+                partition: key,
+                what,
+            });
+        }
+        if let Some(from) = partition.take_key_read(now) {
+            let partition = key;
+            self.actions.push(Action::ReadKeys { partition, from });
+        }
+        if let Some(above) = partition.take_await() {
+            let partition = key;
+            self.actions.push(Action::Await { partition, above });
+        }
+        match partition.has_work(now) {
+            true => self.ready.insert(key),
+            false => self.ready.remove(&key),
+        };
+        if let Some(due) = partition.next_change(now, self.wall_start) {
+            self.timers.insert((due, key));
+        }
+    }
+}
+
+impl Sharing for WorkQueue {
+    fn members(&self) -> &Members {
+        &self.members
+    }
+
+    fn members_mut(&mut self) -> &mut Members {
+        &mut self.members
+    }
+
+    fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal> {
+        let id = joining.member;
+        let joined = self.members.join(now, joining)?;
+        self.count_crashes();
+        if let Some(Action::End { stream, .. }) = joined.replaced {
+            self.workers.remove(&stream);
+        }
+        self.actions.extend(joined.replaced);
+        self.workers.insert(joined.stream, Worker::default());
+        self.greet(id, None);
+        Ok(joined.stream)
+    }
+
+    fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {
+        self.workers.remove(&stream);
+        self.sessions_at = now;
+        if let Some(id) = self.members.closed(stream, finished) {
+            self.count_crashes();
+            self.forget(id);
+        }
+    }
+
+    fn settle(
+        &mut self,
+        now: Duration,
+        stream: StreamNumber,
+        settle: &Settle,
+        high_watermark: &dyn Fn(PartitionKey) -> Offset,
+    ) {
+        if let Err(code) = self.try_settle(now, stream, settle, high_watermark) {
+            self.answer(stream, settle.request, code);
+        }
+    }
+
+    fn settle_loans(
+        &mut self,
+        now: Duration,
+        request: u64,
+        wanted: &ReceiptAnswers,
+    ) -> Option<UnusedAnswers> {
+        self.settle_received(now, request, wanted)
+    }
+
+    fn set_settings(&mut self, settings: &GroupSettings) {
+        self.settings.clone_from(settings);
+    }
+
+    fn set_clock(&mut self, now: Duration, wall: Duration) {
+        let wall_start = wall.saturating_sub(now);
+        if wall_start.abs_diff(self.wall_start) >= CLOCK_STEP_MIN {
+            self.wall_start = wall_start;
+            self.changed.extend(self.partitions.keys());
+        }
+    }
+
+    fn counts(&self) -> BTreeMap<PartitionKey, WorkCounts> {
+        let loaded = self
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.is_loaded());
+        loaded
+            .map(|(key, partition)| (*key, partition.counts()))
+            .collect()
+    }
+
+    fn is_counting(&self) -> bool {
+        self.partitions.values().any(QueuePartition::is_counting)
+    }
+
+    fn take_event(&mut self, now: Duration, event: QueueEvent) {
+        self.handle_event(now, event);
+    }
+
+    fn change(&mut self, request: u64, key: PartitionKey, change: CursorChange) {
+        match self.partitions.get_mut(&key) {
+            Some(partition) => {
+                partition.change(change);
+                partition.requests.push((0, request));
+                self.changed.insert(key);
+            }
+            None => self.answer(0, request, ErrorCode::NOT_LEADER),
+        }
+    }
+
+    fn set_partitions(&mut self, now: Duration, partitions: GroupPartitions<'_>) {
+        self.set_clock(now, partitions.wall);
+        let GroupPartitions {
+            cluster,
+            led,
+            cursor,
+            ..
+        } = partitions;
+        let ended = self.partitions.extract_if(.., |key, partition| {
+            led.get(key).is_none_or(|led| led.term != partition.term)
+        });
+        for (key, partition) in ended.collect::<Vec<_>>() {
+            let exists = cluster.iter().any(|(known, _)| *known == key);
+            let code = match exists {
+                true => ErrorCode::NOT_LEADER,
+                false => ErrorCode::STALE_GENERATION,
+            };
+            self.end_partition(partition, code);
+            self.changed.insert(key);
+        }
+        let names: BTreeMap<_, _> = cluster.into_iter().collect();
+        for (key, led) in led {
+            // The name is known only while a member consumes the topic.
+            let name = names.get(&key).cloned();
+            let known = self.partitions.get_mut(&key);
+            if let Some(known) = known.filter(|partition| partition.is_loaded()) {
+                known.topic = name.unwrap_or_else(|| std::mem::take(&mut known.topic));
+                self.changed.insert(key);
+                continue;
+            }
+            let mut partition = match (cursor(key), self.partitions.remove(&key)) {
+                (None, Some(known)) => known,
+                (cursor, known) => {
+                    let wall_start = self.wall_start;
+                    let loaded = QueuePartition::new(&led, cursor.as_ref(), now, wall_start);
+                    let loaded = loaded.continue_from(known);
+                    match self.settings.order {
+                        GroupOrder::Key => loaded.in_key_order(),
+                        _ => loaded,
+                    }
+                }
+            };
+            partition.topic = name.unwrap_or_default();
+            self.sessions_at = now;
+            let holders: Vec<MemberId> = partition.holders.keys().copied().collect();
+            self.partitions.insert(key, partition);
+            for id in holders {
+                self.greet(id, Some(key));
+            }
+            self.changed.insert(key);
+        }
+    }
+
+    fn written(
+        &mut self,
+        _now: Duration,
+        (key, term): (PartitionKey, u64),
+        result: Result<(), ErrorCode>,
+        ownership: Ownership,
+    ) -> bool {
+        let partition = self.partitions.get_mut(&key);
+        let Some(partition) = partition.filter(|partition| partition.term == term) else {
+            return false;
+        };
+        let code = result.err().unwrap_or(ErrorCode::OK);
+        let (answered, may_have) = partition.written();
+        let moved = partition
+            .generation
+            .is_some_and(|known| known != ownership.generation);
+        let begun = partition.is_loaded();
+        for (stream, request) in answered {
+            self.answer(stream, request, code);
+        }
+        // After an error nobody knows what the log says: the members are asked again.
+        if (moved || result.is_err())
+            && let Some(partition) = self.partitions.remove(&key)
+        {
+            let code = match result {
+                Ok(()) => ErrorCode::STALE_GENERATION,
+                Err(_) => ErrorCode::NOT_LEADER,
+            };
+            self.end_partition(partition, code);
+        }
+        for id in may_have {
+            self.assign(id, key);
+        }
+        self.changed.insert(key);
+        moved || result.is_err() || !begun
+    }
+
+    fn term(&self, key: PartitionKey) -> Option<u64> {
+        Some(self.partitions.get(&key)?.term)
+    }
+
+    fn poll(&mut self, now: Duration) -> (Vec<Action>, Duration) {
+        for (stream, end) in self.members.quiet(now) {
+            self.closed(now, stream, false);
+            self.actions.push(end);
+        }
+        // Each partition decides when it takes the records back: an earlier leader may have heard the member later than this broker.
+        if !self.members.take_silent(now).is_empty() {
+            self.count_crashes();
+            self.sessions_at = now;
+        }
+        while let Some((_, key)) = self.timers.first().filter(|(due, _)| *due <= now).copied() {
+            self.timers.pop_first();
+            self.changed.insert(key);
+        }
+        if now >= self.sessions_at {
+            self.look_at_sessions(now);
+        }
+        // Lending may need a change of the log first, which is written at once.
+        for _ in 0..2 {
+            for key in std::mem::take(&mut self.changed) {
+                self.visit(now, key);
+            }
+            self.lend(now);
+        }
+        let mut wake = now + Duration::from_secs(60);
+        wake = wake.min(self.members.next_silence().unwrap_or(wake));
+        wake = wake.min(self.timers.first().map_or(wake, |(due, _)| *due));
+        wake = wake.min(self.sessions_at);
+        if !self.changed.is_empty() {
+            wake = now;
+        }
+        (std::mem::take(&mut self.actions), wake)
+    }
+
+    fn end(&mut self, code: ErrorCode, detail: &'static str) {
+        let ends = self.members.end(code, detail);
+        self.actions.extend(ends);
+        self.workers.clear();
+    }
+
+    fn is_idle(&self) -> bool {
+        self.members.is_empty() && self.partitions.values().all(QueuePartition::is_idle)
+    }
+}
+
+impl WorkQueue {
+    /// This broker does not lead a partition any more, or the group's position was moved.
+    fn end_partition(&mut self, partition: QueuePartition, code: ErrorCode) {
+        let OpenWork { requests, told } = partition.into_open();
+        for (stream, request) in requests {
+            self.answer(stream, request, ErrorCode::NOT_LEADER);
+        }
+        for (told, held) in told {
+            if let Some(worker) = self.workers.get_mut(&told.stream) {
+                worker.give_back(held);
+            }
+            self.actions.extend(self.members.unassign(told, code));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,146 @@
+//! Takes records out of the free ones until their time of delivery.
+//!
+//! The leader reads the times of records before it lends them. For each block of offsets in which only delayed records are open, the
+//! log gets their earliest time, so that the next leader need not read them before that.
+
+use std::time::Duration;
+
+use quorate_protocol::Offset;
+
+use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::queue::partition::delayed_records::block_range;
+use crate::consumer_groups::queue::partition::free_records::ENOUGH;
+use crate::consumer_groups::strategy::events::TimesRead;
+use crate::partition::cursors::CursorChange;
+use crate::partition::cursors::GroupCursor;
+
+/// How often the log gets the times of blocks.
+const DEFER_INTERVAL: Duration = Duration::from_secs(1);
+
+fn micros(wall: Duration) -> u64 {
+    u64::try_from(wall.as_micros()).unwrap_or(u64::MAX)
+}
+
+impl QueuePartition {
+    /// Takes over the times that the log has.
+    pub(super) fn load_delays(&mut self, cursor: &GroupCursor) {
+        for (block, due_us) in cursor.deferred() {
+            let (start, end) = block_range(block);
+            let records = self.free.remove(start, end);
+            self.delayed.add_unread(block, due_us, &records);
+        }
+    }
+
+    /// The first record whose time is needed, unless there are enough to lend before it.
+    fn next_untimed(&self) -> Option<Offset> {
+        let untimed = self.end.distance_from(self.timed_below);
+        let is_needed = self.free.all().len().saturating_sub(untimed) < ENOUGH;
+        let first = self
+            .free
+            .all()
+            .next_range(self.timed_below)
+            .filter(|_| is_needed);
+        self.delayed.to_read().first().or_else(|| Some(first?.0))
+    }
+
+    /// Whether the times of records are still needed that were there when this broker began to lead.
+    pub(crate) fn is_counting(&self) -> bool {
+        self.next_untimed()
+            .is_some_and(|next| next < self.first_end)
+    }
+
+    /// The offset from which times are to be read now.
+    pub(crate) fn take_times_read(&mut self, now: Duration) -> Option<Offset> {
+        if self.reading_times || now < self.paused_until || !self.is_loaded() {
+            return None;
+        }
+        let first = self.free.all().next_range(self.timed_below);
+        self.timed_below = first.map_or(self.end, |(first, _)| first);
+        let from = self.next_untimed()?;
+        self.reading_times = true;
+        Some(from)
+    }
+
+    /// Takes the times of the records from `from` on. `wall` is the Unix time.
+    pub(crate) fn times_read(
+        &mut self,
+        (now, wall): (Duration, Duration),
+        from: Offset,
+        read: TimesRead,
+    ) {
+        // The partition may have been loaded again since this read began.
+        self.reading_times = false;
+        let (to, mut times) = match read {
+            TimesRead::Times { to, times } => (to, times),
+            TimesRead::Removed { start } => return self.miss(start),
+            TimesRead::Failed => return self.pause(now),
+        };
+        self.grow(to);
+        for (start, end) in self.delayed.take_read(from, to) {
+            self.free.insert(start, end);
+        }
+        times.retain(|(_, due_us)| *due_us > micros(wall));
+        for run in times.chunk_by(|(one, _), (other, _)| one.next() == *other) {
+            let Some(((first, _), (last, _))) = run.first().zip(run.last()) else {
+                continue;
+            };
+            for (start, end) in self.free.remove(*first, last.next()) {
+                let index = |offset| run.partition_point(|(other, _)| *other < offset);
+                self.delayed
+                    .add(run.get(index(start)..index(end)).unwrap_or_default());
+            }
+        }
+        if from <= self.timed_below {
+            self.timed_below = self.timed_below.max(to);
+        }
+    }
+
+    /// Records whose time has come are free, and the log gets the times of blocks.
+    pub(crate) fn end_delays(&mut self, now: Duration, wall: Duration) {
+        for (start, end) in self.delayed.take_due(micros(wall)).iter() {
+            self.free.insert(start, end);
+        }
+        if now < self.defer_at || self.delayed.unstored.is_empty() {
+            return;
+        }
+        self.defer_at = now + DEFER_INTERVAL;
+        let mut unstored = std::mem::take(&mut self.delayed.unstored);
+        unstored.retain(|block| match self.delayed.due_of(*block) {
+            Some(due_us) if self.has_only_delayed(*block) => {
+                let block = *block;
+                self.changes.push(CursorChange::Defer { block, due_us });
+                false
+            }
+            due => due.is_some(),
+        });
+        self.delayed.unstored = unstored;
+    }
+
+    /// Whether a block is complete, and all its open records are delayed.
+    fn has_only_delayed(&self, block: u64) -> bool {
+        let (start, end) = block_range(block);
+        let reopened = self.writing.as_ref().map(|writing| &writing.reopened);
+        let held = self.holders.values().map(|holder| &holder.held);
+        let sets = [self.free.all(), self.delayed.to_read(), &self.reopening];
+        let mut sets = sets.into_iter().chain(reopened).chain(held);
+        end <= self.timed_below
+            && sets.all(|set| set.within(start, end).next().is_none())
+            && self.failed.waiting_in(start, end).next().is_none()
+    }
+
+    /// When a record may be due, or the log is to get times. `wall_start` is the Unix time at the monotonic time 0.
+    pub(super) fn next_delay_change(&self, wall_start: Duration) -> Option<Duration> {
+        let due = self.delayed.next_due().map(Duration::from_micros);
+        let due = due.map(|due| due.saturating_sub(wall_start));
+        // The last block is rarely complete, and is no reason to wake up.
+        let first = self
+            .delayed
+            .unstored
+            .first()
+            .map(|block| block_range(*block).1);
+        let defer = first
+            .filter(|end| *end <= self.timed_below)
+            .map(|_| self.defer_at);
+        due.into_iter().chain(defer).min()
+    }
+}

@@ -1,0 +1,291 @@
+//! The records of a partition that may be lent to members of a work queue, and which come next.
+
+use quorate_protocol::Offset;
+use quorate_protocol::RangeSet;
+
+use crate::consumer_groups::queue::member_load::LoanLimits;
+use crate::consumer_groups::queue::member_load::Pick;
+use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
+use crate::consumer_groups::queue::partition::key_order::KeyOrder;
+use crate::consumer_groups::strategy::events::KeyHash;
+
+/// With so many free records, new ones are not awaited.
+pub(super) const ENOUGH: u64 = 65_536;
+/// Ranges of records in one loan.
+const RANGES_MAX: usize = 1_024;
+
+/// Records that no member has and that do not wait.
+#[derive(Debug, Default)]
+pub(super) struct FreeRecords {
+    records: RangeSet,
+    /// None unless the records of each key are kept in order.
+    keys: Option<KeyOrder>,
+}
+
+impl FreeRecords {
+    /// Keeps the records of each key in order. `start`: the first record that is not done.
+    pub(super) fn order_keys(&mut self, start: Offset) {
+        self.keys = Some(KeyOrder::new(start));
+    }
+
+    pub(super) const fn orders_keys(&self) -> bool {
+        self.keys.is_some()
+    }
+
+    /// Whether no earlier record has to be done before this one.
+    pub(super) fn has_turn(&self, offset: Offset) -> bool {
+        let keys = self.keys.as_ref();
+        keys.is_none_or(|keys| keys.has_turn(offset))
+    }
+
+    /// The free records, whether an earlier one of the same key holds them back or not.
+    pub(super) const fn all(&self) -> &RangeSet {
+        &self.records
+    }
+
+    pub(super) fn insert(&mut self, start: Offset, end: Offset) {
+        if start >= end {
+            return;
+        }
+        self.records.insert(start, end);
+        if let Some(keys) = &mut self.keys {
+            keys.freed(start, end);
+        }
+    }
+
+    /// Removes records. Returns those that were free.
+    pub(super) fn remove(&mut self, start: Offset, end: Offset) -> Vec<(Offset, Offset)> {
+        self.records.remove(start, end)
+    }
+
+    /// Records are open again that were done.
+    pub(super) fn reopen(&mut self, reopened: RangeSet) {
+        if let (Some(keys), Some(first)) = (&mut self.keys, reopened.first()) {
+            keys.restart(first);
+        }
+        self.records.extend(reopened);
+    }
+
+    /// The log says that records are done.
+    pub(super) fn finish(&mut self, start: Offset, end: Offset) {
+        if let Some(keys) = &mut self.keys {
+            keys.done(start, end);
+        }
+    }
+
+    /// Retention has removed the records before `start`. `held`: those that members have.
+    pub(super) fn expire(&mut self, start: Offset, held: &RangeSet) {
+        if let Some(keys) = &mut self.keys {
+            keys.removed(start, held);
+        }
+    }
+
+    /// The offset from which keys are to be read now, if there are records up to `end`. `delayed`: how many of them are delayed.
+    pub(super) fn take_key_read(&mut self, end: Offset, delayed: u64) -> Option<Offset> {
+        self.keys.as_mut()?.take_read(end, delayed)
+    }
+
+    /// Whether records before `end` wait only because too many earlier ones wait for their keys.
+    pub(super) fn is_held_by_keys(&self, end: Offset, delayed: u64) -> bool {
+        let keys = self.keys.as_ref();
+        keys.is_some_and(|keys| !keys.has_read(end) && keys.is_full(delayed))
+    }
+
+    /// The keys of the records from `from` on were read. `open`: those that are not done.
+    pub(super) fn add_keys(&mut self, from: Offset, hashes: &[KeyHash], open: &RangeSet) {
+        if let Some(keys) = &mut self.keys {
+            keys.add(from, hashes, open, &self.records);
+        }
+    }
+
+    /// The read that [`Self::take_key_read`] has asked for is over.
+    pub(super) fn stop_reading(&mut self) {
+        if let Some(keys) = &mut self.keys {
+            keys.stop_reading();
+        }
+    }
+
+    /// Whether there is enough to lend, so that records after `end` are not needed yet.
+    pub(super) fn is_enough(&self, end: Offset) -> bool {
+        match &self.keys {
+            Some(keys) => !keys.has_read(end),
+            None => self.records.len() >= ENOUGH,
+        }
+    }
+
+    /// The number of records that members can share now.
+    pub(super) fn shared(&self) -> u64 {
+        let ready = self.keys.as_ref().map(KeyOrder::ready);
+        ready.unwrap_or_else(|| self.records.len())
+    }
+
+    /// Whether a record in a range may be lent.
+    pub(super) fn has_next(&self, (from, below): (Offset, Offset)) -> bool {
+        match &self.keys {
+            Some(keys) => keys.has_ready(from),
+            None => self.records.within(from, below).next().is_some(),
+        }
+    }
+
+    /// The next records to lend from a range, and whether the member must have no others. `alone`: the records for which that holds.
+    pub(super) fn next_loan(
+        &mut self,
+        (mut from, below): (Offset, Offset),
+        failed: &FailedAttempts,
+        alone: &RangeSet,
+        limits: LoanLimits,
+    ) -> Option<(RangeSet, bool)> {
+        let limits = LoanLimits {
+            room: limits.room.min(failed.loan_max()),
+            ..limits
+        };
+        let none = RangeSet::default();
+        let skipped = if limits.pick == Pick::Oldest {
+            &none
+        } else {
+            failed.tried()
+        };
+        let alone = if limits.isolates { alone } else { &none };
+        if limits.pick == Pick::NewestUntried {
+            from = self
+                .newest(below, skipped)
+                .filter(|newest| *newest >= from)?;
+        }
+        let (lent, alone) = match &mut self.keys {
+            Some(keys) => keys.next_loan(from, &self.records, (skipped, alone), limits),
+            None => self.oldest((from, below), (skipped, alone), limits),
+        };
+        (!lent.is_empty()).then_some((lent, alone))
+    }
+
+    /// The last record before `below` that may be lent and is not `skipped`.
+    fn newest(&self, mut below: Offset, skipped: &RangeSet) -> Option<Offset> {
+        if let Some(keys) = &self.keys {
+            return keys
+                .newest(|offset| self.records.contains(offset) && !skipped.contains(offset));
+        }
+        loop {
+            let (_, end) = self.records.range_before(below)?;
+            match skipped.range_before(end) {
+                Some((from, to)) if to == end => below = from,
+                _ => return Some(Offset::new(end.get() - 1)),
+            }
+        }
+    }
+
+    /// A loan without regard to keys.
+    fn oldest(
+        &self,
+        (mut at, below): (Offset, Offset),
+        (skipped, alone): (&RangeSet, &RangeSet),
+        limits: LoanLimits,
+    ) -> (RangeSet, bool) {
+        let most = limits.room.min(limits.share);
+        let (mut lent, mut ranges) = (RangeSet::default(), 0);
+        while lent.len() < most
+            && ranges < RANGES_MAX
+            && let Some((from, to)) = self.records.within(at, below).next()
+        {
+            let to = to.min(from.checked_add(most - lent.len()).unwrap_or(to));
+            let stops = [skipped, alone].map(|set| set.within(from, to).next());
+            at = stops
+                .into_iter()
+                .flatten()
+                .fold(to, |to, (stop, _)| to.min(stop));
+            if at > from {
+                lent.insert(from, at);
+                ranges += 1;
+            } else if skipped.contains(from) {
+                at = skipped.end_of(from);
+            } else if limits.has_none && lent.is_empty() {
+                lent.insert(from, from.next());
+                return (lent, true);
+            } else {
+                at = alone.end_of(from);
+            }
+        }
+        (lent, false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMITS: LoanLimits = LoanLimits {
+        room: 5_000,
+        share: 5_000,
+        has_none: true,
+        isolates: true,
+        pick: Pick::Oldest,
+    };
+    const ALL: (Offset, Offset) = (Offset::ZERO, Offset::new(u64::MAX));
+
+    fn free(offsets: impl Iterator<Item = u64>) -> FreeRecords {
+        let mut free = FreeRecords::default();
+        for offset in offsets.map(Offset::new) {
+            free.insert(offset, offset.next());
+        }
+        free
+    }
+
+    #[test]
+    fn scattered_records_share_a_loan() {
+        let mut free = free((0..200).step_by(2));
+        let loan = free.next_loan(
+            ALL,
+            &FailedAttempts::default(),
+            &RangeSet::default(),
+            LIMITS,
+        );
+        assert_eq!(loan, Some((free.all().clone(), false)));
+    }
+
+    #[test]
+    fn loan_names_the_attempts_of_all_its_records() {
+        let mut failed = FailedAttempts::default();
+        (0..3_000).for_each(|offset| failed.add(Offset::new(offset), 3, None));
+        let (lent, _) = free(0..3_000)
+            .next_loan(ALL, &failed, &RangeSet::default(), LIMITS)
+            .unwrap();
+        let listed = lent.iter().flat_map(|(from, to)| failed.listed(from, to));
+        assert_eq!(u64::try_from(listed.count()), Ok(lent.len()));
+    }
+
+    #[test]
+    fn trial_gets_no_record_that_has_failed() {
+        let mut failed = FailedAttempts::default();
+        for offset in [0, 1, 3, 8, 9] {
+            failed.add(Offset::new(offset), 1, None);
+        }
+        for (pick, expected) in [
+            (Pick::Oldest, 0),
+            (Pick::Untried, 2),
+            (Pick::NewestUntried, 7),
+        ] {
+            let limits = LoanLimits {
+                room: 1,
+                pick,
+                ..LIMITS
+            };
+            let loan = free(0..10).next_loan(ALL, &failed, &RangeSet::default(), limits);
+            assert_eq!(loan.unwrap().0.first(), Some(Offset::new(expected)));
+        }
+    }
+
+    #[test]
+    fn record_that_kills_members_is_lent_alone() {
+        let (failed, deadly) = (FailedAttempts::default(), Offset::new(4));
+        let suspects = RangeSet::from_iter([(deadly, deadly.next())]);
+        let mut free = free(0..10);
+        let (others, alone) = free.next_loan(ALL, &failed, &suspects, LIMITS).unwrap();
+        assert_eq!(
+            (others.len(), others.contains(deadly), alone),
+            (9, false, false)
+        );
+        let (one, alone) = free
+            .next_loan((deadly, ALL.1), &failed, &suspects, LIMITS)
+            .unwrap();
+        assert_eq!((one.len(), one.contains(deadly), alone), (1, true, true));
+    }
+}

@@ -1,0 +1,267 @@
+//! Keeps the records of each key in order: which records of a partition have the same key, and which one is
+//! the next of its key. No I/O.
+//!
+//! A record is lent only if all earlier ones of its key are done, or are lent together with it.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::num::NonZeroU64;
+
+use quorate_protocol::Offset;
+use quorate_protocol::RangeSet;
+
+use crate::consumer_groups::queue::member_load::LoanLimits;
+use crate::consumer_groups::strategy::events::KeyHash;
+
+/// Records whose keys are known, at most. If so many wait for earlier ones of their keys, later records wait too.
+const KNOWN_MAX: u64 = 262_144;
+/// Delayed records that do not count for these limits.
+const DELAYED_MAX: u64 = 2_000_000;
+/// With so many records whose keys are known, no further keys are read while one may be lent.
+const KNOWN_ENOUGH: u64 = 16_384;
+/// How many records one loan has: their offsets fit into one Lend frame, also if none follows another.
+pub(super) const LOAN_MAX: u64 = 4_096;
+/// How many records of one key a member gets at once.
+const RUN_MAX: u64 = 128;
+
+/// The keys of the records of one partition that are not done.
+#[derive(Debug, Default)]
+pub(super) struct KeyOrder {
+    keys: BTreeMap<Offset, KeyHash>,
+    /// The records that have a key, ordered by key.
+    by_key: BTreeSet<(NonZeroU64, Offset)>,
+    /// The next record of each key, if it may be free. All free ones are here.
+    ready: BTreeSet<Offset>,
+    /// The first record whose key was not read.
+    end: Offset,
+    reading: bool,
+}
+
+impl KeyOrder {
+    /// Begins at a record.
+    pub(super) fn new(start: Offset) -> Self {
+        Self {
+            end: start,
+            ..Self::default()
+        }
+    }
+
+    /// Begins anew, because records before those that are known are open again.
+    pub(super) fn restart(&mut self, start: Offset) {
+        let end = self.end.min(start);
+        *self = Self::new(end);
+    }
+
+    /// Whether no further key can be read, and no record can be lent. `delayed`: how many open records are delayed.
+    pub(super) fn is_full(&self, delayed: u64) -> bool {
+        self.ready.is_empty() && self.keys.len() as u64 >= KNOWN_MAX + delayed.min(DELAYED_MAX)
+    }
+
+    /// The offset from which keys are to be read now, if there are records up to `end`.
+    pub(super) fn take_read(&mut self, end: Offset, delayed: u64) -> Option<Offset> {
+        let enough = match self.ready.is_empty() {
+            true => self.is_full(delayed),
+            false => self.keys.len() as u64 >= KNOWN_ENOUGH + delayed.min(DELAYED_MAX),
+        };
+        if self.reading || enough || self.end >= end {
+            return None;
+        }
+        self.reading = true;
+        Some(self.end)
+    }
+
+    /// Whether the keys of all records before `end` were read.
+    pub(super) fn has_read(&self, end: Offset) -> bool {
+        self.end >= end
+    }
+
+    /// The keys of the records from `from` on were read. `open`: those that are not done. Keys that are not
+    /// needed any more are ignored.
+    pub(super) fn add(&mut self, from: Offset, keys: &[KeyHash], open: &RangeSet, free: &RangeSet) {
+        if from != self.end {
+            return;
+        }
+        for key in keys {
+            let offset = self.end;
+            self.end = offset.next();
+            if !open.contains(offset) {
+                continue;
+            }
+            self.keys.insert(offset, *key);
+            if let Some(key) = key {
+                self.by_key.insert((*key, offset));
+            }
+            if free.contains(offset) && self.is_next(offset, *key) {
+                self.ready.insert(offset);
+            }
+        }
+    }
+
+    /// The read that [`Self::take_read`] has asked for is over.
+    pub(super) fn stop_reading(&mut self) {
+        self.reading = false;
+    }
+
+    fn is_next(&self, offset: Offset, key: KeyHash) -> bool {
+        key.is_none_or(|key| self.next_of(key) == Some(offset))
+    }
+
+    /// Whether all earlier records of its key are done. Also false if the record's key is not known.
+    pub(super) fn has_turn(&self, offset: Offset) -> bool {
+        let key = self.keys.get(&offset);
+        key.is_some_and(|key| self.is_next(offset, *key))
+    }
+
+    /// The first record of a key that is not done.
+    fn next_of(&self, key: NonZeroU64) -> Option<Offset> {
+        let mut of_key = self.by_key.range((key, Offset::ZERO)..);
+        let (found, offset) = of_key.next()?;
+        (*found == key).then_some(*offset)
+    }
+
+    /// Records are free again.
+    pub(super) fn freed(&mut self, start: Offset, end: Offset) {
+        let freed = self.keys.range(start..end);
+        let next = freed.filter(|(offset, key)| self.is_next(**offset, **key));
+        let next: Vec<Offset> = next.map(|(offset, _)| *offset).collect();
+        self.ready.extend(next);
+    }
+
+    /// The log says that records are done.
+    pub(super) fn done(&mut self, start: Offset, end: Offset) {
+        while let Some((offset, key)) = self.keys.range(start..end).next() {
+            let (offset, key) = (*offset, *key);
+            self.keys.remove(&offset);
+            self.ready.remove(&offset);
+            if let Some(key) = key {
+                self.by_key.remove(&(key, offset));
+                self.ready.extend(self.next_of(key));
+            }
+        }
+    }
+
+    /// Retention has removed the records before `start`. Those that a member has, `held`, still come before later ones of their keys.
+    pub(super) fn removed(&mut self, start: Offset, held: &RangeSet) {
+        let mut at = Offset::ZERO;
+        for (from, to) in held.iter().take_while(|(from, _)| *from < start) {
+            self.done(at, from);
+            at = to;
+        }
+        self.done(at.min(start), start);
+        self.end = self.end.max(start);
+    }
+
+    /// The number of records that may be free and next of their keys.
+    pub(super) fn ready(&self) -> u64 {
+        u64::try_from(self.ready.len()).unwrap_or(u64::MAX)
+    }
+
+    /// Whether a record from `from` on may be lent.
+    pub(super) fn has_ready(&self, from: Offset) -> bool {
+        self.ready.range(from..).next().is_some()
+    }
+
+    /// The last record that is next of its key and `is_wanted`.
+    pub(super) fn newest(&self, is_wanted: impl Fn(Offset) -> bool) -> Option<Offset> {
+        self.ready
+            .iter()
+            .copied()
+            .rfind(|offset| is_wanted(*offset))
+    }
+
+    /// The next records to lend, from `from` on and without those that are `skipped`. Also returns whether the member must have no
+    /// others, because the record is one of `alone`.
+    pub(super) fn next_loan(
+        &mut self,
+        from: Offset,
+        free: &RangeSet,
+        (skipped, alone): (&RangeSet, &RangeSet),
+        limits: LoanLimits,
+    ) -> (RangeSet, bool) {
+        let room = limits.room.min(LOAN_MAX);
+        let mut lent = RangeSet::default();
+        let (mut at, mut keys) = (from, 0);
+        while keys < limits.share && lent.len() < room {
+            let Some(next) = self.ready.range(at..).next().copied() else {
+                break;
+            };
+            at = next.next();
+            if !free.contains(next) {
+                self.ready.remove(&next);
+                continue;
+            }
+            if skipped.contains(next) {
+                continue;
+            }
+            if alone.contains(next) {
+                if limits.has_none && lent.is_empty() {
+                    self.ready.remove(&next);
+                    lent.insert(next, at);
+                    return (lent, true);
+                }
+                continue;
+            }
+            self.ready.remove(&next);
+            lent.insert(next, at);
+            keys += 1;
+            let most = room.saturating_sub(lent.len()).min(RUN_MAX - 1);
+            self.add_run(next, free, alone, most, &mut lent);
+        }
+        (lent, false)
+    }
+
+    /// Adds up to `most` records that follow `first` and have its key.
+    fn add_run(
+        &self,
+        first: Offset,
+        free: &RangeSet,
+        alone: &RangeSet,
+        most: u64,
+        lent: &mut RangeSet,
+    ) {
+        let Some(Some(key)) = self.keys.get(&first) else {
+            return;
+        };
+        let later = self.by_key.range((*key, first.next())..);
+        let later = later.take_while(|(other, _)| other == key);
+        for (_, offset) in later.take(usize::try_from(most).unwrap_or(usize::MAX)) {
+            if alone.contains(*offset) || !free.contains(*offset) {
+                return;
+            }
+            lent.insert(*offset, offset.next());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delayed_records_do_not_count_for_the_limit() {
+        let (mut order, end) = (KeyOrder::new(Offset::ZERO), Offset::new(KNOWN_MAX + 1));
+        let open = RangeSet::from_iter([(Offset::ZERO, end)]);
+        let keys = vec![None; usize::try_from(KNOWN_MAX).unwrap()];
+        order.add(Offset::ZERO, &keys, &open, &RangeSet::default());
+        assert!(order.is_full(0) && order.take_read(end, 0).is_none());
+        assert!(!order.is_full(1) && order.take_read(end, 1).is_some());
+    }
+
+    #[test]
+    fn key_of_a_removed_record_is_free_once_its_member_is_done() {
+        let at = Offset::new;
+        let mut order = KeyOrder::new(at(0));
+        let mut open = RangeSet::default();
+        open.insert(at(0), at(6));
+        let keys = [1, 2, 1, 2, 1, 2].map(NonZeroU64::new);
+        order.add(at(0), &keys, &open, &open);
+        let mut held = RangeSet::default();
+        held.insert(at(0), at(1));
+        order.removed(at(3), &held);
+        assert!(order.has_turn(at(3)), "no member has a record of its key");
+        held.insert(at(5), at(6));
+        assert!(!order.has_turn(at(4)));
+        order.done(at(0), at(1));
+        assert!(order.has_turn(at(4)));
+    }
+}

@@ -1,0 +1,58 @@
+//! Records that were removed from the topic before the group had handled them: they count as done, and one member is told.
+
+use quorate_protocol::Missed;
+use quorate_protocol::Offset;
+use quorate_protocol::RangeSet;
+use quorate_protocol::offset_runs;
+
+use crate::consumer_groups::queue::partition::QueuePartition;
+use crate::consumer_groups::strategy::events::Action;
+use crate::consumer_groups::strategy::members::Members;
+use crate::partition::cursors::CursorChange;
+
+/// Ranges of records in one change. A log with many more in one change could not be read.
+const RANGES_MAX: usize = 8_192;
+
+impl QueuePartition {
+    /// The records before `start` were removed. Members can still answer for those that they have.
+    pub(crate) fn miss(&mut self, start: Offset) {
+        let mut missing = self.delayed.remove(Offset::ZERO, start);
+        for (from, to) in self.free.remove(Offset::ZERO, start) {
+            missing.insert(from, to);
+        }
+        for offset in self.failed.waiting_in(Offset::ZERO, start) {
+            missing.insert(offset, offset.next());
+        }
+        if let Some((from, (_, to))) = missing.first().zip(missing.iter().last()) {
+            for ranges in missing.iter().collect::<Vec<_>>().chunks(RANGES_MAX) {
+                let from = ranges.first().map_or(from, |(from, _)| *from);
+                let runs = offset_runs(from, ranges.iter().copied(), usize::MAX);
+                self.changes.push(CursorChange::Settle { from, runs });
+            }
+            let (first, end) = self.missed.unwrap_or((from, to));
+            self.missed = Some((first.min(from), end.max(to)));
+        }
+        self.drop_records(Offset::ZERO, start);
+        let mut held = RangeSet::default();
+        for (from, to) in self.holders.values().flat_map(|holder| holder.held.iter()) {
+            held.insert(from, to);
+        }
+        self.free.expire(start, &held);
+    }
+
+    /// The notice of missed records, once a connected member knows the partition.
+    pub(crate) fn take_missed(&mut self, members: &Members) -> Option<Action> {
+        let (from, to) = self.missed?;
+        let mut told = self.holders.values().filter_map(|holder| holder.told);
+        let told = told.find(|told| members.id_of(told.stream).is_some())?;
+        self.missed = None;
+        Some(Action::Missed {
+            stream: told.stream,
+            missed: Missed {
+                assignment: told.number,
+                from,
+                to,
+            },
+        })
+    }
+}

@@ -1,0 +1,565 @@
+//! One partition of a work queue: which records are free, and which member has the others.
+
+mod delayed_records;
+mod delays;
+mod failed_attempts;
+mod failures;
+mod free_records;
+mod key_order;
+mod member_leases;
+mod missed;
+mod sessions;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_protocol::Generation;
+use quorate_protocol::LentRecord;
+use quorate_protocol::MemberId;
+use quorate_protocol::Offset;
+use quorate_protocol::RangeSet;
+use quorate_protocol::Settle;
+use quorate_protocol::offset_ranges;
+
+use crate::consumer_groups::queue::member_load::LoanLimits;
+use crate::consumer_groups::queue::member_load::Pick;
+use crate::consumer_groups::queue::partition::delayed_records::DelayedRecords;
+use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
+use crate::consumer_groups::queue::partition::free_records::FreeRecords;
+use crate::consumer_groups::queue::partition::member_leases::Holder;
+use crate::consumer_groups::strategy::crashes::Crashes;
+use crate::consumer_groups::strategy::events::KeysRead;
+use crate::consumer_groups::strategy::events::Led;
+use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::consumer_groups::strategy::members::MemberAssignment;
+use crate::partition::cursors::CursorChange;
+use crate::partition::cursors::GroupCursor;
+
+/// The wait before records are read again that could not be read.
+const READ_PAUSE: Duration = Duration::from_secs(1);
+
+/// What is being written to the log.
+#[derive(Debug)]
+struct Writing {
+    requests: Vec<(StreamNumber, u64)>,
+    /// The members that may have records, with their session times in milliseconds.
+    holders: Vec<(MemberId, u32)>,
+    /// Records that are free once the log says that they are open again.
+    reopened: RangeSet,
+    /// Records that are done once the log says so.
+    done: RangeSet,
+}
+
+/// What a partition leaves behind.
+pub(super) struct OpenWork {
+    /// Requests without an answer.
+    pub(super) requests: Vec<(StreamNumber, u64)>,
+    /// The members that know the partition, with the number of records that each has.
+    pub(super) told: Vec<(MemberAssignment, u64)>,
+}
+
+/// One partition that this broker leads.
+#[derive(Debug)]
+pub(super) struct QueuePartition {
+    pub(super) topic: String,
+    pub(super) term: u64,
+    /// The number of the last loan of its records.
+    pub(super) last_loan: u64,
+    /// None until the group has a position.
+    pub(super) generation: Option<Generation>,
+    /// Records that no member has and that do not wait.
+    free: FreeRecords,
+    /// Records that were parked.
+    aside: RangeSet,
+    /// Records that are to be opened again.
+    reopening: RangeSet,
+    /// Records that the log will say are done. Only counted if keys are in order.
+    settling: RangeSet,
+    /// The first record that is not known yet.
+    end: Offset,
+    /// Records below may be at members that have not said yet what they have.
+    unknown_below: Offset,
+    failed: FailedAttempts,
+    pub(super) crashes: Crashes,
+    delayed: DelayedRecords,
+    /// Free records from here on may be delayed ones: their times were not read yet.
+    timed_below: Offset,
+    /// What [`Self::end`] was when this broker began to lead.
+    first_end: Offset,
+    reading_times: bool,
+    /// When the log may get the times of blocks again.
+    defer_at: Duration,
+    /// Changes with each loan, so that records that have failed and others take turns.
+    turn: bool,
+    /// The range of the records that were removed before they were done, until a member is told.
+    missed: Option<(Offset, Offset)>,
+    pub(super) holders: BTreeMap<MemberId, Holder>,
+    pub(super) changes: Vec<CursorChange>,
+    pub(super) requests: Vec<(StreamNumber, u64)>,
+    writing: Option<Writing>,
+    paused_until: Duration,
+    awaiting: bool,
+}
+
+impl QueuePartition {
+    /// A partition that this broker begins to lead. `wall_start` is the time since the Unix epoch at the monotonic time 0.
+    pub(super) fn new(
+        led: &Led,
+        cursor: Option<&GroupCursor>,
+        now: Duration,
+        wall_start: Duration,
+    ) -> Self {
+        let mut partition = Self {
+            topic: String::new(),
+            term: led.term,
+            last_loan: 0,
+            generation: cursor.map(GroupCursor::generation),
+            free: FreeRecords::default(),
+            aside: RangeSet::default(),
+            reopening: RangeSet::default(),
+            settling: RangeSet::default(),
+            end: led.high_watermark,
+            unknown_below: Offset::ZERO,
+            failed: FailedAttempts::default(),
+            crashes: Crashes::default(),
+            delayed: DelayedRecords::default(),
+            timed_below: Offset::ZERO,
+            first_end: led.high_watermark,
+            reading_times: false,
+            defer_at: Duration::ZERO,
+            turn: false,
+            missed: None,
+            holders: BTreeMap::new(),
+            changes: Vec::new(),
+            requests: Vec::new(),
+            writing: None,
+            paused_until: Duration::ZERO,
+            awaiting: false,
+        };
+        let Some(cursor) = cursor else {
+            return partition;
+        };
+        for (start, end) in cursor.open() {
+            partition.free.insert(start, end);
+        }
+        for (start, end) in cursor.aside_ranges() {
+            partition.aside.insert(start, end);
+        }
+        partition.end = partition.end.max(cursor.reach());
+        partition.free.insert(cursor.reach(), partition.end);
+        partition.load_failures(cursor, now, wall_start);
+        partition.load_delays(cursor);
+        let holders = cursor.holders().map(|(member, session_ms)| {
+            let session = Duration::from_millis(u64::from(session_ms));
+            (member, Holder::of_log(session, led.since))
+        });
+        partition.holders = holders.collect();
+        partition.find_unknown();
+        partition
+    }
+
+    /// Keeps the records of each key in order.
+    pub(super) fn in_key_order(mut self) -> Self {
+        let failed = self.failed.waiting_in(Offset::ZERO, self.end).next();
+        let delayed = self
+            .delayed
+            .within(Offset::ZERO, self.end)
+            .map(|(from, _)| from);
+        let open = delayed.chain(failed).chain(self.free.all().first());
+        self.free.order_keys(open.min().unwrap_or(self.end));
+        self
+    }
+
+    /// Takes over what is open of the same partition before the group had a position there. No member had a
+    /// record then.
+    pub(super) fn continue_from(mut self, before: Option<Self>) -> Self {
+        if let Some(before) = before {
+            self.changes = before.changes;
+            self.requests = before.requests;
+            for holder in self.holders.values_mut() {
+                holder.known = true;
+            }
+            self.find_unknown();
+        }
+        self
+    }
+
+    pub(super) const fn is_loaded(&self) -> bool {
+        self.generation.is_some()
+    }
+
+    /// Whether nothing is going on, and nothing would have to be found out again for the open records.
+    pub(super) fn is_idle(&self) -> bool {
+        let open = self.free.all().len() + self.delayed.len() + self.failed.waiting();
+        open == 0 && self.writing.is_none() && self.requests.is_empty() && self.holders.is_empty()
+    }
+
+    pub(super) fn counts(&self) -> WorkCounts {
+        let held = self.holders.values().map(|holder| &holder.held);
+        let leased = self.failed.leased().count() as u64;
+        let firsts = held
+            .clone()
+            .chain([self.free.all()])
+            .filter_map(RangeSet::first);
+        WorkCounts {
+            running: held.map(RangeSet::len).sum::<u64>() + leased,
+            delayed: self.delayed.len() + self.failed.waiting() - leased,
+            first_due: firsts.chain(self.failed.leased().next()).min(),
+        }
+    }
+
+    fn find_unknown(&mut self) {
+        if self.holders.values().all(|holder| holder.known) {
+            self.unknown_below = Offset::ZERO;
+        } else if self.unknown_below == Offset::ZERO {
+            self.unknown_below = self.end;
+        }
+    }
+
+    /// The records in a range that are not done according to the log.
+    fn open_in(&self, from: Offset, to: Offset) -> RangeSet {
+        let writing = self.writing.as_ref().map(|writing| &writing.done);
+        let held = self.holders.values().map(|holder| &holder.held);
+        let sets = [self.free.all(), &self.settling].into_iter();
+        let sets = sets.chain(writing).chain(held);
+        let failed = self
+            .failed
+            .waiting_in(from, to)
+            .map(|offset| (offset, offset.next()));
+        let open = sets.flat_map(|set| set.within(from, to)).chain(failed);
+        open.chain(self.delayed.within(from, to)).collect()
+    }
+
+    /// Records are settled: they are neither free nor waiting any more.
+    fn drop_records(&mut self, start: Offset, end: Offset) {
+        self.free.remove(start, end);
+        self.aside.remove(start, end);
+        self.reopening.remove(start, end);
+        if let Some(writing) = &mut self.writing {
+            writing.reopened.remove(start, end);
+        }
+        self.failed.forget(start, end);
+        self.delayed.remove(start, end);
+    }
+
+    /// The log will say that records are done.
+    fn settle_range(&mut self, start: Offset, end: Offset) {
+        self.drop_records(start, end);
+        self.crashes.forget(start, end);
+        if self.free.orders_keys() {
+            self.settling.insert(start, end);
+        }
+    }
+
+    /// Whether this broker knows which records a member has. An earlier leader may have lent it some.
+    pub(super) fn knows_loans_of(&self, id: MemberId) -> bool {
+        self.holders.get(&id).is_none_or(|holder| holder.known)
+    }
+
+    /// Whether a member has a record in this attempt. A member that has not said what it has may have ended: then its receipt
+    /// counts, as long as no other member says that it has the record.
+    pub(super) fn has_lent(&self, id: MemberId, lent: &LentRecord) -> bool {
+        let offset = lent.offset;
+        let has = self.holders.get(&id).is_some_and(|holder| {
+            let unsaid = !holder.known && offset < self.unknown_below;
+            holder.held.contains(offset) || (unsaid && self.free.all().contains(offset))
+        });
+        has && self.failed.attempts(offset) + 1 == lent.attempt
+    }
+
+    /// Whether no earlier record has to be done before this one, by the order of the group.
+    pub(super) fn has_turn(&self, offset: Offset) -> bool {
+        self.free.has_turn(offset)
+    }
+
+    /// Whether the member knows the partition by this number.
+    pub(super) fn is_told(&self, id: MemberId, stream: StreamNumber, number: u32) -> bool {
+        let told = self.holders.get(&id).and_then(|holder| holder.told);
+        told == Some(MemberAssignment { stream, number })
+    }
+
+    /// The member has no records any more. Returns whether it may have had any.
+    pub(super) fn forget(&mut self, id: MemberId) -> bool {
+        let Some(holder) = self.holders.remove(&id) else {
+            return false;
+        };
+        for (start, end) in holder.held.iter() {
+            self.free.insert(start, end);
+        }
+        self.changes.push(CursorChange::Hold {
+            member: id,
+            session_ms: 0,
+        });
+        self.find_unknown();
+        true
+    }
+
+    /// Changes the position of the group.
+    pub(super) fn change(&mut self, change: CursorChange) {
+        if matches!(change, CursorChange::Reopen) {
+            self.reopening.extend(std::mem::take(&mut self.aside));
+        }
+        if let CursorChange::Settle { from, runs } = &change {
+            for (start, end) in offset_ranges(*from, runs) {
+                self.settle_range(start, end);
+            }
+        }
+        self.changes.push(change);
+    }
+
+    fn take_held(&mut self, id: MemberId, start: Offset, end: Offset) -> u64 {
+        let holder = self.holders.get_mut(&id);
+        let before = holder.as_ref().map_or(0, |holder| holder.held.len());
+        holder.map_or(0, |holder| {
+            holder.held.remove(start, end);
+            before - holder.held.len()
+        })
+    }
+
+    /// Records that a member did not get, or returns, are free again. Returns their number.
+    pub(super) fn take_back(&mut self, id: MemberId, start: Offset, end: Offset) -> u64 {
+        let Some(holder) = self.holders.get_mut(&id) else {
+            return 0;
+        };
+        let returned = holder.held.remove(start, end);
+        let mut records = 0;
+        for (from, to) in returned {
+            self.free.insert(from, to);
+            records += to.distance_from(from);
+        }
+        records
+    }
+
+    /// Takes which records a member has settled or returns. Returns how many it has no longer.
+    pub(super) fn settle(&mut self, id: MemberId, settle: &Settle) -> u64 {
+        let mut freed = 0;
+        for (start, end) in offset_ranges(settle.from, &settle.settled) {
+            freed += self.take_held(id, start, end);
+            self.settle_range(start, end);
+        }
+        if !settle.settled.is_empty() {
+            self.changes.push(CursorChange::Settle {
+                from: settle.from,
+                runs: settle.settled.to_vec(),
+            });
+        }
+        for (start, end) in offset_ranges(settle.from, &settle.returned) {
+            freed += self.take_back(id, start, end);
+        }
+        freed
+    }
+
+    /// Takes what a member says that it has. Returns the number of records that it keeps.
+    pub(super) fn claim(&mut self, id: MemberId, claimed: &[(Offset, Offset)]) -> u64 {
+        let Some(holder) = self.holders.get_mut(&id) else {
+            return 0;
+        };
+        for (start, end) in std::mem::take(&mut holder.held).iter() {
+            self.free.insert(start, end);
+        }
+        let mut held = RangeSet::default();
+        for (start, end) in claimed {
+            // By the clock of the last leader, the wait of such a record was over.
+            for offset in self.failed.take_waiting(*start, *end) {
+                self.free.insert(offset, offset.next());
+            }
+            for (from, to) in self.delayed.remove(*start, *end).iter() {
+                self.free.insert(from, to);
+            }
+            // What is not free is settled, or at another member.
+            for (from, to) in self.free.remove(*start, *end) {
+                held.insert(from, to);
+            }
+        }
+        let records = held.len();
+        if let Some(holder) = self.holders.get_mut(&id) {
+            (holder.answered, holder.known, holder.held) = (true, true, held);
+        }
+        self.find_unknown();
+        records
+    }
+
+    /// Records cannot be read at the moment.
+    pub(super) fn pause(&mut self, now: Duration) {
+        self.paused_until = now + READ_PAUSE;
+    }
+
+    /// There are records up to here.
+    pub(super) fn committed(&mut self, high_watermark: Offset) {
+        self.awaiting = false;
+        self.grow(high_watermark);
+    }
+
+    fn grow(&mut self, high_watermark: Offset) {
+        if self.is_loaded() {
+            self.free.insert(self.end, high_watermark);
+        }
+        self.end = self.end.max(high_watermark);
+    }
+
+    /// The offset from which new records are to be reported.
+    pub(super) fn take_await(&mut self) -> Option<Offset> {
+        if !self.is_loaded() || self.awaiting || self.free.is_enough(self.end) {
+            return None;
+        }
+        self.awaiting = true;
+        Some(self.end)
+    }
+
+    /// The offset from which keys are to be read now.
+    pub(super) fn take_key_read(&mut self, now: Duration) -> Option<Offset> {
+        let ready = self.is_loaded() && now >= self.paused_until;
+        ready.then(|| {
+            self.free
+                .take_key_read(self.timed_below, self.delayed.len())
+        })?
+    }
+
+    /// Whether records wait only because too many earlier ones wait for their keys.
+    pub(super) fn is_held_by_keys(&self) -> bool {
+        self.free
+            .is_held_by_keys(self.timed_below, self.delayed.len())
+    }
+
+    /// Takes the keys of the records from `from` on.
+    pub(super) fn keys_read(&mut self, now: Duration, from: Offset, read: &KeysRead) {
+        match read {
+            KeysRead::Keys(hashes) => {
+                // The log may have more records by now than were reported here.
+                let known =
+                    usize::try_from(self.timed_below.distance_from(from)).unwrap_or(usize::MAX);
+                let hashes = hashes.get(..known).unwrap_or(hashes);
+                let end = from.checked_add(hashes.len() as u64).unwrap_or(self.end);
+                let open = self.open_in(from, end);
+                self.free.add_keys(from, hashes, &open);
+            }
+            KeysRead::Removed { start } => self.miss(*start),
+            KeysRead::Failed => self.pause(now),
+        }
+        self.free.stop_reading();
+    }
+
+    /// When to look at the partition again.
+    pub(super) fn next_change(&self, now: Duration, wall_start: Duration) -> Option<Duration> {
+        let waiting = self.failed.next_due();
+        let paused = Some(self.paused_until).filter(|until| *until > now);
+        [waiting, paused, self.next_delay_change(wall_start)]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// The number of records that members can share now.
+    pub(super) fn shared(&self) -> u64 {
+        self.free.shared()
+    }
+
+    /// Whether a member could get records, or the group has no position yet.
+    pub(super) fn has_work(&self, now: Duration) -> bool {
+        let ready = self.free.has_next((self.unknown_below, self.timed_below));
+        now >= self.paused_until && (!self.is_loaded() || ready)
+    }
+
+    /// The next records to lend, and whether the member must have no others.
+    pub(super) fn next_loan(&mut self, limits: LoanLimits) -> Option<(RangeSet, bool)> {
+        let picks: &[Pick] = match (limits.pick, self.turn) {
+            (Pick::Oldest, true) if !self.failed.tried().is_empty() => {
+                &[Pick::Untried, Pick::Oldest]
+            }
+            (Pick::Oldest, _) => &[Pick::Oldest],
+            // Bad records tend to follow each other, so trials come from both ends of the backlog.
+            (_, true) => &[Pick::NewestUntried],
+            (_, false) => &[Pick::Untried],
+        };
+        let range = (self.unknown_below, self.timed_below);
+        let loan = picks.iter().find_map(|pick| {
+            let limits = LoanLimits {
+                pick: *pick,
+                ..limits
+            };
+            self.free
+                .next_loan(range, &self.failed, self.crashes.alone(), limits)
+        })?;
+        self.turn = !self.turn;
+        Some(loan)
+    }
+
+    /// A member gets records. Returns those that have failed before, with the number of attempts.
+    pub(super) fn lend(&mut self, id: MemberId, records: &RangeSet) -> Vec<(Offset, u32)> {
+        let mut failed = Vec::new();
+        for (from, to) in records.iter() {
+            self.free.remove(from, to);
+            failed.extend(self.failed.listed(from, to));
+            if let Some(holder) = self.holders.get_mut(&id) {
+                holder.held.insert(from, to);
+            }
+        }
+        failed
+    }
+
+    /// The changes to write now.
+    pub(super) fn take_changes(&mut self) -> Option<Vec<CursorChange>> {
+        if self.writing.is_some() || (self.changes.is_empty() && self.requests.is_empty()) {
+            return None;
+        }
+        let mut generation = self.generation.unwrap_or_default();
+        let mut holders = Vec::new();
+        for change in &mut self.changes {
+            match change {
+                CursorChange::Reset {
+                    generation: next, ..
+                } => {
+                    generation = Generation::new(generation.get().saturating_add(1));
+                    *next = generation;
+                }
+                CursorChange::Hold { member, session_ms } if *session_ms > 0 => {
+                    holders.push((*member, *session_ms));
+                }
+                _ => {}
+            }
+        }
+        self.writing = Some(Writing {
+            requests: std::mem::take(&mut self.requests),
+            holders,
+            reopened: std::mem::take(&mut self.reopening),
+            done: std::mem::take(&mut self.settling),
+        });
+        Some(std::mem::take(&mut self.changes))
+    }
+
+    /// The changes are written. Returns the requests to answer, and the members that may have records now.
+    pub(super) fn written(&mut self) -> (Vec<(StreamNumber, u64)>, Vec<MemberId>) {
+        let Some(writing) = self.writing.take() else {
+            return Default::default();
+        };
+        let Writing {
+            requests,
+            holders,
+            reopened,
+            done,
+        } = writing;
+        done.iter()
+            .for_each(|(start, end)| self.free.finish(start, end));
+        self.free.reopen(reopened);
+        (requests, self.holders_stored(&holders))
+    }
+
+    /// What is open when the partition ends here.
+    pub(super) fn into_open(self) -> OpenWork {
+        let writing = self
+            .writing
+            .into_iter()
+            .flat_map(|writing| writing.requests);
+        let requests = writing.chain(self.requests).collect();
+        let holders = self.holders.into_values();
+        let told = holders.filter_map(|holder| Some((holder.told?, holder.held.len())));
+        OpenWork {
+            requests,
+            told: told.collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,321 @@
+//! Single rules of a partition of a work queue, beside the positions that its log has.
+
+use std::num::NonZeroU64;
+
+use quorate_protocol::Bounded;
+use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::FailedRecord;
+use quorate_protocol::Text;
+
+use super::*;
+use crate::consumer_groups::queue::partition::free_records::ENOUGH;
+use crate::consumer_groups::strategy::events::Ownership;
+use crate::consumer_groups::strategy::events::TimesRead;
+use crate::consumer_groups::strategy::members::Members;
+use crate::partition::cursors::BLOCK;
+use crate::partition::cursors::Cursors;
+use crate::partition::cursors::HOLDERS_MAX;
+use crate::partition::cursors::RetryDelay;
+use crate::partition::cursors::encode_changes;
+
+const GROUP: ConsumerGroupId = ConsumerGroupId::new(1);
+const MEMBER: MemberId = MemberId::new(7);
+const START: Duration = Duration::ZERO;
+
+fn log() -> Cursors {
+    let mut log = Cursors::default();
+    let begin = CursorChange::Begin { next: Offset::ZERO };
+    log.apply(&encode_changes(&[(GROUP, begin)])).unwrap();
+    log
+}
+
+/// A new leader of three records.
+fn take_over(log: &Cursors, now: Duration) -> QueuePartition {
+    let led = Led {
+        term: 1,
+        since: now,
+        ownership: Ownership::of(log.get(GROUP)),
+        high_watermark: Offset::new(3),
+    };
+    let mut partition = QueuePartition::new(&led, log.get(GROUP), now, START);
+    let (to, times) = (led.high_watermark, Vec::new());
+    partition.times_read((now, now), Offset::ZERO, TimesRead::Times { to, times });
+    partition
+}
+
+/// A new leader that knows what its one member has.
+fn lead(log: &mut Cursors, now: Duration) -> QueuePartition {
+    let mut partition = take_over(log, now);
+    partition.add_holder(MEMBER, Duration::from_secs(10));
+    write(&mut partition, log);
+    partition.claim(MEMBER, &[]);
+    partition
+}
+
+fn write(partition: &mut QueuePartition, log: &mut Cursors) {
+    for change in partition.take_changes().unwrap_or_default() {
+        log.apply(&encode_changes(&[(GROUP, change)])).unwrap();
+    }
+    partition.written();
+}
+
+fn first_failure(offset: Offset, delay_ms: u64) -> FailedRecord {
+    FailedRecord {
+        offset,
+        attempts: 1,
+        aside: false,
+        delay_ms,
+        reason: Text::default(),
+    }
+}
+
+/// Lends up to `room` records. Returns their offsets, and those that have failed before.
+fn lend(partition: &mut QueuePartition, room: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
+    let limits = LoanLimits {
+        room,
+        share: room,
+        has_none: true,
+        isolates: false,
+        pick: Pick::Oldest,
+    };
+    let (records, _) = partition.next_loan(limits).unwrap_or_default();
+    let offsets = records.iter().flat_map(|(from, to)| from.get()..to.get());
+    (offsets.collect(), partition.lend(MEMBER, &records))
+}
+
+#[test]
+fn next_record_of_a_key_waits_until_the_log_has_the_ack() {
+    let mut log = log();
+    let mut partition = lead(&mut log, START).in_key_order();
+    let from = partition.take_key_read(START).unwrap();
+    partition.keys_read(START, from, &KeysRead::Keys(vec![NonZeroU64::new(9); 3]));
+    assert_eq!(lend(&mut partition, 1).0, [0]);
+    let ack = Settle {
+        request: 1,
+        assignment: 1,
+        from,
+        settled: Bounded::clipped([(0, 1)]),
+        failed: Bounded::empty(),
+        returned: Bounded::empty(),
+        release: false,
+    };
+    partition.settle(MEMBER, &ack);
+    assert!(lend(&mut partition, 1).0.is_empty());
+    write(&mut partition, &mut log);
+    assert_eq!(lend(&mut partition, 1).0, [1]);
+}
+
+#[test]
+fn next_leader_knows_which_record_failed_and_when_it_is_due() {
+    let (mut log, offset, due) = (log(), Offset::new(1), Duration::from_secs(60));
+    let mut partition = lead(&mut log, START);
+    assert_eq!(lend(&mut partition, 3).0, [0, 1, 2]);
+    let failed = first_failure(offset, 60_000);
+    let delay = RetryDelay {
+        since_us: 0,
+        delay_ms: failed.delay_ms,
+    };
+    partition.fail(MEMBER, &failed, due, delay);
+    partition.forget(MEMBER);
+    write(&mut partition, &mut log);
+
+    let mut partition = lead(&mut log, due / 2);
+    assert_eq!(lend(&mut partition, 3), (vec![0, 2], vec![]));
+    assert_eq!(partition.next_change(due / 2, START), Some(due));
+    partition.end_waits(due, 0);
+    assert_eq!(lend(&mut partition, 3), (vec![1], vec![(offset, 1)]));
+}
+
+#[test]
+fn session_ends_in_time_when_it_was_too_late_for_a_note() {
+    let mut partition = lead(&mut log(), START);
+    let (end, none) = (Duration::from_secs(10), Members::default());
+    let late = end - Duration::from_millis(500);
+    assert_eq!(partition.look_at_sessions(late, &none).next, Some(end));
+    assert_eq!(partition.look_at_sessions(end, &none).over, [MEMBER]);
+}
+
+#[test]
+fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
+    let (mut log, offset) = (log(), Offset::ZERO);
+    let failure = CursorChange::Fail {
+        offset,
+        attempts: 1,
+        aside: false,
+        delay: RetryDelay {
+            since_us: 0,
+            delay_ms: 1_000,
+        },
+        reason: String::new(),
+    };
+    log.apply(&encode_changes(&[(GROUP, failure)])).unwrap();
+    let mut partition = lead(&mut log, START);
+    assert_eq!(partition.claim(MEMBER, &[(offset, offset.next())]), 1);
+    partition.end_waits(Duration::from_secs(2), 0);
+    assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+}
+
+/// The last leader has lent a failed record to another member, and has not stored the failure.
+#[test]
+fn record_that_was_lent_again_stays_with_its_second_member() {
+    let (second, offset) = (MemberId::new(8), Offset::ZERO);
+    let failed = first_failure(offset, 0);
+    for failure_comes_first in [true, false] {
+        let mut log = log();
+        let mut last = lead(&mut log, START);
+        last.add_holder(second, Duration::from_secs(10));
+        write(&mut last, &mut log);
+        let mut partition = take_over(&log, START);
+        let claim = |partition: &mut QueuePartition| {
+            assert_eq!(partition.claim(second, &[(offset, offset.next())]), 1);
+        };
+        if !failure_comes_first {
+            claim(&mut partition);
+        }
+        let due = Duration::from_secs(1);
+        if partition.may_have_had(MEMBER, &failed) {
+            partition.fail(MEMBER, &failed, due, RetryDelay::default());
+        }
+        partition.claim(MEMBER, &[]);
+        if failure_comes_first {
+            claim(&mut partition);
+        }
+        partition.end_waits(Duration::from_secs(2), 0);
+        assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+    }
+}
+
+#[test]
+fn next_leader_takes_a_failure_that_the_last_did_not_store() {
+    let (mut log, offset, due) = (log(), Offset::ZERO, Duration::from_secs(60));
+    lead(&mut log, START);
+    let mut partition = take_over(&log, START);
+    let failed = first_failure(offset, 60_000);
+    assert!(partition.may_have_had(MEMBER, &failed));
+    partition.fail(MEMBER, &failed, due, RetryDelay::default());
+    partition.claim(MEMBER, &[]);
+    assert_eq!(lend(&mut partition, 3), (vec![1, 2], vec![]));
+    partition.end_waits(due, 0);
+    assert_eq!(lend(&mut partition, 3), (vec![0], vec![(offset, 1)]));
+}
+
+#[test]
+fn next_leader_reads_a_block_of_delayed_records_when_due() {
+    let (mut log, due, end) = (log(), Duration::from_secs(60), 2 * BLOCK + 1);
+    let delayed = |from: u64, to: u64| TimesRead::Times {
+        to: Offset::new(to),
+        times: (from..to.min(end - 1))
+            .map(|at| (Offset::new(at), 60_000_000 + at * 1_000))
+            .collect(),
+    };
+    let mut partition = lead(&mut log, START);
+    partition.times_read((START, START), Offset::ZERO, delayed(0, end));
+    partition.end_delays(START, START);
+    partition.forget(MEMBER);
+    write(&mut partition, &mut log);
+
+    let led = Led {
+        term: 2,
+        since: START,
+        ownership: Ownership::of(log.get(GROUP)),
+        high_watermark: Offset::new(end),
+    };
+    let mut partition = QueuePartition::new(&led, log.get(GROUP), START, START);
+    let from = partition.take_times_read(START).unwrap();
+    assert_eq!(from.get(), end - 1);
+    partition.times_read((START, START), from, delayed(end - 1, end));
+    assert_eq!(lend(&mut partition, 9).0, [end - 1]);
+    assert_eq!(partition.counts().delayed, end - 1);
+    assert_eq!(
+        (
+            partition.take_times_read(START),
+            partition.next_change(START, START)
+        ),
+        (None, Some(due))
+    );
+    partition.end_delays(due, due);
+    assert_eq!(partition.take_times_read(due), Some(Offset::ZERO));
+    partition.times_read((due, due), Offset::ZERO, delayed(0, end));
+    assert_eq!(
+        (lend(&mut partition, 9).0, partition.counts().delayed),
+        (vec![0], end - 2)
+    );
+}
+
+#[test]
+fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
+    let (mut log, hold) = (log(), Duration::from_secs(60));
+    let mut partition = lead(&mut log, START);
+    assert_eq!(lend(&mut partition, 1).0, [0]);
+    let record = LentRecord {
+        offset: Offset::ZERO,
+        attempt: 1,
+    };
+    partition.lease(
+        MEMBER,
+        record,
+        START,
+        RetryDelay {
+            since_us: 0,
+            delay_ms: 60_000,
+        },
+    );
+    partition.forget(MEMBER);
+    write(&mut partition, &mut log);
+    for (attempts_max, again) in [(2, vec![0]), (1, vec![])] {
+        let mut partition = lead(&mut log.clone(), hold / 2);
+        assert_eq!(partition.lease_of(MEMBER, &record), Some(hold));
+        assert_eq!(partition.lease_of(MemberId::new(8), &record), None);
+        assert_eq!(
+            (partition.counts().running, partition.counts().delayed),
+            (1, 0)
+        );
+        assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+        partition.end_waits(hold, attempts_max);
+        assert_eq!(partition.lease_of(MEMBER, &record), None);
+        assert_eq!(lend(&mut partition, 3).0, again);
+        assert_eq!(partition.aside.len(), u64::from(again.is_empty()));
+    }
+}
+
+#[test]
+fn scattered_removed_records_take_several_changes() {
+    let mut log = log();
+    let mut partition = lead(&mut log, START);
+    let times = (0..70_000)
+        .map(|at| (Offset::new(at * 2), u64::MAX))
+        .collect();
+    let to = Offset::new(140_000);
+    partition.times_read((START, START), Offset::ZERO, TimesRead::Times { to, times });
+    while !lend(&mut partition, 4_096).0.is_empty() {}
+    partition.miss(to);
+    write(&mut partition, &mut log);
+    assert_eq!(log.get(GROUP).unwrap().lag(to), 70_000);
+}
+
+#[test]
+fn partition_takes_no_more_holders_than_its_log() {
+    let mut partition = take_over(&log(), START);
+    let added =
+        (0..=HOLDERS_MAX as u128).filter(|id| partition.add_holder(MemberId::new(*id), START));
+    assert_eq!(added.count(), HOLDERS_MAX);
+    assert!(partition.has_all_holders());
+}
+
+#[test]
+fn times_are_read_again_once_the_backlog_is_short() {
+    let mut partition = lead(&mut log(), START);
+    let to = Offset::new(ENOUGH);
+    partition.committed(to.next());
+    partition.times_read(
+        (START, START),
+        Offset::ZERO,
+        TimesRead::Times {
+            to,
+            times: Vec::new(),
+        },
+    );
+    assert_eq!(partition.take_times_read(START), None);
+    lend(&mut partition, 1);
+    assert_eq!(partition.take_times_read(START), Some(to));
+}

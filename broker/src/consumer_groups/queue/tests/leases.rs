@@ -1,0 +1,132 @@
+//! Records that leaders read for members.
+
+use quorate_protocol::GroupOrder;
+use quorate_protocol::MemberId;
+use quorate_protocol::Offset;
+
+use crate::consumer_groups::queue::tests::Leader;
+use crate::consumer_groups::queue::tests::World;
+use crate::consumer_groups::queue::tests::records::Place;
+use crate::consumer_groups::queue::tests::records::key_of;
+use crate::consumer_groups::queue::tests::steps::ModelStep;
+use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::events::KeysRead;
+use crate::consumer_groups::strategy::events::Loan;
+use crate::consumer_groups::strategy::events::LoanResult;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::QueueEvent;
+use crate::consumer_groups::strategy::events::TimesRead;
+
+impl World {
+    /// Every seventh record is delayed, some of them until after the first events.
+    pub(super) fn read_times(&mut self, leader: usize, partition: PartitionKey, from: Offset) {
+        let Leader { state, term, .. } = &mut self.leaders[leader];
+        let delayed = (from.get()..self.end).filter(|at| at % 7 == 6);
+        let times = delayed
+            .map(|at| (Offset::new(at), (100 + at / 2) * 1_000_000))
+            .collect();
+        let read = TimesRead::Times {
+            to: Offset::new(self.end),
+            times,
+        };
+        state.take_event(
+            self.now,
+            QueueEvent::Times {
+                partition,
+                term: *term,
+                from,
+                read,
+            },
+        );
+    }
+
+    pub(super) fn read_keys(&mut self, leader: usize, partition: PartitionKey, from: Offset) {
+        let Leader { state, term, .. } = &mut self.leaders[leader];
+        let keys = (from.get()..self.end).map(|at| key_of(Offset::new(at)));
+        let event = QueueEvent::Keys {
+            partition,
+            term: *term,
+            from,
+            read: KeysRead::Keys(keys.collect()),
+        };
+        state.take_event(self.now, event);
+    }
+
+    /// A leader has read records, or some of them, and the member gets them.
+    pub(super) fn lend(&mut self, term: u64, loan: Loan) {
+        let Some(leader) = self.leaders.iter().position(|leader| leader.term == term) else {
+            return;
+        };
+        let last = loan.records.iter().last().map(|(_, end)| end).unwrap();
+        let to = match self.random(4) {
+            0 => loan.records.first().unwrap().next(),
+            _ => last,
+        };
+        let mut clients = self.clients.iter_mut();
+        let client =
+            clients.find(|client| client.stream == Some(loan.stream) && client.leader == leader);
+        // The member knows this number no longer if it has got another one for the partition.
+        let client = client.filter(|client| client.assignments.contains_key(&loan.assignment));
+        if let Some(client) = client {
+            let sent = |offset| offset < to && loan.records.contains(offset);
+            let lent = |place: &Place| place.0 == loan.partition && sent(place.1);
+            client.failed.retain(|place, _| !lent(place));
+            client.unconfirmed.retain(|place, _| !lent(place));
+            let failed = loan.failed.iter().filter(|(offset, _)| sent(*offset));
+            let failed = failed.map(|(offset, attempts)| ((loan.partition, *offset), *attempts));
+            client.failed.extend(failed);
+            for (from, to) in loan.records.iter() {
+                let offsets = (from.get()..to.get()).map(Offset::new);
+                let offsets = offsets.filter(|offset| sent(*offset));
+                client
+                    .held
+                    .extend(offsets.map(|offset| (loan.partition, offset)));
+            }
+        }
+        let result = LoanResult::Sent { to, bytes: 100 };
+        let state = &mut self.leaders[leader].state;
+        state.take_event(self.now, QueueEvent::Lent { loan, term, result });
+    }
+}
+
+#[test]
+fn members_without_work_get_the_next_records() {
+    let mut world = World::new(GroupOrder::None);
+    world.end = 0;
+    world.failover(&[]);
+    (0..4).for_each(|at| world.apply(ModelStep::Start(at)));
+    world.apply(ModelStep::Wait(1));
+    // From now on, each member keeps what it gets.
+    (0..4).for_each(|at| world.apply(ModelStep::Freeze(at)));
+    world.apply(ModelStep::Wait(3));
+    let held = world.clients.iter().map(|client| client.held.len());
+    let held: Vec<usize> = held.collect();
+    assert!(held.iter().all(|held| (1..=3).contains(held)), "{held:?}");
+}
+
+#[test]
+fn records_count_once_when_a_partition_is_assigned_again() {
+    let mut world = World::new(GroupOrder::None);
+    world.apply(ModelStep::Start(0));
+    world.apply(ModelStep::Wait(1));
+    world.apply(ModelStep::Freeze(0));
+    world.apply(ModelStep::Wait(3));
+    let (id, held) = (
+        MemberId::new(world.clients[0].id),
+        world.clients[0].held.clone(),
+    );
+    let lent = |world: &World| {
+        world.leaders[0]
+            .state
+            .workers
+            .values()
+            .map(|worker| worker.lent)
+            .sum::<u64>()
+    };
+    assert_eq!((lent(&world), held.len()), (5, 5));
+    world.leaders[0].state.greet(id, None);
+    for action in std::mem::take(&mut world.leaders[0].state.actions) {
+        world.act(0, action);
+    }
+    assert_eq!(lent(&world), 5);
+}

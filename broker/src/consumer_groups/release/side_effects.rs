@@ -1,0 +1,362 @@
+//! Decides for which members a group deletes records (`release`) and copies them to another topic (`dead_letter`).
+//!
+//! Names of groups are shared, so a member may get settings that another principal chose. Such a setting takes effect only where both
+//! may cause it: the member, and the author of the setting. No I/O.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_protocol::Bounded;
+use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::GroupSetting;
+use quorate_protocol::GroupSettings;
+use quorate_protocol::Inherited;
+use quorate_protocol::InheritedSetting;
+use quorate_protocol::Permission;
+use quorate_protocol::Text;
+use quorate_protocol::TopicPatterns;
+
+use crate::auth::AccessRules;
+use crate::auth::Principal;
+use crate::metadata::ConsumerGroup;
+
+/// What a member has asked for.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Participant {
+    pub(crate) principal: Principal,
+    pub(crate) topics: TopicPatterns,
+    pub(in crate::consumer_groups) named: Vec<GroupSetting>,
+}
+
+impl Participant {
+    /// Whether the member has asked for the value that the group has.
+    fn has_named(&self, group: &ConsumerGroup, name: &str) -> bool {
+        let mut asked = GroupSettings::default();
+        let is_named = self
+            .named
+            .iter()
+            .any(|setting| setting.name.as_str() == name);
+        is_named && asked.apply(&self.named).is_ok() && asked.get(name) == group.settings.get(name)
+    }
+
+    /// Checks that the author of an inherited setting has a permission on a topic of this member.
+    fn check_author(
+        &self,
+        (rules, group): (&AccessRules, &ConsumerGroup),
+        setting: &str,
+        (permission, topic): (Permission, &str),
+    ) -> Result<(), String> {
+        let author = match setting {
+            "release" => &group.authors.release,
+            _ => &group.authors.dead_letter,
+        };
+        let Some(author) = author
+            .as_deref()
+            .filter(|_| !self.has_named(group, setting))
+        else {
+            return Ok(());
+        };
+        let author = Principal::named(author, self.principal.trust_domain())
+            .map_err(|error| error.to_string())?;
+        let checked = rules.check(&author, permission, Some(topic));
+        checked.map_err(|denied| format!("it was set by another identity, and {denied}"))
+    }
+
+    /// Checks that the group may delete the records of a topic that this member is done with.
+    fn check_release(
+        &self,
+        rules: &AccessRules,
+        group: &ConsumerGroup,
+        topic: &str,
+    ) -> Result<(), String> {
+        let own = rules.check(&self.principal, Permission::Delete, Some(topic));
+        own.map_err(|denied| denied.to_string())?;
+        self.check_author((rules, group), "release", (Permission::Delete, topic))
+    }
+
+    /// The settings that the member has not asked for, and those that have no effect for it.
+    pub(crate) fn inherited(&self, rules: &AccessRules, group: &ConsumerGroup) -> Inherited {
+        let topics = || self.topics.as_slice().iter();
+        // The author may be able to read the dead-letter topic.
+        let disclosure = topics().try_for_each(|topic| {
+            self.check_author((rules, group), "dead_letter", (Permission::Read, topic))
+        });
+        let defaults = GroupSettings::default();
+        let inherited = |setting: GroupSetting| {
+            let (name, value) = (setting.name.as_str(), setting.value.as_str());
+            let effect = match name {
+                "release" => topics().try_for_each(|topic| self.check_release(rules, group, topic)),
+                "dead_letter" => {
+                    let own = rules.check(&self.principal, Permission::Publish, Some(value));
+                    own.map_err(|denied| denied.to_string())
+                        .and_then(|_| disclosure.clone())
+                }
+                _ => Ok(()),
+            };
+            let is_expected =
+                defaults.get(name).as_deref() == Some(value) || self.has_named(group, name);
+            (effect.is_err() || !is_expected).then(|| InheritedSetting {
+                ignored_because: Text::clipped(&effect.err().unwrap_or_default()),
+                setting,
+            })
+        };
+        let settings = group.settings.to_texts().into_vec().into_iter();
+        Inherited {
+            settings: Bounded::clipped(settings.filter_map(inherited)),
+            withholds_dead_letters: disclosure.is_err() && !group.settings.dead_letter.is_empty(),
+        }
+    }
+}
+
+/// Why a group with `release` deletes no records of a topic.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum NoRelease {
+    /// This broker has not seen a member for the topic.
+    NoMember,
+    /// A member or the author may not delete them.
+    Forbidden(String),
+}
+
+/// Former members that are remembered for each group.
+const FORMER_MAX: usize = 64;
+
+/// The present and former members of each group. Of those that consume a topic, the ones that were seen last decide on its release.
+#[derive(Debug, Default)]
+pub(crate) struct Participants {
+    groups: BTreeMap<ConsumerGroupId, Vec<SeenParticipant>>,
+    /// Counts the times that members were looked for.
+    looks: u64,
+}
+
+#[derive(Debug)]
+struct SeenParticipant {
+    /// A present member holds a clone.
+    participant: Arc<Participant>,
+    /// The last look that found it.
+    look: u64,
+}
+
+/// Notes which members are present, and forgets the oldest former ones.
+fn look_for_members(known: &mut Vec<SeenParticipant>, look: u64) {
+    for seen in known
+        .iter_mut()
+        .filter(|seen| Arc::strong_count(&seen.participant) > 1)
+    {
+        seen.look = look;
+    }
+    let mut former: Vec<_> = known
+        .iter()
+        .map(|seen| seen.look)
+        .filter(|seen| *seen < look)
+        .collect();
+    former.sort_unstable_by_key(|seen| Reverse(*seen));
+    // Those that were seen together go together, or the others would decide without them.
+    if let Some(too_old) = former.get(FORMER_MAX) {
+        known.retain(|seen| seen.look > *too_old);
+    }
+}
+
+impl Participants {
+    pub(crate) fn add(&mut self, group: ConsumerGroupId, new: Participant) -> Arc<Participant> {
+        self.looks += 1;
+        let known = self.groups.entry(group).or_default();
+        let equal = known.iter().find(|seen| *seen.participant == new);
+        let participant = equal
+            .map(|seen| Arc::clone(&seen.participant))
+            .unwrap_or_else(|| {
+                let participant = Arc::new(new);
+                known.push(SeenParticipant {
+                    participant: Arc::clone(&participant),
+                    look: 0,
+                });
+                participant
+            });
+        look_for_members(known, self.looks);
+        participant
+    }
+
+    /// Notes which members are present, and forgets deleted groups.
+    pub(crate) fn refresh(&mut self, exists: impl Fn(ConsumerGroupId) -> bool) {
+        self.looks += 1;
+        self.groups.retain(|group, known| {
+            look_for_members(known, self.looks);
+            exists(*group)
+        });
+    }
+
+    /// Checks that a group with `release` may delete records of a topic.
+    pub(crate) fn check_release(
+        &self,
+        rules: &AccessRules,
+        group: &ConsumerGroup,
+        topic: &str,
+    ) -> Result<(), NoRelease> {
+        let known = self.groups.get(&group.id).into_iter().flatten();
+        let of_topic = known.filter(|seen| seen.participant.topics.match_topic(topic));
+        let last = of_topic.clone().map(|seen| seen.look).max();
+        if last.is_none() && !rules.allow_everyone(Permission::Delete, topic) {
+            return Err(NoRelease::NoMember);
+        }
+        let mut deciding = of_topic.filter(|seen| Some(seen.look) == last);
+        let checked =
+            deciding.try_for_each(|seen| seen.participant.check_release(rules, group, topic));
+        checked.map_err(NoRelease::Forbidden)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::AccessRule;
+    use crate::auth::Actions;
+    use crate::auth::TrustDomain;
+    use crate::metadata::GroupAuthors;
+
+    fn rules() -> AccessRules {
+        let rules = [
+            ("client/a*", "all", "a.*"),
+            ("client/b", "all", "b.*"),
+            ("client/b", "publish", "a.inbox"),
+            ("client/report", "consume", "a.*"),
+        ];
+        let rule = |(id, (principals, actions, on)): (u32, (&str, &str, &str))| AccessRule {
+            id,
+            denies: false,
+            principals: principals.to_owned(),
+            actions: Actions::parse(actions).unwrap(),
+            on: on.to_owned(),
+            note: String::new(),
+        };
+        AccessRules {
+            version: 1,
+            last_id: 4,
+            rules: (1..).zip(rules).map(rule).collect(),
+        }
+    }
+
+    fn texts(settings: &[(&str, &str)]) -> Vec<GroupSetting> {
+        let text = |(name, value): &(&str, &str)| GroupSetting {
+            name: Text::clipped(name),
+            value: Text::clipped(value),
+        };
+        settings.iter().map(text).collect()
+    }
+
+    fn group_of_a(settings: &[(&str, &str)]) -> ConsumerGroup {
+        let mut group = ConsumerGroup {
+            id: ConsumerGroupId::new(1),
+            name: "workers".to_owned(),
+            created_us: 0,
+            settings: GroupSettings::default(),
+            later_partitions: None,
+            authors: GroupAuthors::of_new_group(Some("client/a".to_owned())),
+        };
+        group.settings.apply(&texts(settings)).unwrap();
+        group
+    }
+
+    fn member(name: &str, topic: &str, named: &[(&str, &str)]) -> Participant {
+        let domain = TrustDomain::parse("prod").unwrap();
+        Participant {
+            principal: Principal::named(name, &domain).unwrap(),
+            topics: TopicPatterns::new([topic].into_iter()).unwrap(),
+            named: texts(named),
+        }
+    }
+
+    const RELEASE: &[(&str, &str)] = &[("release", "true")];
+
+    #[test]
+    fn release_needs_delete_of_member_and_author() {
+        let (rules, group) = (rules(), group_of_a(RELEASE));
+        for (name, topic, named, expected) in [
+            ("client/a2", "a.jobs", &[][..], true),
+            ("client/report", "a.jobs", &[], false),
+            ("client/report", "a.jobs", RELEASE, false),
+            ("client/b", "b.orders", &[], false),
+            ("client/b", "b.orders", RELEASE, true),
+        ] {
+            let checked = member(name, topic, named).check_release(&rules, &group, topic);
+            assert_eq!(checked.is_ok(), expected, "{name} {named:?}");
+        }
+    }
+
+    #[test]
+    fn last_members_decide_until_others_come() {
+        let (rules, group) = (rules(), group_of_a(RELEASE));
+        let mut known = Participants::default();
+        let releases = |known: &mut Participants| {
+            known.refresh(|_| true);
+            known.check_release(&rules, &group, "a.jobs")
+        };
+        assert_eq!(releases(&mut known), Err(NoRelease::NoMember));
+        assert_eq!(
+            known.check_release(&AccessRules::default(), &group, "a.jobs"),
+            Ok(())
+        );
+        let owner = known.add(group.id, member("client/a", "a.jobs", &[]));
+        let report = known.add(group.id, member("client/report", "a.*", &[]));
+        assert!(matches!(releases(&mut known), Err(NoRelease::Forbidden(_))));
+        drop((owner, report));
+        assert!(matches!(releases(&mut known), Err(NoRelease::Forbidden(_))));
+        drop(known.add(group.id, member("client/a", "a.jobs", &[])));
+        assert_eq!(releases(&mut known), Ok(()));
+        known.refresh(|_| false);
+        assert!(known.groups.is_empty());
+    }
+
+    #[test]
+    fn members_of_other_topics_change_nothing_up_to_a_limit() {
+        let (rules, group) = (rules(), group_of_a(RELEASE));
+        let mut known = Participants::default();
+        drop(known.add(group.id, member("client/a", "a.jobs", &[])));
+        for visit in 0..=FORMER_MAX {
+            assert_eq!(known.check_release(&rules, &group, "a.jobs"), Ok(()));
+            drop(known.add(group.id, member("client/b", &format!("b.{visit}"), &[])));
+        }
+        assert_eq!(
+            known.check_release(&rules, &group, "a.jobs"),
+            Err(NoRelease::NoMember)
+        );
+    }
+
+    #[test]
+    fn dead_letters_do_not_reach_an_author_that_may_not_read() {
+        let letters = &[("dead_letter", "a.inbox")];
+        let (rules, mut group) = (rules(), group_of_a(letters));
+        // An administrator that changes the other setting does not answer for this one.
+        group.authors = group
+            .authors
+            .changed(&texts(RELEASE), Some(&"admin/root".to_owned()));
+        let withholds = |name, topic, named| {
+            member(name, topic, named)
+                .inherited(&rules, &group)
+                .withholds_dead_letters
+        };
+        assert!(withholds("client/b", "b.orders", &[]));
+        assert!(!withholds("client/b", "b.orders", letters));
+        assert!(!withholds("client/a2", "a.jobs", &[]));
+    }
+
+    #[test]
+    fn member_is_told_what_it_has_not_asked_for() {
+        let group = group_of_a(&[
+            ("order", "none"),
+            ("retry_attempts_max", "3"),
+            ("release", "true"),
+        ]);
+        let report = member(
+            "client/report",
+            "a.jobs",
+            &[("retry_attempts_max", "3"), ("release", "true")],
+        );
+        let told = report.inherited(&rules(), &group).settings;
+        let told: Vec<_> = told
+            .iter()
+            .map(|one| (one.setting.name.as_str(), one.ignored_because.as_str()))
+            .collect();
+        let forbidden = "client/report may not delete a.jobs: no rule allows it";
+        assert_eq!(told, [("order", ""), ("release", forbidden)]);
+    }
+}

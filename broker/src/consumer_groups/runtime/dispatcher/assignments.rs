@@ -1,0 +1,148 @@
+//! What a member is told when it gets a partition: the position of the group, and the records that earlier owners may have had when
+//! they crashed.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_protocol::Assign;
+use quorate_protocol::AssignDetails;
+use quorate_protocol::AssignTerm;
+use quorate_protocol::Bounded;
+use quorate_protocol::GroupOrder;
+use quorate_protocol::Message;
+use quorate_protocol::Offset;
+use quorate_protocol::RangeSet;
+use quorate_protocol::Term;
+use quorate_protocol::offset_runs;
+
+use crate::consumer_groups::runtime::dispatcher::Dispatcher;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::partition::cursors::GroupCursor;
+
+/// Pairs of numbers in an Assign frame for a client that knows no AssignDetails. It gets later settled records again.
+const RUNS_MAX: usize = 16_384;
+/// Ranges and failed records in an AssignDetails frame.
+const DETAILS_RANGES_MAX: usize = 4_000;
+const DETAILS_FAILED_MAX: usize = 1_024;
+/// How many records after its stored position an owner may have crashed with. If it was a later one, the next owner gets that far.
+const SUSPECTS_MAX: u64 = 65_536;
+/// How long a crash is remembered.
+const CRASH_MEMORY: Duration = Duration::from_secs(60 * 60);
+
+/// The settled and failed records of a cursor, as AssignDetails frames.
+fn details(cursor: &GroupCursor) -> Vec<Bytes> {
+    let settled: Vec<_> = cursor.settled().collect();
+    let failed: Vec<_> = cursor
+        .failed()
+        .map(|(offset, failure)| (offset, failure.attempts))
+        .collect();
+    let settled = settled.chunks(DETAILS_RANGES_MAX).map(|ranges| {
+        let from = ranges.first().map(|(from, _)| *from).unwrap_or_default();
+        let runs = offset_runs(from, ranges.iter().copied(), usize::MAX);
+        (from, Bounded::clipped(runs), Bounded::empty())
+    });
+    let failed = failed.chunks(DETAILS_FAILED_MAX);
+    let failed = failed.map(|part| {
+        (
+            Offset::ZERO,
+            Bounded::empty(),
+            Bounded::clipped(part.iter().copied()),
+        )
+    });
+    let frames = settled.chain(failed);
+    frames
+        .map(|(from, settled, failed)| {
+            AssignDetails {
+                from,
+                settled,
+                failed,
+            }
+            .to_frame()
+        })
+        .collect()
+}
+
+impl Dispatcher {
+    /// The owner of a partition has crashed, with this record or with any that is not settled.
+    pub(super) fn suspect(&mut self, key: PartitionKey, record: Option<Offset>) {
+        let Some(partition) = self.partition(key) else {
+            return;
+        };
+        let Some(next) = partition
+            .cursors()
+            .read()
+            .get(self.group.id)
+            .map(GroupCursor::next)
+        else {
+            return;
+        };
+        let next = next.max(*partition.log_start().borrow());
+        let end = *partition.high_watermark().borrow();
+        let end = end.min(next.checked_add(SUSPECTS_MAX).unwrap_or(end));
+        let range = record.map_or((next, end), |offset| (offset, offset.next()));
+        if range.0 < range.1 {
+            let forget_at = self.now() + CRASH_MEMORY;
+            let (crashes, until) = self.crashes.entry(key).or_default();
+            crashes.add(RangeSet::from_iter([range]));
+            *until = forget_at;
+        }
+    }
+
+    pub(super) fn assign(&mut self, stream: StreamNumber, assignment: u32, key: PartitionKey) {
+        for frame in self
+            .assign_frames(stream, assignment, key)
+            .unwrap_or_default()
+        {
+            self.send_frame(stream, frame);
+        }
+    }
+
+    fn assign_frames(
+        &self,
+        stream: StreamNumber,
+        assignment: u32,
+        key: PartitionKey,
+    ) -> Option<Vec<Bytes>> {
+        let term = Term::new(self.state.term(key)?);
+        let members = self.state.members();
+        let announces = members.get(members.id_of(stream)?)?.joining.announces;
+        let partition = self.partition(key)?;
+        let cursors = partition.cursors().read();
+        let cursor = cursors.get(self.group.id)?;
+        let mut assign = Assign {
+            assignment,
+            topic: key.0,
+            name: partition.spec().name.to_text(),
+            partition: key.1,
+            generation: cursor.generation(),
+            next: cursor.next(),
+            settled: Bounded::empty(),
+            failed: Bounded::empty(),
+        };
+        let mut frames = Vec::new();
+        match self.group.settings.order {
+            GroupOrder::Partition if announces => {
+                frames = details(cursor);
+                let open = RangeSet::from_iter([(assign.next, Offset::new(u64::MAX))]);
+                let suspects = self
+                    .crashes
+                    .get(&key)
+                    .map(|(crashes, _)| crashes.notices(&open));
+                frames.extend(suspects.iter().flatten().map(Message::to_frame));
+            }
+            GroupOrder::Partition => {
+                let failed = cursor
+                    .failed()
+                    .map(|(offset, failure)| (offset, failure.attempts));
+                assign.settled =
+                    Bounded::clipped(offset_runs(assign.next, cursor.settled(), RUNS_MAX));
+                assign.failed = Bounded::clipped(failed);
+            }
+            // Each loan names the attempts of its records.
+            _ => {}
+        }
+        frames.extend([AssignTerm { term }.to_frame(), assign.to_frame()]);
+        Some(frames)
+    }
+}

@@ -1,0 +1,494 @@
+//! Runs one consumer group on this broker: passes events to its state, and carries out what follows.
+
+mod assignments;
+mod reads;
+mod writes;
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_protocol::Announce;
+use quorate_protocol::End;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupJoined;
+use quorate_protocol::GroupOrder;
+use quorate_protocol::Message;
+use quorate_protocol::Offset;
+use quorate_protocol::Recall;
+use quorate_protocol::Settle;
+use quorate_protocol::Settled;
+use quorate_protocol::Text;
+use quorate_protocol::Unassign;
+use tokio::sync::mpsc;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use crate::consumer_groups::partitioned::GroupState;
+use crate::consumer_groups::queue::WorkQueue;
+use crate::consumer_groups::runtime::dispatcher::reads::Lent;
+use crate::consumer_groups::runtime::service::ConsumerGroups;
+use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::crashes::Crashes;
+use crate::consumer_groups::strategy::events::Action;
+use crate::consumer_groups::strategy::events::GroupPartitions;
+use crate::consumer_groups::strategy::events::JoinRefusal;
+use crate::consumer_groups::strategy::events::Joining;
+use crate::consumer_groups::strategy::events::Led;
+use crate::consumer_groups::strategy::events::Ownership;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::QueueEvent;
+use crate::consumer_groups::strategy::events::ReceiptAnswers;
+use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::events::UnusedAnswers;
+use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::metadata::ConsumerGroup;
+use crate::partition::Partition;
+use crate::partition::cursors::CursorChange;
+use crate::quotas::Throttle;
+use crate::transport::Sampler;
+
+/// How long a request for counts waits until the delivery times of records are read.
+const COUNT_TIME_MAX: Duration = Duration::from_secs(1);
+/// Parked records of a group that are logged per second.
+const PARKED_LINES_MAX: u32 = 10;
+
+/// A member that is known to the group, for descriptions.
+pub(crate) type KnownMember = (Joining, bool);
+
+type CountsSender = oneshot::Sender<BTreeMap<PartitionKey, WorkCounts>>;
+
+/// What a dispatcher is told.
+pub(crate) enum Input {
+    Join {
+        joining: Joining,
+        frames: mpsc::Sender<Bytes>,
+        answer: oneshot::Sender<Result<StreamNumber, JoinRefusal>>,
+    },
+    Heard(StreamNumber),
+    Limit(StreamNumber, Throttle),
+    /// `aborted`: the member's program has crashed.
+    WillNotReturn {
+        stream: StreamNumber,
+        aborted: bool,
+    },
+    Announce(StreamNumber, Announce),
+    Settle(StreamNumber, Box<Settle>),
+    Closed {
+        stream: StreamNumber,
+        finished: bool,
+    },
+    /// What a member of a work queue says.
+    Queue(QueueEvent),
+    Members(oneshot::Sender<Vec<KnownMember>>),
+    Count(CountsSender),
+    /// Answers for records by their receipts. `unused` gets those that change nothing, and `stored` the result.
+    SettleLoans {
+        wanted: Box<ReceiptAnswers>,
+        unused: oneshot::Sender<Option<UnusedAnswers>>,
+        stored: oneshot::Sender<ErrorCode>,
+    },
+    /// Changes the position of the group in a partition.
+    Move {
+        partition: PartitionKey,
+        change: CursorChange,
+        answer: oneshot::Sender<ErrorCode>,
+    },
+}
+
+/// The outcome of writing changes to the log of a partition.
+struct Written {
+    partition: PartitionKey,
+    term: u64,
+    result: Result<(), ErrorCode>,
+    ownership: Ownership,
+}
+
+/// Runs one consumer group.
+pub(crate) struct Dispatcher {
+    groups: ConsumerGroups,
+    group: Arc<ConsumerGroup>,
+    inputs: mpsc::Receiver<Input>,
+    state: Box<dyn Sharing>,
+    frames: BTreeMap<StreamNumber, mpsc::Sender<Bytes>>,
+    /// The quotas of the streams in `frames`.
+    throttles: BTreeMap<StreamNumber, Throttle>,
+    moves: BTreeMap<u64, oneshot::Sender<ErrorCode>>,
+    last_move: u64,
+    /// Partitions whose position was to be moved, which the group may not consume at the moment.
+    moved: BTreeSet<PartitionKey>,
+    writes: JoinSet<Written>,
+    loans: JoinSet<Lent>,
+    /// Unless the group is a work queue: what owners may have had when they crashed, and until when that is remembered.
+    crashes: BTreeMap<PartitionKey, (Crashes, Duration)>,
+    /// Requests for counts, and until when each waits.
+    counting: Vec<(Duration, CountsSender)>,
+    parked_lines: Sampler,
+    /// When each warning may be logged again.
+    warnings: BTreeMap<&'static str, Duration>,
+}
+
+impl Dispatcher {
+    pub(crate) fn new(
+        groups: ConsumerGroups,
+        group: Arc<ConsumerGroup>,
+        inputs: mpsc::Receiver<Input>,
+    ) -> Self {
+        let mut state: Box<dyn Sharing> = match group.settings.order {
+            GroupOrder::Partition => Box::new(GroupState::default()),
+            _ => Box::new(WorkQueue::new(&group.settings)),
+        };
+        state.set_settings(&group.settings);
+        Self {
+            groups,
+            group,
+            inputs,
+            state,
+            frames: BTreeMap::new(),
+            throttles: BTreeMap::new(),
+            moves: BTreeMap::new(),
+            last_move: 0,
+            moved: BTreeSet::new(),
+            writes: JoinSet::new(),
+            loans: JoinSet::new(),
+            crashes: BTreeMap::new(),
+            counting: Vec::new(),
+            parked_lines: Sampler::new(PARKED_LINES_MAX),
+            warnings: BTreeMap::new(),
+        }
+    }
+
+    /// Runs until the group is deleted, or has no members here and nothing to remember.
+    pub(crate) async fn run(mut self) {
+        let parts = &self.groups.shared.parts;
+        let mut topology = parts.metadata.watch();
+        let mut leaderships = parts.partitions.leadership_changes();
+        self.refresh();
+        loop {
+            let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
+            let now = self.now();
+            self.state.set_clock(now, wall);
+            let (actions, wake) = self.state.poll(now);
+            for action in actions {
+                self.act(action);
+            }
+            let wake = self
+                .answer_counts(now)
+                .map_or(wake, |until| until.min(wake));
+            self.crashes.retain(|_, (_, until)| now < *until);
+            if self.state.is_idle()
+                && self.crashes.is_empty()
+                && self.writes.is_empty()
+                && self.groups.retire(self.group.id, &mut self.inputs)
+            {
+                return;
+            }
+            tokio::select! {
+                Some(input) = self.inputs.recv() => self.handle(input),
+                Some(written) = self.writes.join_next() => self.handle_written(written),
+                Some(lent) = self.loans.join_next() => self.handle_lent(lent),
+                Ok(()) = topology.changed() => {
+                    topology.mark_unchanged();
+                    if self.is_deleted() {
+                        self.end().await;
+                        return;
+                    }
+                    self.refresh();
+                }
+                Ok(()) = leaderships.changed() => self.refresh(),
+                () = tokio::time::sleep(wake.saturating_sub(now)) => {}
+            }
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.groups.shared.parts.clock.monotonic()
+    }
+
+    /// Answers the requests for counts that need not wait any longer. Returns until when the next one waits.
+    fn answer_counts(&mut self, now: Duration) -> Option<Duration> {
+        let is_counting = !self.counting.is_empty() && self.state.is_counting();
+        for (_, answer) in self
+            .counting
+            .extract_if(.., |(until, _)| !is_counting || now >= *until)
+        {
+            // The request may have timed out.
+            let _left = answer.send(self.state.counts()).is_err();
+        }
+        self.counting.first().map(|(until, _)| *until)
+    }
+
+    fn is_deleted(&self) -> bool {
+        let topology = self.groups.shared.parts.metadata.topology();
+        !topology.has_consumer_group(self.group.id)
+    }
+
+    /// Tells the members that the group was deleted.
+    async fn end(mut self) {
+        self.state
+            .end(ErrorCode::UNKNOWN_GROUP, "the consumer group was deleted");
+        let (actions, _) = self.state.poll(self.now());
+        for action in actions {
+            self.act(action);
+        }
+        self.inputs.close();
+        // Requests that are still queued fail when their answer channels are dropped.
+        while self.inputs.recv().await.is_some() {}
+    }
+
+    fn settings(&self) -> GroupJoined {
+        let settings = self.group.settings.to_texts();
+        GroupJoined { settings }
+    }
+
+    /// Takes over the settings of the group if they were changed, and tells the members.
+    fn refresh_settings(&mut self) {
+        let topology = self.groups.shared.parts.metadata.topology();
+        let current = topology.consumer_group(&self.group.name);
+        let is_changed = |group: &&Arc<ConsumerGroup>| {
+            group.id == self.group.id
+                && (&group.settings, &group.authors) != (&self.group.settings, &self.group.authors)
+        };
+        let Some(group) = current.filter(is_changed) else {
+            return;
+        };
+        self.group = Arc::clone(group);
+        self.state.set_settings(&group.settings);
+        let frame = self.settings().to_frame();
+        for stream in self.frames.keys().copied().collect::<Vec<_>>() {
+            self.send_frame(stream, frame.clone());
+        }
+    }
+
+    /// Reads the settings, which partitions there are, and which of them this broker leads.
+    fn refresh(&mut self) {
+        self.refresh_settings();
+        let parts = &self.groups.shared.parts;
+        let topology = parts.metadata.topology();
+        let mut cluster = Vec::new();
+        let mut led = BTreeMap::new();
+        let is_queue = self.group.settings.order != GroupOrder::Partition;
+        for topic in topology.topics() {
+            let is_readable = !(is_queue && topic.settings.is_compacted());
+            let consumed = is_readable && self.state.members().consume(topic.name.as_str());
+            for number in
+                (0..topic.partitions.len()).filter_map(|number| u32::try_from(number).ok())
+            {
+                let id = quorate_protocol::PartitionId::new(number);
+                let key = (topic.id, id);
+                if consumed {
+                    cluster.push((key, topic.name.as_str().to_owned()));
+                }
+                let Some(partition) = parts.partitions.get(topic.id, id) else {
+                    continue;
+                };
+                let leadership = *partition.leadership().borrow();
+                if leadership.ready {
+                    let term = leadership.term.get();
+                    let since = self.groups.leading_since(partition.spec().group, term);
+                    let cursors = partition.cursors().read();
+                    let cursor = cursors.get(self.group.id);
+                    let ownership = Ownership::of(cursor);
+                    let since = since + parts.election_max * 2;
+                    let in_use = ownership.owner.is_some() || (is_queue && cursor.is_some());
+                    // The log may be getting an owner that has left already.
+                    let is_written = !self.writes.is_empty() && self.state.term(key).is_some();
+                    if consumed || in_use || is_written || self.moved.contains(&key) {
+                        let high_watermark = *partition.high_watermark().borrow();
+                        led.insert(
+                            key,
+                            Led {
+                                term,
+                                since,
+                                ownership,
+                                high_watermark,
+                            },
+                        );
+                    }
+                }
+            }
+        }
+        let (partitions, group) = (&parts.partitions, self.group.id);
+        let cursor = |(topic, partition): PartitionKey| {
+            let partition = partitions.get(topic, partition)?;
+            partition.cursors().read().get(group).cloned()
+        };
+        let partitions = GroupPartitions {
+            cluster,
+            led,
+            cursor: &cursor,
+            wall: Duration::from_micros(parts.clock.now_micros()),
+        };
+        self.state
+            .set_partitions(parts.clock.monotonic(), partitions);
+    }
+
+    fn partition(&self, (topic, partition): PartitionKey) -> Option<Partition> {
+        self.groups.shared.parts.partitions.get(topic, partition)
+    }
+
+    fn handle(&mut self, input: Input) {
+        let now = self.now();
+        match input {
+            Input::Join {
+                joining,
+                frames,
+                answer,
+            } => {
+                let joined = self.join(now, joining, frames);
+                // The client may have gone meanwhile.
+                if answer.send(joined).is_err()
+                    && let Ok(stream) = joined
+                {
+                    self.state.closed(now, stream, false);
+                }
+            }
+            Input::Heard(stream) => self.state.heard(now, stream),
+            Input::Limit(stream, throttle) => self.limit(stream, throttle),
+            Input::WillNotReturn { stream, aborted } => {
+                self.state.members_mut().will_not_return(stream, aborted)
+            }
+            Input::Announce(stream, running) => {
+                self.state.members_mut().announce(stream, &running);
+                let (request, code) = (running.request, ErrorCode::OK);
+                self.send(stream, &Settled { request, code });
+            }
+            Input::Count(answer) => self.counting.push((now + COUNT_TIME_MAX, answer)),
+            Input::Settle(stream, settle) => {
+                let partitions = &self.groups.shared.parts.partitions;
+                let high_watermark = |(topic, partition): PartitionKey| {
+                    let partition = partitions.get(topic, partition);
+                    partition.map_or(Offset::ZERO, |partition| {
+                        *partition.high_watermark().borrow()
+                    })
+                };
+                self.state.settle(now, stream, &settle, &high_watermark);
+            }
+            Input::Queue(event) => self.state.take_event(now, event),
+            Input::Closed { stream, finished } => {
+                self.forget_stream(stream);
+                self.state.closed(now, stream, finished);
+            }
+            Input::Members(answer) => {
+                let members = self.state.members().all();
+                let members =
+                    members.map(|member| (member.joining.clone(), member.stream.is_some()));
+                // The request may have timed out.
+                let _left = answer.send(members.collect()).is_err();
+            }
+            Input::SettleLoans {
+                wanted,
+                unused,
+                stored,
+            } => {
+                let found = self.settle_loans(now, &wanted, stored);
+                // The request may have timed out.
+                let _left = unused.send(found).is_err();
+            }
+            Input::Move {
+                partition,
+                change,
+                answer,
+            } => {
+                if self.moved.insert(partition) {
+                    self.refresh();
+                }
+                self.last_move += 1;
+                self.moves.insert(self.last_move, answer);
+                self.state.change(self.last_move, partition, change);
+            }
+        }
+    }
+
+    fn join(
+        &mut self,
+        now: Duration,
+        joining: Joining,
+        frames: mpsc::Sender<Bytes>,
+    ) -> Result<StreamNumber, JoinRefusal> {
+        let (member, client) = (joining.member, joining.client.clone());
+        let stream = self.state.join(now, joining)?;
+        self.refresh();
+        self.frames.insert(stream, frames);
+        self.send(stream, &self.settings());
+        let group = &self.group.name;
+        tracing::info!(group, %member, client, "member joined the consumer group");
+        Ok(stream)
+    }
+
+    /// Returns the answers that change nothing, if that is known. `stored` gets the result then.
+    fn settle_loans(
+        &mut self,
+        now: Duration,
+        wanted: &ReceiptAnswers,
+        stored: oneshot::Sender<ErrorCode>,
+    ) -> Option<UnusedAnswers> {
+        self.last_move += 1;
+        let unused = self.state.settle_loans(now, self.last_move, wanted)?;
+        self.moves.insert(self.last_move, stored);
+        Some(unused)
+    }
+
+    fn act(&mut self, action: Action) {
+        match action {
+            Action::Write { partition, changes } => self.write(partition, changes),
+            Action::Assign {
+                stream,
+                assignment,
+                partition,
+            } => self.assign(stream, assignment, partition),
+            Action::Suspect { partition, record } => self.suspect(partition, record),
+            Action::Warn { partition, what } => self.warn(partition, what),
+            Action::ReadTimes { partition, from } => self.read_times(partition, from),
+            Action::Recall { stream, assignment } => self.send(stream, &Recall { assignment }),
+            Action::Unassign {
+                stream,
+                assignment,
+                code,
+            } => self.send(stream, &Unassign { assignment, code }),
+            Action::Lend(loan) => self.lend(loan),
+            Action::ReadKeys { partition, from } => self.read_keys(partition, from),
+            Action::Await { partition, above } => self.wait_for_records(partition, above),
+            Action::Answer {
+                stream: 0,
+                request,
+                code,
+            } => {
+                if let Some(answer) = self.moves.remove(&request) {
+                    // The request may have timed out.
+                    let _left = answer.send(code).is_err();
+                }
+            }
+            Action::Answer {
+                stream,
+                request,
+                code,
+            } => self.send(stream, &Settled { request, code }),
+            Action::LoansAnswered { stream, answered } => self.send(stream, &answered),
+            Action::Missed { stream, missed } => self.send(stream, &missed),
+            Action::End {
+                stream,
+                code,
+                detail,
+            } => {
+                let detail = Text::clipped(detail);
+                self.send(stream, &End { code, detail });
+                self.forget_stream(stream);
+            }
+        }
+    }
+
+    /// Sends a frame to a member. One whose queue is full does not read, and is disconnected.
+    fn send(&mut self, stream: StreamNumber, message: &impl Message) {
+        self.send_frame(stream, message.to_frame());
+    }
+
+    fn send_frame(&mut self, stream: StreamNumber, frame: Bytes) {
+        let frames = self.frames.get(&stream);
+        if frames.is_some_and(|frames| frames.try_send(frame).is_err()) {
+            self.forget_stream(stream);
+        }
+    }
+}

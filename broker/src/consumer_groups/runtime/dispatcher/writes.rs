@@ -1,0 +1,119 @@
+//! Writes the changes of a group's position, and tells operators what they have to know about them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_protocol::ErrorCode;
+
+use crate::consumer_groups::log::positions;
+use crate::consumer_groups::log::settled_records::SettledRecords;
+use crate::consumer_groups::runtime::dispatcher::Dispatcher;
+use crate::consumer_groups::runtime::dispatcher::Written;
+use crate::consumer_groups::strategy::events::Ownership;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::partition::Partition;
+use crate::partition::cursors::CursorChange;
+use crate::partition::cursors::GroupCursor;
+
+/// How often the same warning about a group is logged.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The wait before a group asks again for a position in a partition that has too many.
+const REFUSED_PAUSE: Duration = Duration::from_secs(5);
+
+impl Dispatcher {
+    pub(super) fn write(&mut self, key: PartitionKey, changes: Vec<CursorChange>) {
+        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+            return;
+        };
+        self.log_failures(&partition, &changes);
+        self.groups.note_sessions(&partition, term, &changes);
+        let (group, parts) = (Arc::clone(&self.group), &self.groups.shared.parts);
+        let settled = SettledRecords::before(&parts.metrics, &partition, &group, &changes);
+        let cluster = (parts.metadata.feature_level(), parts.clock.now_micros());
+        self.writes.spawn(async move {
+            let result = positions::write(&partition, &group, changes, cluster).await;
+            match (result, settled) {
+                (Ok(()), Some(settled)) => settled.count(&partition, &group),
+                (Err(ErrorCode::QUOTA_EXCEEDED), _) => tokio::time::sleep(REFUSED_PAUSE).await,
+                _ => {}
+            }
+            Written {
+                partition: key,
+                term,
+                result,
+                ownership: Ownership::of(partition.cursors().read().get(group.id)),
+            }
+        });
+    }
+
+    fn log_failures(&mut self, partition: &Partition, changes: &[CursorChange]) {
+        let (spec, mut has_failures) = (partition.spec(), false);
+        for change in changes {
+            match change {
+                CursorChange::Fail {
+                    offset,
+                    attempts,
+                    aside: true,
+                    reason,
+                    ..
+                } => {
+                    if let Some(suppressed) = self.parked_lines.sample(self.now()) {
+                        let (group, partition) = (&self.group.name, spec.label());
+                        let suppressed = (suppressed > 0).then_some(suppressed);
+                        tracing::warn!(group, partition, %offset, attempts, reason, suppressed, "record set aside");
+                    }
+                }
+                CursorChange::Fail { .. } | CursorChange::Lease { .. } => has_failures = true,
+                _ => {}
+            }
+        }
+        let cursors = has_failures.then(|| partition.cursors().read());
+        if cursors.is_some_and(|all| {
+            all.get(self.group.id)
+                .is_some_and(GroupCursor::is_full_of_failures)
+        }) {
+            let what = "too many failed or leased records; the next leader will not know the attempts and times of further ones";
+            self.warn((spec.topic, spec.partition), what);
+        }
+    }
+
+    /// Logs that a limit was reached.
+    pub(super) fn warn(&mut self, key: PartitionKey, what: &'static str) {
+        let now = self.now();
+        let next = self.warnings.entry(what).or_default();
+        if now >= *next {
+            *next = now + WARNING_INTERVAL;
+            let partition = self.partition(key).map(|known| known.spec().label());
+            tracing::warn!(group = self.group.name, partition, "{what}");
+        }
+    }
+
+    pub(super) fn handle_written(&mut self, written: Result<Written, tokio::task::JoinError>) {
+        // A write panics only if the broker has a defect, which the panic reports.
+        if let Ok(written) = written {
+            let Written {
+                partition,
+                term,
+                result,
+                ownership,
+            } = written;
+            let now = self.now();
+            if let Err(code) = result {
+                let (group, code) = (&self.group.name, code.name());
+                let partition = self.partition(partition).map(|known| known.spec().label());
+                tracing::debug!(
+                    group,
+                    partition,
+                    code,
+                    "could not store the position of a consumer group; will retry"
+                );
+            }
+            if self
+                .state
+                .written(now, (partition, term), result, ownership)
+            {
+                self.refresh();
+            }
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Joins a member to its group, and forwards the frames of its stream to the group's dispatcher.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_protocol::Announce;
+use quorate_protocol::Claim;
+use quorate_protocol::Demand;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupJoin;
+use quorate_protocol::GroupOrder;
+use quorate_protocol::GroupParams;
+use quorate_protocol::Settle;
+use quorate_protocol::TopicPatterns;
+use quorate_protocol::offset_ranges;
+use tokio::sync::mpsc;
+use tokio::sync::oneshot;
+
+use crate::auth::Principal;
+use crate::consumer_groups::release::side_effects::Participant;
+use crate::consumer_groups::runtime::dispatcher::Input;
+use crate::consumer_groups::runtime::service::ConsumerGroups;
+use crate::consumer_groups::runtime::service::GroupError;
+use crate::consumer_groups::strategy::events::JoinRefusal;
+use crate::consumer_groups::strategy::events::Joining;
+use crate::consumer_groups::strategy::events::QueueEvent;
+use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::metadata::ConsumerGroup;
+use crate::metadata::Topic;
+use crate::partition::Partition;
+use crate::partition::cursors::CURSORS_MAX;
+use crate::quotas::Throttle;
+
+/// The session times that a member may ask for.
+const SESSION_MIN: Duration = Duration::from_secs(2);
+const SESSION_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// A member's stream. Dropping it counts as a lost connection.
+#[derive(Debug)]
+pub(crate) struct Membership {
+    stream: StreamNumber,
+    inputs: mpsc::Sender<Input>,
+    finished: bool,
+    pub(crate) participant: Arc<Participant>,
+}
+
+impl ConsumerGroups {
+    /// Adds a member. Frames for it are sent to `frames`, until the membership is dropped or the dispatcher
+    /// closes the channel after an End frame. `announces`: the client has `FEATURE_FAILING_JOBS`.
+    pub(crate) async fn join(
+        &self,
+        principal: &Principal,
+        params: &GroupParams,
+        join: &GroupJoin,
+        announces: bool,
+        frames: mpsc::Sender<Bytes>,
+    ) -> Result<Membership, GroupError> {
+        let session = Duration::from_millis(u64::from(params.session_ms));
+        if !(SESSION_MIN..=SESSION_MAX).contains(&session) {
+            let detail = format!(
+                "group.session_timeout_ms = {} is not between {} and {}",
+                params.session_ms,
+                SESSION_MIN.as_millis(),
+                SESSION_MAX.as_millis()
+            );
+            return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
+        }
+        let topics = TopicPatterns::new(join.topics.iter().map(|topic| topic.as_str()));
+        let topics =
+            topics.map_err(|detail| GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))?;
+        let metadata = &self.shared.parts.metadata;
+        let group = metadata
+            .consumer_group(params.group.as_str(), &join.settings, principal)
+            .await?;
+        if group.settings.order != GroupOrder::Partition {
+            self.refuse_compacted(&topics)?;
+        }
+        self.refuse_full_partitions(&group, &topics)?;
+        let participant = Participant {
+            principal: principal.clone(),
+            topics: topics.clone(),
+            named: join.settings.to_vec(),
+        };
+        let participant = self.shared.participants.lock().add(group.id, participant);
+        let joining = Joining {
+            member: params.member,
+            epoch: params.epoch,
+            principal: principal.key(),
+            client: principal.to_string(),
+            topics,
+            session,
+            stays: params.stays,
+            announces,
+        };
+        let (answer, joined) = oneshot::channel();
+        let inputs = self
+            .send(
+                &group,
+                |answer| Input::Join {
+                    joining,
+                    frames,
+                    answer,
+                },
+                answer,
+            )
+            .await?;
+        let stream = joined.await.map_err(|_| GroupError::stopping())?;
+        let stream = stream.map_err(|refusal| refused(refusal, &group))?;
+        Ok(Membership {
+            stream,
+            inputs,
+            finished: false,
+            participant,
+        })
+    }
+
+    /// A group would get no records of a partition that has the positions of too many others.
+    fn refuse_full_partitions(
+        &self,
+        group: &ConsumerGroup,
+        topics: &TopicPatterns,
+    ) -> Result<(), GroupError> {
+        let is_full = |partition: &&Partition| {
+            let cursors = partition.cursors().read();
+            cursors.len() >= CURSORS_MAX
+                && cursors.get(group.id).is_none()
+                && topics.match_topic(partition.spec().name.as_str())
+        };
+        self.shared.parts.partitions.led().iter().find(is_full).map_or(Ok(()), |partition| {
+            let detail = format!(
+                "{CURSORS_MAX} consumer groups have a position in {}: delete one with `quorate group delete`, and join again after 10 s",
+                partition.spec().label()
+            );
+            Err(GroupError::new(ErrorCode::QUOTA_EXCEEDED, detail))
+        })
+    }
+
+    /// A work queue notes each record that it has handled, and compaction removes records without asking it.
+    fn refuse_compacted(&self, topics: &TopicPatterns) -> Result<(), GroupError> {
+        let topology = self.shared.parts.metadata.topology();
+        let named = |topic: &&Arc<Topic>| {
+            topics
+                .as_slice()
+                .iter()
+                .any(|name| name == topic.name.as_str())
+        };
+        let mut compacted = topology
+            .topics()
+            .filter(|topic| topic.settings.is_compacted());
+        compacted.find(named).map_or(Ok(()), |topic| {
+            let detail = format!(
+                "topic {} is compacted, and a work queue needs every message: consume it with group.order = partition",
+                topic.name
+            );
+            Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))
+        })
+    }
+}
+
+fn refused(refusal: JoinRefusal, group: &ConsumerGroup) -> GroupError {
+    let name = &group.name;
+    match refusal {
+        JoinRefusal::ForeignId => {
+            let detail = format!("the member id of group {name} belongs to another principal");
+            GroupError::new(ErrorCode::AUTHORIZATION_FAILED, detail)
+        }
+        JoinRefusal::Replaced => {
+            let detail =
+                format!("a newer process has joined group {name} with the same member name");
+            GroupError::new(ErrorCode::STALE_GENERATION, detail)
+        }
+        JoinRefusal::Full => {
+            let detail = format!("group {name} has too many members");
+            GroupError::new(ErrorCode::QUOTA_EXCEEDED, detail)
+        }
+    }
+}
+
+impl Membership {
+    /// Applies a quota to the records that a work queue lends to the member.
+    pub(crate) async fn limit(&self, throttle: Throttle) {
+        let input = Input::Limit(self.stream, throttle);
+        // A dispatcher that has ended lends nothing.
+        let _ended = self.inputs.send(input).await.is_err();
+    }
+
+    /// The member has sent a heartbeat. Returns false if the group has ended here.
+    pub(crate) async fn heard(&self) -> bool {
+        self.inputs.send(Input::Heard(self.stream)).await.is_ok()
+    }
+
+    /// The member keeps no partitions when it closes its stream, although it has a name. `aborted`: its program has crashed.
+    pub(crate) async fn will_not_return(&self, aborted: bool) -> bool {
+        let stream = self.stream;
+        self.inputs
+            .send(Input::WillNotReturn { stream, aborted })
+            .await
+            .is_ok()
+    }
+
+    /// The member says which record its program has. The answer is a frame.
+    pub(crate) async fn announce(&self, running: Announce) -> bool {
+        self.inputs
+            .send(Input::Announce(self.stream, running))
+            .await
+            .is_ok()
+    }
+
+    /// The member has settled records. The answer is a frame.
+    pub(crate) async fn settle(&self, settle: Settle) -> bool {
+        let input = Input::Settle(self.stream, Box::new(settle));
+        self.inputs.send(input).await.is_ok()
+    }
+
+    /// How many records of a work queue the member may have.
+    pub(crate) async fn set_demand(&self, demand: Demand) -> bool {
+        let stream = self.stream;
+        let event = QueueEvent::Demand { stream, demand };
+        self.inputs.send(Input::Queue(event)).await.is_ok()
+    }
+
+    /// The member has said which records of a work queue it has.
+    pub(crate) async fn claim(&self, claim: &Claim) -> bool {
+        let event = QueueEvent::Claim {
+            stream: self.stream,
+            assignment: claim.assignment,
+            held: offset_ranges(claim.from, &claim.held).collect(),
+        };
+        self.inputs.send(Input::Queue(event)).await.is_ok()
+    }
+
+    /// The member has closed its stream.
+    pub(crate) async fn leave(mut self) {
+        self.finished = true;
+        let (stream, finished) = (self.stream, true);
+        // If the dispatcher has ended, the member is gone already.
+        let _ended = self
+            .inputs
+            .send(Input::Closed { stream, finished })
+            .await
+            .is_err();
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        if !self.finished {
+            let (stream, finished) = (self.stream, false);
+            // If the queue is full, the member's session ends by itself.
+            let _full = self
+                .inputs
+                .try_send(Input::Closed { stream, finished })
+                .is_err();
+        }
+    }
+}

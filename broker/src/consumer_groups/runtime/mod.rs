@@ -1,0 +1,6 @@
+//! Runs the consumer groups of a broker: one dispatcher task per group, and the channels to it.
+
+pub(super) mod dispatcher;
+pub(super) mod membership;
+mod receipts;
+pub(super) mod service;

@@ -1,0 +1,165 @@
+//! Takes answers for records of work queues from programs that have their receipts.
+
+use std::time::Duration;
+
+use quorate_protocol::AnswerLeases;
+use quorate_protocol::Bounded;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupOrder;
+use quorate_protocol::LeasesAnswered;
+use quorate_protocol::LoansSettled;
+use quorate_protocol::SettleLoans;
+use quorate_protocol::Text;
+use quorate_protocol::TopicPatterns;
+use tokio::sync::oneshot;
+
+use crate::auth::Principal;
+use crate::consumer_groups::release::side_effects::Participant;
+use crate::consumer_groups::runtime::dispatcher::Input;
+use crate::consumer_groups::runtime::service::ConsumerGroups;
+use crate::consumer_groups::runtime::service::GroupError;
+use crate::consumer_groups::strategy::events::DeadLetterWriter;
+use crate::consumer_groups::strategy::events::ReceiptAnswers;
+use crate::consumer_groups::strategy::events::UnusedAnswers;
+use crate::partition::cursors::GroupCursor;
+
+/// The longest lease.
+const HOLD_MAX: Duration = Duration::from_secs(7 * 86_400);
+
+fn settled(unused: Option<&UnusedAnswers>) -> LoansSettled {
+    LoansSettled {
+        decided: unused.is_some(),
+        lost: Bounded::clipped(unused.iter().flat_map(|unused| unused.lost.iter().copied())),
+    }
+}
+
+impl ConsumerGroups {
+    /// Settles records that a member has, if this broker leads their partition.
+    ///
+    /// # Errors
+    /// There is no such group, or the log could not be written.
+    pub(crate) async fn settle_loans(
+        &self,
+        answers: SettleLoans,
+    ) -> Result<LoansSettled, GroupError> {
+        let wanted = ReceiptAnswers {
+            answers,
+            held: Vec::new(),
+            hold: Duration::ZERO,
+            dead_letters: DeadLetterWriter::NextMember,
+        };
+        Ok(settled(self.take_receipts(wanted).await?.as_ref()))
+    }
+
+    /// The same with leases, for a principal that publishes dead letters. `topic` is the name of the records' topic.
+    ///
+    /// # Errors
+    /// There is no such group, the lease is too long, or the log could not be written.
+    pub(crate) async fn answer_leases(
+        &self,
+        wanted: AnswerLeases,
+        (principal, topic): (&Principal, &str),
+    ) -> Result<LeasesAnswered, GroupError> {
+        let hold = Duration::from_millis(wanted.hold_ms);
+        if hold > HOLD_MAX {
+            let detail = format!(
+                "a record is held for at most {} ms, not {}",
+                HOLD_MAX.as_millis(),
+                wanted.hold_ms
+            );
+            return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
+        }
+        let group = self.group(wanted.answers.group.as_str())?;
+        let dead_letter = group.settings.dead_letter.as_str();
+        let caller = Participant {
+            principal: principal.clone(),
+            topics: TopicPatterns::new([topic].into_iter()).unwrap_or_default(),
+            named: Vec::new(),
+        };
+        let withholds = || {
+            caller
+                .inherited(&self.shared.parts.metadata.access_rules(), &group)
+                .withholds_dead_letters
+        };
+        // A group may consume its own dead-letter topic.
+        let parks = wanted.park
+            || dead_letter == topic
+            || (!wanted.answers.failed.is_empty() && withholds());
+        let has_leases = self.shared.parts.metadata.feature_level() >= 3;
+        let partition = self
+            .shared
+            .parts
+            .partitions
+            .get(wanted.answers.topic, wanted.answers.partition);
+        let generation = partition.and_then(|partition| {
+            partition
+                .cursors()
+                .read()
+                .get(group.id)
+                .map(GroupCursor::generation)
+        });
+        let wanted = ReceiptAnswers {
+            answers: wanted.answers,
+            held: wanted.held.iter().copied().filter(|_| has_leases).collect(),
+            hold,
+            dead_letters: match parks {
+                true => DeadLetterWriter::None,
+                false => DeadLetterWriter::Caller,
+            },
+        };
+        let unused = self.take_receipts(wanted).await?;
+        Ok(LeasesAnswered {
+            settled: settled(unused.as_ref()),
+            topic: Text::clipped(topic),
+            dead_letter: Text::clipped(dead_letter),
+            generation: generation.unwrap_or_default(),
+            to_copy: Bounded::clipped(unused.unwrap_or_default().to_copy),
+        })
+    }
+
+    /// `None` if this broker does not lead the partition, or cannot say yet whether the receipts hold.
+    async fn take_receipts(
+        &self,
+        wanted: ReceiptAnswers,
+    ) -> Result<Option<UnusedAnswers>, GroupError> {
+        let answers = &wanted.answers;
+        let group = self.group(answers.group.as_str())?;
+        let partition = self
+            .shared
+            .parts
+            .partitions
+            .get(answers.topic, answers.partition);
+        let Some(partition) = partition.filter(|partition| partition.leadership().borrow().ready)
+        else {
+            return Ok(None);
+        };
+        let is_queue = group.settings.order != GroupOrder::Partition;
+        if !is_queue || partition.cursors().read().get(group.id).is_none() {
+            let detail = format!(
+                "group {} has given out no receipts for {}: answer to the group that the records were taken from",
+                group.name,
+                partition.spec().label()
+            );
+            return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
+        }
+        let (unused, found) = oneshot::channel();
+        let (stored, result) = oneshot::channel();
+        let input = |(unused, stored)| Input::SettleLoans {
+            wanted: Box::new(wanted),
+            unused,
+            stored,
+        };
+        self.send(&group, input, (unused, stored)).await?;
+        let Ok(Some(unused)) = found.await else {
+            return Ok(None);
+        };
+        let code = result.await.unwrap_or(ErrorCode::AMBIGUOUS_COMMIT);
+        match code.is_ok() {
+            true => Ok(Some(unused)),
+            false => {
+                let detail = format!("the answers were not stored: {}", code.name());
+                Err(GroupError::new(code, detail))
+            }
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! The consumer groups of one broker: starts a dispatcher for each group that has members here.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_protocol::ConsumerGroupId;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::GroupId;
+use quorate_protocol::Permission;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::auth::Principal;
+use crate::auth::TrustDomain;
+use crate::clock::Clock;
+use crate::consumer_groups::release::side_effects::Participants;
+use crate::consumer_groups::runtime::dispatcher::Dispatcher;
+use crate::consumer_groups::runtime::dispatcher::Input;
+use crate::metadata::ConsumerGroup;
+use crate::metadata::Metadata;
+use crate::metadata::MetadataError;
+use crate::metrics::Metrics;
+use crate::partition::Partition;
+use crate::partition::Registry;
+use crate::partition::cursors::CursorChange;
+
+/// Inputs that may wait for a dispatcher.
+const INPUTS_MAX: usize = 1_024;
+/// How often positions of deleted groups are removed.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What the consumer groups need.
+pub struct GroupParts {
+    /// Names and settings of the groups.
+    pub metadata: Metadata,
+    /// The partitions of this broker.
+    pub partitions: Registry,
+    /// Time of sessions.
+    pub clock: Arc<dyn Clock>,
+    /// `raft.election_ms_max`: a leader that is cut off may go on for twice this time.
+    pub election_max: Duration,
+    /// The metrics of this broker.
+    pub metrics: Arc<Metrics>,
+    /// Owns the background tasks.
+    pub tracker: TaskTracker,
+    /// Ends the background tasks.
+    pub stop: CancellationToken,
+}
+
+impl fmt::Debug for GroupParts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GroupParts").finish_non_exhaustive()
+    }
+}
+
+/// The consumer groups of one broker. Clones share the same state.
+#[derive(Clone)]
+pub struct ConsumerGroups {
+    pub(in crate::consumer_groups) shared: Arc<GroupsInner>,
+}
+
+pub(crate) struct GroupsInner {
+    pub(crate) parts: GroupParts,
+    dispatchers: Mutex<BTreeMap<ConsumerGroupId, mpsc::Sender<Input>>>,
+    pub(crate) participants: Mutex<Participants>,
+    /// For each partition that this broker leads: the term, and when it began to lead.
+    leaderships: Mutex<BTreeMap<GroupId, (u64, Duration)>>,
+}
+
+impl fmt::Debug for ConsumerGroups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let dispatchers = self.shared.dispatchers.lock().len();
+        f.debug_struct("ConsumerGroups")
+            .field("dispatchers", &dispatchers)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Why a request about a consumer group was refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{detail}")]
+pub struct GroupError {
+    /// The kind of the failure.
+    pub code: ErrorCode,
+    /// What failed, and what to do.
+    pub detail: String,
+}
+
+impl GroupError {
+    pub(in crate::consumer_groups) fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
+        Self {
+            code,
+            detail: detail.into(),
+        }
+    }
+
+    pub(super) fn stopping() -> Self {
+        Self::new(ErrorCode::DRAINING, "the broker is shutting down")
+    }
+}
+
+impl From<MetadataError> for GroupError {
+    fn from(error: MetadataError) -> Self {
+        Self::new(error.code, error.detail)
+    }
+}
+
+impl ConsumerGroups {
+    pub(in crate::consumer_groups) fn new(parts: GroupParts) -> Self {
+        Self {
+            shared: Arc::new(GroupsInner {
+                parts,
+                dispatchers: Mutex::default(),
+                participants: Mutex::default(),
+                leaderships: Mutex::default(),
+            }),
+        }
+    }
+
+    /// Runs a task until it returns or the broker stops.
+    pub(in crate::consumer_groups) fn spawn(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let parts = &self.shared.parts;
+        let stop = parts.stop.clone();
+        parts.tracker.spawn(stop.run_until_cancelled_owned(task));
+    }
+
+    /// Whether a group deletes the records of a topic that it is done with, now or as soon as a member with the right joins.
+    pub(crate) fn releases(
+        &self,
+        group: &ConsumerGroup,
+        topic: &str,
+        domain: &TrustDomain,
+    ) -> bool {
+        let rules = self.shared.parts.metadata.access_rules();
+        let author = group
+            .authors
+            .release
+            .as_deref()
+            .and_then(|name| Principal::named(name, domain).ok());
+        let may_delete = |author: Principal| {
+            rules
+                .check(&author, Permission::Delete, Some(topic))
+                .is_ok()
+        };
+        let does_now = || {
+            self.shared
+                .participants
+                .lock()
+                .check_release(&rules, group, topic)
+                .is_ok()
+        };
+        group.settings.release && (author.is_none_or(may_delete) || does_now())
+    }
+
+    pub(crate) fn group(&self, name: &str) -> Result<Arc<ConsumerGroup>, GroupError> {
+        let topology = self.shared.parts.metadata.topology();
+        let group = topology.consumer_group(name).cloned();
+        group.ok_or_else(|| {
+            let detail = format!("there is no consumer group {name}");
+            GroupError::new(ErrorCode::UNKNOWN_GROUP, detail)
+        })
+    }
+
+    /// Sends an input to the dispatcher of a group, and starts the dispatcher if there is none.
+    pub(in crate::consumer_groups) async fn send<A>(
+        &self,
+        group: &Arc<ConsumerGroup>,
+        input: impl FnOnce(A) -> Input,
+        answer: A,
+    ) -> Result<mpsc::Sender<Input>, GroupError> {
+        let inputs = self.dispatcher(group);
+        let sent = inputs.send(input(answer)).await;
+        sent.map_err(|_| GroupError::stopping())?;
+        Ok(inputs)
+    }
+
+    /// Sends an input to the dispatcher of a group. Returns false if there is none.
+    pub(in crate::consumer_groups) async fn ask(
+        &self,
+        group: &ConsumerGroup,
+        input: Input,
+    ) -> bool {
+        let inputs = self.shared.dispatchers.lock().get(&group.id).cloned();
+        match inputs {
+            Some(inputs) => inputs.send(input).await.is_ok(),
+            None => false,
+        }
+    }
+
+    fn dispatcher(&self, group: &Arc<ConsumerGroup>) -> mpsc::Sender<Input> {
+        let mut dispatchers = self.shared.dispatchers.lock();
+        if let Some(inputs) = dispatchers
+            .get(&group.id)
+            .filter(|inputs| !inputs.is_closed())
+        {
+            return inputs.clone();
+        }
+        let (inputs, received) = mpsc::channel(INPUTS_MAX);
+        dispatchers.insert(group.id, inputs.clone());
+        let dispatcher = Dispatcher::new(self.clone(), Arc::clone(group), received);
+        self.spawn(dispatcher.run());
+        inputs
+    }
+
+    /// Ends a dispatcher that has nothing to do. Returns false if an input has arrived.
+    pub(super) fn retire(
+        &self,
+        group: ConsumerGroupId,
+        received: &mut mpsc::Receiver<Input>,
+    ) -> bool {
+        let mut dispatchers = self.shared.dispatchers.lock();
+        // Inputs are sent through clones of the sender in the map, which are taken under its lock.
+        let only = dispatchers
+            .get(&group)
+            .is_none_or(|inputs| inputs.strong_count() == 1);
+        if !only || !received.is_empty() {
+            return false;
+        }
+        dispatchers.remove(&group);
+        received.close();
+        true
+    }
+
+    /// The session times that the log of a partition gets count from now on.
+    pub(super) fn note_sessions(&self, partition: &Partition, term: u64, changes: &[CursorChange]) {
+        if changes.iter().any(CursorChange::has_session) {
+            let now = self.shared.parts.clock.monotonic();
+            let mut leaderships = self.shared.leaderships.lock();
+            leaderships.insert(partition.spec().group, (term, now));
+        }
+    }
+
+    /// From when on the session times in the log of a partition count: since this broker leads the partition in this term, or
+    /// since it wrote one.
+    pub(super) fn leading_since(&self, group: GroupId, term: u64) -> Duration {
+        let now = self.shared.parts.clock.monotonic();
+        let mut leaderships = self.shared.leaderships.lock();
+        let known = leaderships.entry(group).or_insert((term, now));
+        if known.0 != term {
+            *known = (term, now);
+        }
+        known.1
+    }
+
+    fn note_leaderships(&self) {
+        let mut groups = BTreeSet::new();
+        for partition in self.shared.parts.partitions.led() {
+            let (group, term) = (partition.spec().group, partition.leadership().borrow().term);
+            self.leading_since(group, term.get());
+            groups.insert(group);
+        }
+        let mut leaderships = self.shared.leaderships.lock();
+        leaderships.retain(|group, _| groups.contains(group));
+    }
+
+    /// Notes when this broker begins to lead partitions, also while no group uses them.
+    pub(in crate::consumer_groups) async fn follow_leaderships(self) {
+        let mut changes = self.shared.parts.partitions.leadership_changes();
+        loop {
+            self.note_leaderships();
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Removes positions of groups that were deleted.
+    pub(in crate::consumer_groups) async fn sweep(self) {
+        loop {
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            let parts = &self.shared.parts;
+            let topology = parts.metadata.topology();
+            for partition in parts.partitions.led() {
+                let deleted: Vec<_> = {
+                    let cursors = partition.cursors().read();
+                    let groups = cursors.groups();
+                    let deleted = groups.filter(|group| !topology.has_consumer_group(*group));
+                    deleted.map(|group| (group, CursorChange::End)).collect()
+                };
+                if deleted.is_empty() {
+                    continue;
+                }
+                // A leadership may end at any time; the next leader tries again.
+                if let Err(error) = partition.change_cursors(&deleted).await {
+                    let partition = partition.spec().label();
+                    tracing::debug!(partition, %error, "could not remove positions of deleted groups");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The records of one partition that members may have had when they crashed.
+//!
+//! A crash counts as a failed attempt only for a record that the member has announced as the only one of its program. Without such
+//! a record, all that it may have had become suspects: the next member announces each of them, and after a second crash gives them
+//! to its program one at a time.
+
+use quorate_protocol::Bounded;
+use quorate_protocol::Offset;
+use quorate_protocol::RangeSet;
+use quorate_protocol::Suspects;
+use quorate_protocol::offset_runs;
+
+/// How long a member may keep its program waiting for suspects of one crash, in milliseconds. Each further crash multiplies it by
+/// four, so that slow handlers are covered too.
+const WAIT_MS: u32 = 1_000;
+/// Crashes that are counted for a record: the longest wait is 68 minutes.
+const CRASHES_MAX: usize = 7;
+/// Ranges in a Suspects frame. Later records are announced after the next crash.
+const RANGES_MAX: usize = 4_096;
+
+/// How many crashes each record was present at.
+#[derive(Debug, Default)]
+pub(crate) struct Crashes {
+    /// At index `n`, the records of more than `n` crashes.
+    by_count: [RangeSet; CRASHES_MAX],
+}
+
+impl Crashes {
+    /// A member has crashed that may have had these records.
+    pub(crate) fn add(&mut self, mut records: RangeSet) {
+        for known in &mut self.by_count {
+            let again = common(known, &records);
+            known.extend(std::mem::replace(&mut records, again));
+        }
+    }
+
+    /// The records in a range are settled.
+    pub(crate) fn forget(&mut self, start: Offset, end: Offset) {
+        for known in self.by_count.iter_mut().take_while(|set| !set.is_empty()) {
+            known.remove(start, end);
+        }
+    }
+
+    /// The records that a program is to get while it has no other.
+    pub(crate) const fn alone(&self) -> &RangeSet {
+        &self.by_count[1]
+    }
+
+    /// What a member has to know before it gets these records.
+    pub(crate) fn notices(&self, records: &RangeSet) -> Vec<Suspects> {
+        let counts = self.by_count.iter().take_while(|set| !set.is_empty());
+        let counts = counts.map(|known| common(known, records));
+        let counts: Vec<RangeSet> = counts.take_while(|set| !set.is_empty()).collect();
+        let wait_ms = counts.iter().skip(1).fold(WAIT_MS, |wait, _| wait * 4);
+        let notices = counts.iter().zip([false, true]).map(|(records, alone)| {
+            let from = records.first().unwrap_or_default();
+            Suspects {
+                from,
+                records: Bounded::clipped(offset_runs(from, records.iter(), RANGES_MAX)),
+                alone,
+                wait_ms,
+            }
+        });
+        notices.collect()
+    }
+}
+
+fn common(one: &RangeSet, other: &RangeSet) -> RangeSet {
+    let ranges = other.iter().flat_map(|(from, to)| one.within(from, to));
+    ranges.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(from: u64, to: u64) -> RangeSet {
+        RangeSet::from_iter([(Offset::new(from), Offset::new(to))])
+    }
+
+    #[test]
+    fn records_of_two_crashes_come_alone() {
+        let mut crashes = Crashes::default();
+        crashes.add(set(0, 10));
+        assert!(crashes.alone().is_empty());
+        crashes.add(set(5, 20));
+        assert_eq!(crashes.alone(), &set(5, 10));
+        let notices = crashes.notices(&set(8, 30));
+        let told = notices
+            .iter()
+            .map(|one| (one.records[0].1, one.alone, one.wait_ms));
+        assert_eq!(
+            told.collect::<Vec<_>>(),
+            [(12, false, 4_000), (2, true, 4_000)]
+        );
+        crashes.forget(Offset::ZERO, Offset::new(20));
+        assert!(crashes.notices(&set(0, 30)).is_empty());
+    }
+
+    #[test]
+    fn wait_and_ranges_stop_growing_at_their_limits() {
+        let scattered = (0..5_000).map(|at| (Offset::new(at * 2), Offset::new(at * 2 + 1)));
+        let (mut crashes, scattered) = (Crashes::default(), scattered.collect::<RangeSet>());
+        (0..=CRASHES_MAX).for_each(|_| crashes.add(scattered.clone()));
+        let notice = &crashes.notices(&scattered)[0];
+        assert_eq!(
+            (notice.wait_ms, notice.records.len()),
+            (4_096_000, RANGES_MAX)
+        );
+    }
+}

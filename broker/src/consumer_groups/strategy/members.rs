@@ -1,0 +1,361 @@
+//! The members of a consumer group on one broker: who they are, and whether they send heartbeats.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_protocol::Announce;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::LentRecord;
+use quorate_protocol::MemberId;
+use quorate_protocol::Settle;
+use quorate_protocol::offset_ranges;
+
+use crate::consumer_groups::strategy::events::Action;
+use crate::consumer_groups::strategy::events::JoinRefusal;
+use crate::consumer_groups::strategy::events::Joining;
+use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::StreamNumber;
+
+/// Members of one group on one broker.
+const MEMBERS_MAX: usize = 4_096;
+/// The reason of an attempt that has failed by a crash.
+pub(crate) const CRASH_REASON: &str = "the member ended while it handled the record";
+
+/// A member, and the partitions that it knows by number.
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) joining: Joining,
+    /// None while it is not connected.
+    pub(crate) stream: Option<StreamNumber>,
+    /// When it sent the last heartbeat.
+    pub(crate) heard: Duration,
+    pub(crate) assignments: BTreeMap<u32, PartitionKey>,
+    last_assignment: u32,
+    /// The only record that its program has.
+    running: Option<(PartitionKey, LentRecord)>,
+    /// Whether it has closed its stream in order.
+    finished: bool,
+    /// Whether it has said that its program has crashed.
+    aborted: bool,
+}
+
+/// A member that has ended without closing its stream, or was cut off for its session time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Crash {
+    pub(crate) member: MemberId,
+    /// The only record that its program had.
+    pub(crate) running: Option<(PartitionKey, LentRecord)>,
+    /// See [`Joining::announces`].
+    pub(crate) announces: bool,
+}
+
+impl Member {
+    fn crash(&self) -> Option<Crash> {
+        (self.aborted || !self.finished).then_some(Crash {
+            member: self.joining.member,
+            running: self.running,
+            announces: self.joining.announces,
+        })
+    }
+
+    /// When its stream ends if it stays silent.
+    fn quiet_at(&self) -> Duration {
+        self.heard + self.joining.session / 2
+    }
+
+    /// When its session ends if it stays silent.
+    fn silent_at(&self) -> Duration {
+        self.heard + self.joining.session
+    }
+}
+
+/// A partition that a member knows by number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MemberAssignment {
+    pub(crate) stream: StreamNumber,
+    pub(crate) number: u32,
+}
+
+/// The members of one group.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    by_id: BTreeMap<MemberId, Member>,
+    streams: BTreeMap<StreamNumber, MemberId>,
+    last_stream: StreamNumber,
+    /// No stream or session ends before this time, so that not every event has to look at all members.
+    check_at: Option<Duration>,
+    crashes: Vec<Crash>,
+}
+
+/// A member that has joined.
+pub(crate) struct Joined {
+    pub(crate) stream: StreamNumber,
+    /// Whether the member was known already, and consumes the same topics as before.
+    pub(crate) as_before: bool,
+    /// Ends the member's earlier stream.
+    pub(crate) replaced: Option<Action>,
+}
+
+impl Members {
+    /// Adds a member, or a new stream of a member that is known.
+    pub(crate) fn join(&mut self, now: Duration, joining: Joining) -> Result<Joined, JoinRefusal> {
+        let id = joining.member;
+        let known = self.by_id.get(&id).map(|known| &known.joining);
+        match known {
+            Some(known) if known.principal != joining.principal => {
+                return Err(JoinRefusal::ForeignId);
+            }
+            Some(known) if known.epoch > joining.epoch => return Err(JoinRefusal::Replaced),
+            None if self.by_id.len() >= MEMBERS_MAX => return Err(JoinRefusal::Full),
+            _ => {}
+        }
+        let as_before = known.is_some_and(|known| known.topics == joining.topics);
+        let same_process = known.is_some_and(|known| known.epoch == joining.epoch);
+        let earlier = self.by_id.get(&id).and_then(|known| known.stream);
+        let replaced = earlier.map(|stream| {
+            self.streams.remove(&stream);
+            let (code, detail) = match same_process {
+                true => (
+                    ErrorCode::SESSION_EXPIRED,
+                    "the member has opened another stream",
+                ),
+                false => (
+                    ErrorCode::STALE_GENERATION,
+                    "a newer process has joined with the same member name",
+                ),
+            };
+            Action::End {
+                stream,
+                code,
+                detail,
+            }
+        });
+        self.last_stream += 1;
+        let stream = self.last_stream;
+        self.streams.insert(stream, id);
+        let member = Member {
+            joining,
+            stream: Some(stream),
+            heard: now,
+            assignments: BTreeMap::new(),
+            last_assignment: 0,
+            running: None,
+            finished: false,
+            aborted: false,
+        };
+        let quiet_at = member.quiet_at();
+        self.check_at = Some(self.check_at.map_or(quiet_at, |at| at.min(quiet_at)));
+        let earlier = self.by_id.insert(id, member).filter(|_| !same_process);
+        self.crashes
+            .extend(earlier.and_then(|earlier| earlier.crash()));
+        Ok(Joined {
+            stream,
+            as_before,
+            replaced,
+        })
+    }
+
+    /// A member has sent a heartbeat.
+    pub(crate) fn heard(&mut self, now: Duration, stream: StreamNumber) {
+        if let Some(member) = self.of_mut(stream) {
+            member.heard = now;
+        }
+    }
+
+    /// A member has left once it closes its stream, also if it has a name. `aborted`: its program has crashed.
+    pub(crate) fn will_not_return(&mut self, stream: StreamNumber, aborted: bool) {
+        if let Some(member) = self.of_mut(stream) {
+            (member.joining.stays, member.aborted) = (false, aborted);
+        }
+    }
+
+    /// A member says which record its program has.
+    pub(crate) fn announce(&mut self, stream: StreamNumber, running: &Announce) {
+        if let Some(member) = self.of_mut(stream) {
+            let place = |(number, record)| Some((*member.assignments.get(&number)?, record));
+            member.running = running.record.and_then(place);
+        }
+    }
+
+    /// A member answers for records. If the announced one is among them, its program has it no longer.
+    pub(crate) fn note_answers(&mut self, stream: StreamNumber, settle: &Settle) {
+        let Some(member) = self.of_mut(stream) else {
+            return;
+        };
+        let key = member.assignments.get(&settle.assignment);
+        member.running.take_if(|(partition, record)| {
+            let mut settled = offset_ranges(settle.from, &settle.settled);
+            key == Some(partition)
+                && (settled.any(|(from, to)| (from..to).contains(&record.offset))
+                    || settle.failed.iter().any(|failed| {
+                        failed.offset == record.offset && failed.attempts >= record.attempt
+                    }))
+        });
+    }
+
+    /// The members that have crashed since the last call.
+    pub(crate) fn take_crashes(&mut self) -> Vec<Crash> {
+        std::mem::take(&mut self.crashes)
+    }
+
+    /// A member's stream has ended. Returns the member if it has left: it has `finished` the stream itself, and
+    /// does not keep its partitions.
+    pub(crate) fn closed(&mut self, stream: StreamNumber, finished: bool) -> Option<MemberId> {
+        let id = self.streams.remove(&stream)?;
+        let member = self.by_id.get_mut(&id)?;
+        (member.stream, member.finished) = (None, finished);
+        if !finished || member.joining.stays {
+            return None;
+        }
+        self.crashes.extend(member.crash());
+        self.by_id.remove(&id);
+        Some(id)
+    }
+
+    /// The streams to end because their members were silent for half their session time. Such a member may have been killed,
+    /// which QUIC notices late, so it counts as away. If it is only slow, it opens another stream.
+    pub(crate) fn quiet(&self, now: Duration) -> Vec<(StreamNumber, Action)> {
+        if !self.is_check_due(now) {
+            return Vec::new();
+        }
+        let quiet = self.all().filter(|member| now >= member.quiet_at());
+        let end = |stream| Action::End {
+            stream,
+            code: ErrorCode::SESSION_EXPIRED,
+            detail: "the member has sent no heartbeat for half its session time",
+        };
+        let streams = quiet.filter_map(|member| member.stream);
+        streams.map(|stream| (stream, end(stream))).collect()
+    }
+
+    /// Removes the members that were silent for their session time. Their streams have ended before.
+    pub(crate) fn take_silent(&mut self, now: Duration) -> Vec<MemberId> {
+        if !self.is_check_due(now) {
+            return Vec::new();
+        }
+        let silent = self
+            .by_id
+            .extract_if(.., |_, member| now >= member.silent_at());
+        let (silent, crashes): (_, Vec<_>) =
+            silent.map(|(id, member)| (id, member.crash())).unzip();
+        self.crashes.extend(crashes.into_iter().flatten());
+        let end = |member: &Member| match member.stream {
+            Some(_) => member.quiet_at(),
+            None => member.silent_at(),
+        };
+        self.check_at = self.all().map(end).min();
+        silent
+    }
+
+    fn is_check_due(&self, now: Duration) -> bool {
+        self.check_at.is_some_and(|at| now >= at)
+    }
+
+    /// The earliest time at which a stream or session may end because its member is silent.
+    pub(crate) const fn next_silence(&self) -> Option<Duration> {
+        self.check_at
+    }
+
+    /// Removes all members, and returns what ends their streams.
+    pub(crate) fn end(&mut self, code: ErrorCode, detail: &'static str) -> Vec<Action> {
+        self.by_id.clear();
+        let streams = std::mem::take(&mut self.streams).into_keys();
+        let end = |stream| Action::End {
+            stream,
+            code,
+            detail,
+        };
+        streams.map(end).collect()
+    }
+
+    pub(crate) fn id_of(&self, stream: StreamNumber) -> Option<MemberId> {
+        self.streams.get(&stream).copied()
+    }
+
+    pub(crate) fn of_mut(&mut self, stream: StreamNumber) -> Option<&mut Member> {
+        self.by_id.get_mut(self.streams.get(&stream)?)
+    }
+
+    pub(crate) fn get(&self, id: MemberId) -> Option<&Member> {
+        self.by_id.get(&id)
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.by_id.keys().copied()
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Member> {
+        self.by_id.values()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    /// Whether any member consumes this topic.
+    pub(crate) fn consume(&self, topic: &str) -> bool {
+        self.all()
+            .any(|member| member.joining.topics.match_topic(topic))
+    }
+
+    /// Gives a partition a number on the stream of a connected member.
+    pub(crate) fn assign(
+        &mut self,
+        id: MemberId,
+        partition: PartitionKey,
+    ) -> Option<MemberAssignment> {
+        let member = self.by_id.get_mut(&id)?;
+        let stream = member.stream?;
+        member.last_assignment += 1;
+        let number = member.last_assignment;
+        member.assignments.insert(number, partition);
+        Some(MemberAssignment { stream, number })
+    }
+
+    /// Ends an assignment. Returns what tells the member, if it is still connected.
+    pub(crate) fn unassign(
+        &mut self,
+        assignment: MemberAssignment,
+        code: ErrorCode,
+    ) -> Option<Action> {
+        let MemberAssignment { stream, number } = assignment;
+        self.of_mut(stream)?.assignments.remove(&number);
+        Some(Action::Unassign {
+            stream,
+            assignment: number,
+            code,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::ProducerEpoch;
+    use quorate_protocol::TopicPatterns;
+
+    use super::*;
+    use crate::auth::PrincipalKey;
+
+    #[test]
+    fn only_known_members_join_a_full_group() {
+        let mut members = Members::default();
+        let mut join = |id: usize| {
+            let joining = Joining {
+                member: MemberId::new(id as u128),
+                epoch: ProducerEpoch::new(0),
+                principal: PrincipalKey::new(1),
+                client: String::new(),
+                topics: TopicPatterns::default(),
+                session: Duration::from_secs(2),
+                stays: false,
+                announces: true,
+            };
+            members.join(Duration::ZERO, joining).err()
+        };
+        assert!((0..MEMBERS_MAX).all(|id| join(id).is_none()));
+        assert_eq!(
+            [join(MEMBERS_MAX), join(0)],
+            [Some(JoinRefusal::Full), None]
+        );
+    }
+}

@@ -1,0 +1,61 @@
+//! What the log says about the session of a member that is away.
+//!
+//! A new leader does not know when an earlier one has last heard from a member, so it waits for the whole session time that
+//! the log says. The leader therefore writes what is left each time half of it is over. It writes the whole session time
+//! again before a member that comes back may rely on it.
+
+use std::time::Duration;
+
+/// The log does not get less.
+const LEFT_MIN: Duration = Duration::from_secs(1);
+
+/// When the log is to say how much is left of a session that ends at `end`. `stored`: the session time that the log says.
+pub(crate) fn next_note(end: Duration, stored: Duration) -> Option<Duration> {
+    let left = stored / 2;
+    (left >= LEFT_MIN).then(|| end.saturating_sub(left))
+}
+
+/// What is left of a session, in whole milliseconds, if the log is to say it now.
+pub(crate) fn left_to_note(now: Duration, end: Duration, stored: Duration) -> Option<Duration> {
+    let is_due = next_note(end, stored).is_some_and(|due| now >= due);
+    let left = end.saturating_sub(now).as_micros().div_ceil(1_000);
+    let left = Duration::from_millis(u64::try_from(left).unwrap_or(u64::MAX));
+    (is_due && left >= LEFT_MIN).then_some(left)
+}
+
+/// A session time as the log has it.
+pub(crate) fn stored_ms(session: Duration) -> u32 {
+    u32::try_from(session.as_millis()).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_gets_the_rest_of_a_session_a_few_times() {
+        let session = Duration::from_secs(30);
+        let (mut now, mut end) = (Duration::ZERO, session);
+        let mut stored = session;
+        let mut notes = Vec::new();
+        while let Some(due) = next_note(end, stored) {
+            now = due.max(now);
+            let left = left_to_note(now, end, stored).unwrap();
+            notes.push(left.as_millis());
+            (stored, end) = (left, now + left);
+        }
+        assert_eq!(notes, [15_000, 7_500, 3_750, 1_875]);
+        assert_eq!(end, session);
+    }
+
+    #[test]
+    fn rest_is_never_too_short() {
+        let at = Duration::from_micros;
+        let left = left_to_note(at(5_000_001), at(10_000_000), at(10_000_000));
+        assert_eq!(left, Some(Duration::from_millis(5_000)));
+        assert_eq!(
+            left_to_note(at(4_999_999), at(10_000_000), at(10_000_000)),
+            None
+        );
+    }
+}
