@@ -46,7 +46,7 @@ fn layer(module: &str) -> Option<u8> {
         .map(|(_, layer)| *layer)
 }
 
-/// The module of a path such as `broker/src/session/hello.rs`.
+/// The module of a path such as `broker/src/session/hello/negotiation.rs`.
 fn module(path: &str) -> Option<&str> {
     path.strip_prefix("broker/src/")?
         .split_once('/')

@@ -67,6 +67,6 @@ fn files_have_names_that_say_what_is_in_them() {
 fn a_drawer_is_found() {
     assert!(is_a_drawer("sdk/src/utils.rs"));
     assert!(is_a_drawer("broker/src/session/session2.rs"));
-    assert!(!is_a_drawer("broker/src/session/hello.rs"));
+    assert!(!is_a_drawer("broker/src/session/hello/negotiation.rs"));
     assert_eq!(production_lines("a\nb\n#[cfg(test)]\nmod tests {}\n"), 2);
 }

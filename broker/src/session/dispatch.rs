@@ -9,20 +9,20 @@ use quorate_protocol::Message;
 use quorate_protocol::StreamOpen;
 use quorate_protocol::StreamType;
 
-use crate::session::admin;
 use crate::session::connection::Session;
 use crate::session::connection::SessionEnd;
 use crate::session::connection::printable;
+use crate::session::consume::group;
+use crate::session::consume::newest;
+use crate::session::consume::read;
+use crate::session::consume::subscribe;
 use crate::session::control::Control;
-use crate::session::group;
-use crate::session::newest;
+use crate::session::control::admin;
 use crate::session::produce;
-use crate::session::read;
 use crate::session::service::Service;
 use crate::session::stream::Refusal;
 use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
-use crate::session::subscribe;
 use crate::transport::ConnectionLost;
 
 /// Priorities of streams: the transport sends frames of a higher priority first.

@@ -38,9 +38,7 @@ use crate::partition::PartitionStatus;
 use crate::quotas::Direction;
 use crate::replication::RaftRole;
 use crate::session::connection::Session;
-use crate::session::deadline::DeadlineTimer;
-use crate::session::deadline::limited;
-use crate::session::open;
+use crate::session::connection::open;
 use crate::session::produce::ack_queue::SequenceRange;
 use crate::session::produce::in_flight::BatchContext;
 use crate::session::produce::in_flight::failed;
@@ -50,7 +48,9 @@ use crate::session::produce::producer_state::ProducerState;
 use crate::session::stream::Refusal;
 use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
-use crate::session::trace;
+use crate::session::stream::deadline::DeadlineTimer;
+use crate::session::stream::deadline::limited;
+use crate::session::stream::trace;
 use crate::transport::ReceivedFrame;
 
 /// The most batches of one stream without an outcome. The partition remembers as many batches of a

@@ -12,15 +12,15 @@ use quorate_protocol::Credit;
 
 use crate::partition::Partition;
 use crate::quotas::Throttle;
-use crate::session::credit::CreditExceeded;
-use crate::session::credit::CreditLease;
-use crate::session::credit::ProducerCredit;
-use crate::session::metrics::AnsweredBatch;
 use crate::session::produce::ack_queue::AckQueue;
 use crate::session::produce::in_flight::InFlight;
 use crate::session::produce::in_flight::SettledBatch;
 use crate::session::service::Service;
-use crate::session::trace;
+use crate::session::service::metrics::AnsweredBatch;
+use crate::session::stream::credit::CreditExceeded;
+use crate::session::stream::credit::CreditLease;
+use crate::session::stream::credit::ProducerCredit;
+use crate::session::stream::trace;
 
 /// A step of one or more batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

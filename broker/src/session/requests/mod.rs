@@ -28,11 +28,11 @@ use quorate_protocol::Text;
 
 use crate::metadata::HistoryEntry;
 use crate::session::connection::Session;
-use crate::session::deadline::limited;
-use crate::session::newest;
+use crate::session::consume::newest;
 use crate::session::requests::running::Running;
 use crate::session::requests::running::invalid;
 use crate::session::stream::Refusal;
+use crate::session::stream::deadline::limited;
 
 type ReplyBody = Result<Blob<1_000_000>, Refusal>;
 

@@ -12,7 +12,7 @@ const CONNECTS_PER_SECOND: u32 = 100;
 
 /// The limit on one kind of message.
 #[derive(Debug)]
-pub(super) struct LogLimit(Mutex<Sampler>);
+pub(crate) struct LogLimit(Mutex<Sampler>);
 
 impl LogLimit {
     fn of(per_second: u32) -> Self {
@@ -20,26 +20,26 @@ impl LogLimit {
     }
 
     /// Whether to log a message now. If so, returns how many were suppressed since the last one.
-    pub(super) fn due(&self, now: Duration) -> Option<Suppressed> {
+    pub(crate) fn due(&self, now: Duration) -> Option<Suppressed> {
         let suppressed = self.0.lock().sample(now)?;
         Some((suppressed > 0).then_some(suppressed))
     }
 }
 
 /// The number of suppressed messages; `None` instead of 0, so that the log has no such field.
-pub(super) type Suppressed = Option<u64>;
+pub(crate) type Suppressed = Option<u64>;
 
 /// The limits on all kinds of messages.
 #[derive(Debug)]
-pub(super) struct LogLimits {
-    pub(super) connected: LogLimit,
-    pub(super) disconnected: LogLimit,
+pub(crate) struct LogLimits {
+    pub(crate) connected: LogLimit,
+    pub(crate) disconnected: LogLimit,
     /// Clients whose Hello was refused.
-    pub(super) refused: LogLimit,
+    pub(crate) refused: LogLimit,
     /// Connections that were closed for a violation of the protocol.
-    pub(super) protocol_errors: LogLimit,
+    pub(crate) protocol_errors: LogLimit,
     /// Reads that failed because the log is damaged or its disk has errors.
-    pub(super) unreadable: LogLimit,
+    pub(crate) unreadable: LogLimit,
 }
 
 impl Default for LogLimits {

@@ -4,20 +4,20 @@
 use std::time::Duration;
 
 /// How long before the end the client is notified.
-pub(super) const NOTICE: Duration = Duration::from_secs(60);
+pub(crate) const NOTICE: Duration = Duration::from_secs(60);
 
 /// When the client is notified and when the connection ends, counted from the start of the session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Lifetime {
+pub(crate) struct Lifetime {
     /// When the client is asked to connect again.
-    pub(super) notice_after: Duration,
+    pub(crate) notice_after: Duration,
     /// When the connection ends.
-    pub(super) end_after: Duration,
+    pub(crate) end_after: Duration,
 }
 
 impl Lifetime {
     /// `now` and `not_after`, the last moment the certificate is valid, count from 1970.
-    pub(super) fn new(now: Duration, not_after: Duration, age_max: Duration) -> Self {
+    pub(crate) fn new(now: Duration, not_after: Duration, age_max: Duration) -> Self {
         let end_after = not_after.saturating_sub(now).min(age_max);
         Self {
             notice_after: end_after.saturating_sub(NOTICE),
@@ -26,7 +26,7 @@ impl Lifetime {
     }
 
     /// The time between notification and end.
-    pub(super) fn notice(&self) -> Duration {
+    pub(crate) fn notice(&self) -> Duration {
         self.end_after.saturating_sub(self.notice_after)
     }
 }

@@ -18,7 +18,7 @@ use crate::session::stream::Refusal;
 
 /// What the streams of a session were allowed to do, on which topic and in which consumer group.
 #[derive(Debug, Default)]
-pub(super) struct GrantedAccess(Mutex<BTreeSet<Grant>>);
+pub(crate) struct GrantedAccess(Mutex<BTreeSet<Grant>>);
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Grant {
@@ -35,7 +35,7 @@ impl From<AccessDenied> for Refusal {
 
 impl Refusal {
     /// The refusal of an access that a setting of a consumer group needs.
-    pub(super) fn needed_by(self, setting: &str) -> Self {
+    pub(crate) fn needed_by(self, setting: &str) -> Self {
         let detail = format!("{}; group.{setting} needs that right", self.detail);
         Self::new(self.code, detail)
     }
@@ -43,7 +43,7 @@ impl Refusal {
 
 impl Session {
     /// The session for a caller that the gateway in a broker names.
-    pub(super) fn acting_for(&self, caller: &str) -> Result<Arc<Self>, Refusal> {
+    pub(crate) fn acting_for(&self, caller: &str) -> Result<Arc<Self>, Refusal> {
         let gateway = self.identity();
         if gateway.role() != Role::Broker {
             let detail = "this principal may not act on behalf of another one";
@@ -56,12 +56,12 @@ impl Session {
     }
 
     /// Refuses an access of a request. The audit log gets the outcome of the whole request.
-    pub(super) fn check(&self, access: Access<'_>) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, access: Access<'_>) -> Result<(), Refusal> {
         Ok(self.service().authorizer().check(self.identity(), access)?)
     }
 
     /// Refuses an access of a stream. If a change of the rules forbids it later, the session ends.
-    pub(super) fn check_stream(&self, access: Access<'_>) -> Result<(), Refusal> {
+    pub(crate) fn check_stream(&self, access: Access<'_>) -> Result<(), Refusal> {
         self.service()
             .authorizer()
             .authorize_stream(self.requester(), access)?;
@@ -74,7 +74,7 @@ impl Session {
     }
 
     /// Whether this client has a permission on a topic. Leaves no trace.
-    pub(super) fn may(&self, topology: &Topology, permission: Permission, topic: &str) -> bool {
+    pub(crate) fn may(&self, topology: &Topology, permission: Permission, topic: &str) -> bool {
         let rules = topology.access_rules();
         rules
             .check(self.identity(), permission, Some(topic))
@@ -82,13 +82,13 @@ impl Session {
     }
 
     /// Whether this client may know that a topic exists.
-    pub(super) fn may_see(&self, topology: &Topology, topic: &Topic) -> bool {
+    pub(crate) fn may_see(&self, topology: &Topology, topic: &Topic) -> bool {
         self.may(topology, Permission::Describe, topic.name.as_str())
     }
 
     /// Resolves when the client's certificate is revoked, or the access rules forbid something that an open stream does. In
     /// the second case the client connects again, and is refused what it may not do any more.
-    pub(super) async fn access_withdrawn(&self) -> Refusal {
+    pub(crate) async fn access_withdrawn(&self) -> Refusal {
         let authorizer = self.service().authorizer();
         loop {
             // Created before the check, so that no change is missed.

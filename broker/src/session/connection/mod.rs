@@ -1,5 +1,10 @@
 //! The state of one client connection after its Hello: identity, credit, streams and deadlines.
 
+mod access;
+pub(super) mod lifetime;
+pub(super) mod open;
+mod throttling;
+
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
@@ -20,13 +25,13 @@ use tokio_util::task::TaskTracker;
 use crate::auth::Principal;
 use crate::auth::PrincipalKey;
 use crate::auth::Requester;
-use crate::session::access::GrantedAccess;
-use crate::session::credit::CreditBudget;
-use crate::session::credit::CreditLease;
-use crate::session::lifetime::Lifetime;
+use crate::session::connection::access::GrantedAccess;
+use crate::session::connection::lifetime::Lifetime;
 use crate::session::service::Service;
 use crate::session::stream::Refusal;
 use crate::session::stream::Stream;
+use crate::session::stream::credit::CreditBudget;
+use crate::session::stream::credit::CreditLease;
 use crate::transport::Connection;
 use crate::transport::ConnectionLost;
 
@@ -42,21 +47,21 @@ const FINAL_FRAMES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the exchange of Hello and HelloAck established.
 #[derive(Debug)]
-pub(super) struct SessionParams {
+pub(crate) struct SessionParams {
     /// Identifies the session in the logs of the broker and of the client.
-    pub(super) id: SessionId,
+    pub(crate) id: SessionId,
     /// The name of the client's program.
-    pub(super) program: Box<str>,
+    pub(crate) program: Box<str>,
     /// The largest batch the client accepts, in bytes.
-    pub(super) batch_bytes_max: u32,
+    pub(crate) batch_bytes_max: u32,
     /// The optional features that both sides have.
-    pub(super) features: u64,
+    pub(crate) features: u64,
     /// When the connection ends.
-    pub(super) lifetime: Lifetime,
+    pub(crate) lifetime: Lifetime,
 }
 
 /// One established client connection, or the part of a gateway's connection that serves one of its callers.
-pub(super) struct Session {
+pub(crate) struct Session {
     service: Arc<Service>,
     connection: Arc<Connection>,
     params: Arc<SessionParams>,
@@ -85,7 +90,7 @@ impl fmt::Debug for Session {
 
 /// Why a connection ends.
 #[derive(Debug)]
-pub(super) enum SessionEnd {
+pub(crate) enum SessionEnd {
     /// The connection is lost.
     Lost(ConnectionLost),
     /// The client closed its control stream.
@@ -103,7 +108,7 @@ pub(super) enum SessionEnd {
 
 impl Session {
     /// A session on a connection whose Hello was accepted.
-    pub(super) fn new(
+    pub(crate) fn new(
         service: Arc<Service>,
         connection: Connection,
         params: SessionParams,
@@ -124,7 +129,7 @@ impl Session {
     }
 
     /// The same connection for a stream or a request that is authorized and audited for a caller of the gateway.
-    pub(super) fn with_caller(&self, caller: Principal) -> Arc<Self> {
+    pub(crate) fn with_caller(&self, caller: Principal) -> Arc<Self> {
         Arc::new(Self {
             service: Arc::clone(&self.service),
             connection: Arc::clone(&self.connection),
@@ -141,19 +146,19 @@ impl Session {
     }
 
     /// Whether the client has an optional feature.
-    pub(super) fn has_feature(&self, feature: u64) -> bool {
+    pub(crate) fn has_feature(&self, feature: u64) -> bool {
         self.params.features & feature != 0
     }
 
     /// Waits for the next stream that the client opens. Cancel-safe.
-    pub(super) async fn accept_stream(&self) -> Result<Stream, ConnectionLost> {
+    pub(crate) async fn accept_stream(&self) -> Result<Stream, ConnectionLost> {
         let (sender, receiver) = self.connection.accept_stream().await?;
         Ok(Stream { sender, receiver })
     }
 
     /// Runs a task for the client. The session ends only after all of its tasks have. A panic in
     /// the task closes this connection and no other one.
-    pub(super) fn spawn(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
         let session = Arc::clone(self);
         // Without the box, the task would have the memory of `work` twice: as a capture and as an awaited future.
         let work = Box::pin(work);
@@ -164,13 +169,13 @@ impl Session {
     }
 
     /// A guard for the connection's own task: closes the connection when the task panics.
-    pub(super) fn panic_guard(&self) -> PanicGuard<'_> {
+    pub(crate) fn panic_guard(&self) -> PanicGuard<'_> {
         PanicGuard(self)
     }
 
     /// Waits until the session has to end, because of its age or the broker's shutdown. Announces
     /// the end to the client, gives its streams time to finish, then lets the control stream end.
-    pub(super) async fn wait_for_expiry(&self) {
+    pub(crate) async fn wait_for_expiry(&self) {
         let Lifetime { notice_after, .. } = self.params.lifetime;
         let deadline = tokio::select! {
             deadline = self.service.drained() => {
@@ -191,7 +196,7 @@ impl Session {
     }
 
     /// Asks all streams to finish, and waits until they have.
-    pub(super) async fn finish_streams(&self) {
+    pub(crate) async fn finish_streams(&self) {
         self.ending.cancel();
         self.streams.close();
         self.streams.wait().await;
@@ -217,7 +222,7 @@ impl Session {
     }
 
     /// Closes the connection and logs why.
-    pub(super) fn close(&self, end: SessionEnd) {
+    pub(crate) fn close(&self, end: SessionEnd) {
         match end {
             SessionEnd::Lost(lost) => self.log_disconnected(&lost.to_string()),
             SessionEnd::ClosedByClient => {
@@ -255,32 +260,32 @@ impl Session {
     }
 
     /// What all client connections of this broker share.
-    pub(super) fn service(&self) -> &Arc<Service> {
+    pub(crate) fn service(&self) -> &Arc<Service> {
         &self.service
     }
 
     /// What the streams of this session were allowed to do.
-    pub(super) fn granted(&self) -> &GrantedAccess {
+    pub(crate) fn granted(&self) -> &GrantedAccess {
         &self.granted
     }
 
     /// Identifies the session in logs.
-    pub(super) fn id(&self) -> SessionId {
+    pub(crate) fn id(&self) -> SessionId {
         self.params.id
     }
 
     /// The client's principal.
-    pub(super) fn principal(&self) -> PrincipalKey {
+    pub(crate) fn principal(&self) -> PrincipalKey {
         self.principal
     }
 
     /// The GoAway to send to the client, once there is one.
-    pub(super) fn go_away(&self) -> watch::Receiver<Option<GoAway>> {
+    pub(crate) fn go_away(&self) -> watch::Receiver<Option<GoAway>> {
         self.go_away.subscribe()
     }
 
     /// Why the control stream ended: the connection was lost, or the client closed the stream.
-    pub(super) async fn disconnect_reason(&self) -> SessionEnd {
+    pub(crate) async fn disconnect_reason(&self) -> SessionEnd {
         match tokio::time::timeout(Duration::ZERO, self.connection.closed()).await {
             Ok(lost) => SessionEnd::Lost(lost),
             Err(_) => SessionEnd::ClosedByClient,
@@ -288,22 +293,22 @@ impl Session {
     }
 
     /// Resolves when streams are to finish what they have begun.
-    pub(super) async fn ending(&self) {
+    pub(crate) async fn ending(&self) {
         self.ending.cancelled().await;
     }
 
     /// Whether streams are to finish what they have begun.
-    pub(super) fn is_ending(&self) -> bool {
+    pub(crate) fn is_ending(&self) -> bool {
         self.ending.is_cancelled()
     }
 
     /// Resolves when all streams are finished and only the control stream is left.
-    pub(super) async fn over(&self) {
+    pub(crate) async fn over(&self) {
         self.over.cancelled().await;
     }
 
     /// Why this session ends: the shutdown of the broker, or the age of the session.
-    pub(super) fn expiry_reason(&self) -> Refusal {
+    pub(crate) fn expiry_reason(&self) -> Refusal {
         if self.service.is_draining() {
             Refusal::new(ErrorCode::DRAINING, "the broker is shutting down")
         } else {
@@ -313,13 +318,13 @@ impl Session {
     }
 
     /// Records the round trip of the connection. Called for each Ping of the client.
-    pub(super) fn handle_ping(&self) {
+    pub(crate) fn handle_ping(&self) {
         let round_trip = self.connection.stats().rtt;
         self.service.metrics().handle_ping(round_trip);
     }
 
     /// The client as the audit log names it.
-    pub(super) fn requester(&self) -> Requester<'_> {
+    pub(crate) fn requester(&self) -> Requester<'_> {
         let session = Some(self.id());
         match &self.caller {
             Some(caller) => Requester {
@@ -335,48 +340,48 @@ impl Session {
         }
     }
 
-    pub(super) fn connection(&self) -> &Connection {
+    pub(crate) fn connection(&self) -> &Connection {
         &self.connection
     }
 
     /// The identity that is authorized: the one in the client's certificate, or the caller of a gateway.
-    pub(super) fn identity(&self) -> &Principal {
+    pub(crate) fn identity(&self) -> &Principal {
         self.caller
             .as_ref()
             .unwrap_or_else(|| self.connection.principal())
     }
 
     /// The client's certificate, as DER.
-    pub(super) fn certificate(&self) -> Vec<u8> {
+    pub(crate) fn certificate(&self) -> Vec<u8> {
         self.connection.certificate()
     }
 
     /// Time since a fixed point.
-    pub(super) fn monotonic(&self) -> Duration {
+    pub(crate) fn monotonic(&self) -> Duration {
         self.service.clock().monotonic()
     }
 
     /// Microseconds since the Unix epoch.
-    pub(super) fn now_micros(&self) -> u64 {
+    pub(crate) fn now_micros(&self) -> u64 {
         self.service.clock().now_micros()
     }
 
     /// Credit for one more producer stream; `None` when the broker has no memory left to promise.
-    pub(super) fn lease(&self, identity: &Arc<AtomicU64>) -> Option<CreditLease> {
+    pub(crate) fn lease(&self, identity: &Arc<AtomicU64>) -> Option<CreditLease> {
         let window_max = self.service.limits().producer_credit_bytes.get();
         CreditLease::open(&self.budget, self.service.memory(), identity, window_max)
     }
 
     /// How much to read at once for a client with `bytes` of credit: never more than its largest
     /// batch.
-    pub(super) fn page_bytes(&self, bytes: u64) -> usize {
+    pub(crate) fn page_bytes(&self, bytes: u64) -> usize {
         let bytes = bytes.min(u64::from(self.params.batch_bytes_max));
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
     /// Refuses a producer id that was not assigned to this client's principal. Waits a moment for
     /// an id that this broker does not know yet.
-    pub(super) async fn check_owner(&self, producer: ProducerId) -> Result<(), Refusal> {
+    pub(crate) async fn check_owner(&self, producer: ProducerId) -> Result<(), Refusal> {
         let mut owner = self.service.owner_of(producer);
         for _ in 0..OWNER_LOOKUPS_MAX {
             if owner.is_some() {
@@ -394,13 +399,13 @@ impl Session {
 }
 
 /// A text that may come from a client, escaped and shortened for the log.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.escape_debug().take(LOGGED_CHARACTERS_MAX).collect()
 }
 
 /// Closes the connection when a task that holds the guard panics.
 #[derive(Debug)]
-pub(super) struct PanicGuard<'a>(&'a Session);
+pub(crate) struct PanicGuard<'a>(&'a Session);
 
 impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {

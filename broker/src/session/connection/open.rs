@@ -16,17 +16,17 @@ use crate::partition::Leadership;
 use crate::partition::Partition;
 use crate::replication::RaftRole;
 use crate::session::connection::Session;
-use crate::session::deadline::limited;
 use crate::session::stream::Refusal;
+use crate::session::stream::deadline::limited;
 
 /// The parameters in a StreamOpen, which depend on the stream's type.
-pub(super) fn params<B: Body>(open: &StreamOpen) -> Result<B, Refusal> {
+pub(crate) fn params<B: Body>(open: &StreamOpen) -> Result<B, Refusal> {
     B::from_bytes(open.params.as_bytes())
         .map_err(|error| Refusal::new(error.code(), error.to_string()))
 }
 
 /// The partition of a stream, if the client has this permission on it.
-pub(super) fn target(
+pub(crate) fn target(
     session: &Session,
     open: &StreamOpen,
     permission: Permission,
@@ -85,14 +85,14 @@ fn missing_partition(session: &Session, topic: TopicId, partition: PartitionId) 
 }
 
 /// The leader of a partition; `None` if it is this broker or unknown.
-pub(super) fn leader_elsewhere(session: &Session, partition: &Partition) -> Option<BrokerId> {
+pub(crate) fn leader_elsewhere(session: &Session, partition: &Partition) -> Option<BrokerId> {
     let service = session.service();
     let (leader, _) = service.leader_of(partition.spec().group)?;
     (leader != service.broker()).then_some(leader)
 }
 
 /// Waits until this broker leads the partition and is ready to serve it, at most for `deadline_ms`.
-pub(super) async fn await_leader(
+pub(crate) async fn await_leader(
     session: &Arc<Session>,
     partition: &Partition,
     deadline_ms: u32,
@@ -119,7 +119,7 @@ fn is_elsewhere(now: &Leadership) -> bool {
 }
 
 /// The refusal for a partition that this broker cannot serve now.
-pub(super) fn not_serving(session: &Session, partition: &Partition, now: Leadership) -> Refusal {
+pub(crate) fn not_serving(session: &Session, partition: &Partition, now: Leadership) -> Refusal {
     let spec = partition.spec();
     if session
         .service()

@@ -1,5 +1,12 @@
 //! What all client connections of a broker share.
 
+mod contact;
+pub(super) mod diagnostics;
+pub(super) mod leader_changes;
+mod leader_watch;
+mod log_limits;
+pub(super) mod metrics;
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -34,12 +41,12 @@ use crate::partition::Partition;
 use crate::partition::Registry;
 use crate::quotas::Fairness;
 use crate::quotas::Quotas;
-use crate::session::credit::CreditBudget;
-use crate::session::diagnostics::Diagnostics;
-use crate::session::leader_changes::LeaderChanges;
-use crate::session::leader_changes::PartitionLeader;
-use crate::session::log_limits::LogLimits;
-use crate::session::metrics::SessionMetrics;
+use crate::session::service::diagnostics::Diagnostics;
+use crate::session::service::leader_changes::LeaderChanges;
+use crate::session::service::leader_changes::PartitionLeader;
+use crate::session::service::log_limits::LogLimits;
+use crate::session::service::metrics::SessionMetrics;
+use crate::session::stream::credit::CreditBudget;
 use crate::transport::Connection;
 
 /// What the service is built from.

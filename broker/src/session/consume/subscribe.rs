@@ -39,24 +39,24 @@ use crate::partition::SubscriberGuard;
 use crate::quotas::Direction;
 use crate::quotas::Throttle;
 use crate::session::connection::Session;
-use crate::session::credit::SubscriberCredit;
-use crate::session::cursor::NextStep;
-use crate::session::cursor::SlowAction;
-use crate::session::cursor::SubscriptionCursor;
-use crate::session::filter;
-use crate::session::filter::SubscriptionFilter;
-use crate::session::open;
-use crate::session::page;
-use crate::session::page::PageSize;
+use crate::session::connection::open;
+use crate::session::consume::cursor::NextStep;
+use crate::session::consume::cursor::SubscriptionCursor;
+use crate::session::consume::filter;
+use crate::session::consume::filter::SubscriptionFilter;
+use crate::session::consume::page;
+use crate::session::consume::page::PageSize;
+use crate::session::consume::time_marks::TimeMarks;
 use crate::session::stream::Refusal;
 use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
-use crate::session::time_marks::TimeMarks;
-use crate::session::trace;
+use crate::session::stream::credit::SlowAction;
+use crate::session::stream::credit::SubscriberCredit;
+use crate::session::stream::trace;
 use crate::transport::ReceivedFrame;
 
 /// Serves one subscription until either side ends it.
-pub(super) async fn serve(
+pub(crate) async fn serve(
     session: &Arc<Session>,
     opened: &StreamOpen,
     stream: &mut Stream,

@@ -19,11 +19,11 @@ const SMALL_PART: u64 = 64;
 
 /// A producer began a frame without credit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct CreditExceeded;
+pub(crate) struct CreditExceeded;
 
 /// The credit of one producer stream.
 #[derive(Debug)]
-pub(super) struct ProducerCredit {
+pub(crate) struct ProducerCredit {
     granted: u64,
     received: u64,
     /// Bytes of frames that were settled or discarded.
@@ -32,7 +32,7 @@ pub(super) struct ProducerCredit {
 
 impl ProducerCredit {
     /// A producer that may send `window` bytes before one of its batches is settled.
-    pub(super) fn new(window: u64) -> Self {
+    pub(crate) fn new(window: u64) -> Self {
         Self {
             granted: window,
             received: 0,
@@ -41,7 +41,7 @@ impl ProducerCredit {
     }
 
     /// Deducts one received frame. A frame may begin while any credit is left, and may exceed it.
-    pub(super) fn receive(&mut self, bytes: u64) -> Result<(), CreditExceeded> {
+    pub(crate) fn receive(&mut self, bytes: u64) -> Result<(), CreditExceeded> {
         if self.received >= self.granted {
             return Err(CreditExceeded);
         }
@@ -51,20 +51,31 @@ impl ProducerCredit {
 
     /// Returns the credit of a settled or discarded frame, so that the producer may have `window`
     /// bytes in flight.
-    pub(super) fn settle(&mut self, bytes: u64, window: u64) {
+    pub(crate) fn settle(&mut self, bytes: u64, window: u64) {
         self.settled = self.settled.saturating_add(bytes);
         self.granted = self.granted.max(self.settled.saturating_add(window));
     }
 
     /// The total grant to announce.
-    pub(super) fn granted(&self) -> Credit {
+    pub(crate) fn granted(&self) -> Credit {
         Credit::new(self.granted)
     }
 }
 
+/// What to do with a slow subscriber.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SlowAction {
+    /// Wait for credit, then continue at the same offset.
+    Pause,
+    /// Wait for credit, then skip to the newest records and report the gap.
+    SkipToLatest,
+    /// End the subscription.
+    Disconnect,
+}
+
 /// The credit of one subscriber.
 #[derive(Debug)]
-pub(super) struct SubscriberCredit {
+pub(crate) struct SubscriberCredit {
     bytes: u64,
     records: u64,
     sent_bytes: u64,
@@ -73,7 +84,7 @@ pub(super) struct SubscriberCredit {
 
 impl SubscriberCredit {
     /// A subscriber with `bytes` of credit and no limit on records.
-    pub(super) fn new(bytes: Credit) -> Self {
+    pub(crate) fn new(bytes: Credit) -> Self {
         Self {
             bytes: bytes.get(),
             records: u64::MAX,
@@ -84,7 +95,7 @@ impl SubscriberCredit {
 
     /// Applies a grant. Totals never decrease, except that the first record grant replaces "no
     /// limit".
-    pub(super) fn raise(&mut self, bytes: Credit, records: Credit) {
+    pub(crate) fn raise(&mut self, bytes: Credit, records: Credit) {
         self.bytes = self.bytes.max(bytes.get());
         self.records = match self.records {
             u64::MAX => records.get(),
@@ -93,7 +104,7 @@ impl SubscriberCredit {
     }
 
     /// Bytes that may still be sent; 0 also if the record credit is used up.
-    pub(super) fn balance(&self) -> u64 {
+    pub(crate) fn balance(&self) -> u64 {
         if self.sent_records >= self.records {
             return 0;
         }
@@ -101,7 +112,7 @@ impl SubscriberCredit {
     }
 
     /// Deducts what was sent.
-    pub(super) fn spend(&mut self, bytes: u64, records: u64) {
+    pub(crate) fn spend(&mut self, bytes: u64, records: u64) {
         self.sent_bytes = self.sent_bytes.saturating_add(bytes);
         self.sent_records = self.sent_records.saturating_add(records);
     }
@@ -109,7 +120,7 @@ impl SubscriberCredit {
 
 /// The memory that producers may be granted credit for, on one connection or on the whole broker.
 #[derive(Debug)]
-pub(super) struct CreditBudget {
+pub(crate) struct CreditBudget {
     total: u64,
     promised: AtomicU64,
     leases: AtomicU64,
@@ -117,7 +128,7 @@ pub(super) struct CreditBudget {
 
 impl CreditBudget {
     /// A budget of `total` bytes.
-    pub(super) fn new(total: u64) -> Arc<Self> {
+    pub(crate) fn new(total: u64) -> Arc<Self> {
         Arc::new(Self {
             total,
             promised: AtomicU64::new(0),
@@ -126,7 +137,7 @@ impl CreditBudget {
     }
 
     /// Bytes that are granted at the moment.
-    pub(super) fn promised(&self) -> u64 {
+    pub(crate) fn promised(&self) -> u64 {
         self.promised.load(Ordering::Relaxed)
     }
 
@@ -156,7 +167,7 @@ impl CreditBudget {
 
 /// The window of one producer stream. Dropping the lease returns it to both budgets.
 #[derive(Debug)]
-pub(super) struct CreditLease {
+pub(crate) struct CreditLease {
     connection: Arc<CreditBudget>,
     broker: Arc<CreditBudget>,
     /// The bytes that all streams of its identity hold.
@@ -167,7 +178,7 @@ pub(super) struct CreditLease {
 
 impl CreditLease {
     /// Takes a window of at most `window_max` bytes; `None` if the broker's budget is used up.
-    pub(super) fn open(
+    pub(crate) fn open(
         connection: &Arc<CreditBudget>,
         broker: &Arc<CreditBudget>,
         identity: &Arc<AtomicU64>,
@@ -189,7 +200,7 @@ impl CreditLease {
     }
 
     /// Adjusts the window to the number of streams and the remaining budgets, and returns it.
-    pub(super) fn resize(&mut self) -> u64 {
+    pub(crate) fn resize(&mut self) -> u64 {
         let connection = self.connection.left().saturating_add(self.held);
         let of_identity = self.identity.load(Ordering::Relaxed);
         let broker = self.broker.left_for(of_identity).saturating_add(self.held) / 8;
@@ -214,7 +225,7 @@ impl CreditLease {
     }
 
     /// The window as last adjusted.
-    pub(super) fn window(&self) -> u64 {
+    pub(crate) fn window(&self) -> u64 {
         self.held
     }
 }

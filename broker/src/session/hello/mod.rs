@@ -1,6 +1,8 @@
 //! The exchange of Hello and HelloAck: turns a connection into a session, or refuses the client
 //! with a reason.
 
+mod negotiation;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,12 +28,11 @@ use crate::metadata;
 use crate::quotas::CountedConnection;
 use crate::session::connection::Session;
 use crate::session::connection::SessionParams;
+use crate::session::connection::lifetime::Lifetime;
 use crate::session::connection::printable;
 use crate::session::control::Control;
-use crate::session::hello;
-use crate::session::hello::Agreement;
-use crate::session::hello::BrokerOffer;
-use crate::session::lifetime::Lifetime;
+use crate::session::hello::negotiation::Agreement;
+use crate::session::hello::negotiation::BrokerOffer;
 use crate::session::service::Service;
 use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
@@ -111,7 +112,7 @@ async fn receive_hello(
     let hello = Hello::decode_frame(&frame.header, &frame.body);
     Ok((
         stream,
-        hello.map_err(|error| hello::reject(error.code(), &error.to_string())),
+        hello.map_err(|error| negotiation::reject(error.code(), &error.to_string())),
     ))
 }
 
@@ -121,14 +122,14 @@ fn negotiate(
     hello: &Hello,
 ) -> Result<(Agreement, CountedConnection), HelloReject> {
     if service.is_draining() {
-        return Err(hello::reject(
+        return Err(negotiation::reject(
             ErrorCode::DRAINING,
             "the broker is shutting down",
         ));
     }
     if service.is_cut_off() {
         let refusal = Service::cut_off_refusal();
-        return Err(hello::reject(refusal.code, &refusal.detail));
+        return Err(negotiation::reject(refusal.code, &refusal.detail));
     }
     let who = Requester {
         principal: connection.principal(),
@@ -137,13 +138,16 @@ fn negotiate(
         session: None,
     };
     if let Err(revoked) = service.authorizer().admit(who, connection.credential()) {
-        return Err(hello::reject(ErrorCode::REVOKED, &revoked.to_string()));
+        return Err(negotiation::reject(
+            ErrorCode::REVOKED,
+            &revoked.to_string(),
+        ));
     }
     let batch_bytes_max = service.batch_bytes_max();
     // Brokers renew their own certificates, also those of the gateway in their process.
     let role = connection.principal().role();
     let renews = service.authority().is_some() && !matches!(role, Role::Broker | Role::Join);
-    let agreement = hello::negotiate(
+    let agreement = negotiation::negotiate(
         hello,
         BrokerOffer {
             cluster: service.cluster(),
@@ -162,7 +166,7 @@ fn negotiate(
     let counted = service.newest_quotas().connect(connection.principal());
     let counted = counted.map_err(|refusal| HelloReject {
         retry_after_ms: u32::try_from(refusal.retry_after.as_millis()).unwrap_or(u32::MAX),
-        ..hello::reject(refusal.code, &refusal.detail)
+        ..negotiation::reject(refusal.code, &refusal.detail)
     })?;
     Ok((agreement, counted))
 }

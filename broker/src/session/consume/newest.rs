@@ -21,8 +21,8 @@ use crate::partition::Partition;
 use crate::partition::PartitionStatus;
 use crate::quotas::Direction;
 use crate::session::connection::Session;
-use crate::session::open;
-use crate::session::page;
+use crate::session::connection::open;
+use crate::session::consume::page;
 use crate::session::stream::Refusal;
 use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
@@ -31,7 +31,7 @@ use crate::session::stream::StreamError;
 const LEADER_WAIT_MS: u32 = 1_000;
 
 /// Answers one request.
-pub(super) async fn find(
+pub(crate) async fn find(
     session: &Arc<Session>,
     wanted: &FindNewest,
 ) -> Result<NewestFound, Refusal> {
@@ -76,7 +76,7 @@ async fn search(
 }
 
 /// Serves one NEWEST stream.
-pub(super) async fn serve(
+pub(crate) async fn serve(
     session: &Arc<Session>,
     opened: &StreamOpen,
     stream: &mut Stream,

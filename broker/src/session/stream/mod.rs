@@ -1,5 +1,9 @@
 //! One stream of a client, and the ways in which it ends.
 
+pub(super) mod credit;
+pub(super) mod deadline;
+pub(super) mod trace;
+
 use std::time::Duration;
 
 use quorate_protocol::BrokerId;
@@ -22,22 +26,22 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Both directions of a stream.
 #[derive(Debug)]
-pub(super) struct Stream {
+pub(crate) struct Stream {
     /// Sends frames to the client.
-    pub(super) sender: FrameSender,
+    pub(crate) sender: FrameSender,
     /// Receives frames from the client.
-    pub(super) receiver: FrameReceiver,
+    pub(crate) receiver: FrameReceiver,
 }
 
 impl Stream {
     /// Sends one message.
-    pub(super) async fn send<M: Message>(&mut self, message: &M) -> Result<(), StreamError> {
+    pub(crate) async fn send<M: Message>(&mut self, message: &M) -> Result<(), StreamError> {
         self.sender.send(message.to_frame()).await?;
         Ok(())
     }
 
     /// Finishes the stream, and waits until the client has received all frames.
-    pub(super) async fn finish(&mut self) -> Result<(), StreamError> {
+    pub(crate) async fn finish(&mut self) -> Result<(), StreamError> {
         self.sender.finish()?;
         // After a timeout or a lost connection, the rest of the stream is dropped.
         match tokio::time::timeout(FINISH_TIMEOUT, self.sender.stopped()).await {
@@ -47,7 +51,7 @@ impl Stream {
     }
 
     /// Refuses the stream: sends the reason and finishes.
-    pub(super) async fn reject(&mut self, refusal: Refusal) -> Result<(), StreamError> {
+    pub(crate) async fn reject(&mut self, refusal: Refusal) -> Result<(), StreamError> {
         let reject = StreamReject {
             code: refusal.code,
             detail: Text::clipped(&refusal.detail),
@@ -61,7 +65,7 @@ impl Stream {
     }
 
     /// Resets both directions.
-    pub(super) fn abort(&mut self, code: ErrorCode) {
+    pub(crate) fn abort(&mut self, code: ErrorCode) {
         self.sender.reset(code);
         self.receiver.stop(code);
     }
@@ -69,7 +73,7 @@ impl Stream {
 
 /// Why a stream ends early.
 #[derive(Debug)]
-pub(super) enum StreamError {
+pub(crate) enum StreamError {
     /// The broker refuses the stream instead of accepting it.
     Reject(Box<Refusal>),
     /// The client violated the protocol, or an error of the broker prevents the rest of the stream.
@@ -85,7 +89,7 @@ pub(super) enum StreamError {
 
 impl StreamError {
     /// An error that resets the stream.
-    pub(super) fn fault(code: ErrorCode, detail: impl Into<String>) -> Self {
+    pub(crate) fn fault(code: ErrorCode, detail: impl Into<String>) -> Self {
         Self::Fault {
             code,
             detail: detail.into(),
@@ -93,7 +97,7 @@ impl StreamError {
     }
 
     /// A frame of a kind that this type of stream does not have.
-    pub(super) fn unexpected(kind: Kind, stream: &str) -> Self {
+    pub(crate) fn unexpected(kind: Kind, stream: &str) -> Self {
         let detail = format!("a {stream} stream has no frames of kind {kind:?}");
         Self::fault(ErrorCode::PROTOCOL_VIOLATION, detail)
     }
@@ -128,22 +132,22 @@ impl From<DecodeError> for StreamError {
 
 /// The answer to a request or stream that the broker refuses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(crate) struct Refusal {
     /// The error.
-    pub(super) code: ErrorCode,
+    pub(crate) code: ErrorCode,
     /// Its description in the client's error message.
-    pub(super) detail: String,
+    pub(crate) detail: String,
     /// The broker that can serve the request.
-    pub(super) leader: Option<BrokerId>,
+    pub(crate) leader: Option<BrokerId>,
     /// When to try again; 0: the client decides.
-    pub(super) retry_after_ms: u32,
+    pub(crate) retry_after_ms: u32,
     /// The available offsets: the log start and the high watermark.
-    pub(super) range: Option<(Offset, Offset)>,
+    pub(crate) range: Option<(Offset, Offset)>,
 }
 
 impl Refusal {
     /// A refusal with this error and description.
-    pub(super) fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
+    pub(crate) fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
         Self {
             code,
             detail: detail.into(),
@@ -154,7 +158,7 @@ impl Refusal {
     }
 
     /// Sets when to try again.
-    pub(super) fn retry_after_ms(self, retry_after_ms: u32) -> Self {
+    pub(crate) fn retry_after_ms(self, retry_after_ms: u32) -> Self {
         Self {
             retry_after_ms,
             ..self
@@ -162,7 +166,7 @@ impl Refusal {
     }
 
     /// Sets the broker that can serve the request.
-    pub(super) fn led_by(self, leader: Option<BrokerId>) -> Self {
+    pub(crate) fn led_by(self, leader: Option<BrokerId>) -> Self {
         Self { leader, ..self }
     }
 }

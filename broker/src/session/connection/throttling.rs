@@ -54,7 +54,7 @@ impl Service {
 
 impl Session {
     /// The throttle of a new stream. The gateway in the broker's process has counted the bytes of its callers already.
-    pub(super) fn throttle(&self, direction: Direction) -> Throttle {
+    pub(crate) fn throttle(&self, direction: Direction) -> Throttle {
         let is_counted = self.connection().principal().role() == Role::Broker;
         let principal = (!is_counted).then(|| self.identity());
         let notifies = self.has_feature(FEATURE_QUOTAS);
@@ -62,7 +62,7 @@ impl Session {
     }
 
     /// Waits until `bytes` may be sent, and meanwhile tells the client so. Returns false if the session ends first.
-    pub(super) async fn await_turn(
+    pub(crate) async fn await_turn(
         &self,
         throttle: &mut Throttle,
         stream: &mut Stream,

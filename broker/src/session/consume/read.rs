@@ -21,8 +21,8 @@ use crate::partition::PartitionReadError;
 use crate::partition::PartitionStatus;
 use crate::quotas::Direction;
 use crate::session::connection::Session;
-use crate::session::open;
-use crate::session::page;
+use crate::session::connection::open;
+use crate::session::consume::page;
 use crate::session::stream::Refusal;
 use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
@@ -69,7 +69,7 @@ impl Range {
 }
 
 /// Serves one READ stream.
-pub(super) async fn serve(
+pub(crate) async fn serve(
     session: &Arc<Session>,
     opened: &StreamOpen,
     stream: &mut Stream,

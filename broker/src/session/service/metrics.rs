@@ -14,10 +14,10 @@ use crate::metrics::Metrics;
 use crate::metrics::TopicMeter;
 use crate::partition::AppendError;
 use crate::partition::Receipt;
-use crate::session::cursor::SlowAction;
+use crate::session::stream::credit::SlowAction;
 
 /// The metrics of all sessions.
-pub(super) struct SessionMetrics {
+pub(crate) struct SessionMetrics {
     metrics: Arc<Metrics>,
     stored: Counter,
     duplicate: Counter,
@@ -34,15 +34,15 @@ impl fmt::Debug for SessionMetrics {
 
 /// A batch with its outcome.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct AnsweredBatch<'a> {
-    pub(super) records: u64,
-    pub(super) bytes: u64,
-    pub(super) took: Duration,
-    pub(super) outcome: Result<&'a Receipt, &'a AppendError>,
+pub(crate) struct AnsweredBatch<'a> {
+    pub(crate) records: u64,
+    pub(crate) bytes: u64,
+    pub(crate) took: Duration,
+    pub(crate) outcome: Result<&'a Receipt, &'a AppendError>,
 }
 
 impl SessionMetrics {
-    pub(super) fn new(metrics: Arc<Metrics>) -> Arc<Self> {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Arc<Self> {
         let requests = |result| metrics.produce_requests.of("result", result);
         Arc::new(Self {
             stored: requests("ok"),
@@ -55,7 +55,7 @@ impl SessionMetrics {
     }
 
     /// Counts a batch that has its outcome.
-    pub(super) fn handle_batch(&self, topic: &TopicMeter, batch: AnsweredBatch<'_>) {
+    pub(crate) fn handle_batch(&self, topic: &TopicMeter, batch: AnsweredBatch<'_>) {
         self.metrics
             .produce_latency_seconds
             .observe_duration(batch.took);
@@ -78,14 +78,14 @@ impl SessionMetrics {
     }
 
     /// Records the age of a batch when it was sent to a caught-up subscriber.
-    pub(super) fn handle_delivery(&self, age: Duration) {
+    pub(crate) fn handle_delivery(&self, age: Duration) {
         self.metrics
             .end_to_end_latency_seconds
             .observe_duration(age);
     }
 
     /// Counts a slow subscriber.
-    pub(super) fn handle_slow(&self, policy: SlowAction) {
+    pub(crate) fn handle_slow(&self, policy: SlowAction) {
         let policy = match policy {
             SlowAction::Pause => return,
             SlowAction::SkipToLatest => "skip_to_latest",
@@ -98,7 +98,7 @@ impl SessionMetrics {
     }
 
     /// Counts a stream that a client opened.
-    pub(super) fn handle_stream(&self, stream: StreamType) {
+    pub(crate) fn handle_stream(&self, stream: StreamType) {
         let name = match stream {
             StreamType::PRODUCE => "produce",
             StreamType::SUBSCRIBE => "subscribe",
@@ -115,18 +115,18 @@ impl SessionMetrics {
     }
 
     /// Counts a stream or connection that ended with an error of the client.
-    pub(super) fn handle_fault(&self, code: ErrorCode) {
+    pub(crate) fn handle_fault(&self, code: ErrorCode) {
         let code = code.to_string();
         self.metrics.frame_errors.of("code", &code).increment();
     }
 
     /// Records the round trip of a connection.
-    pub(super) fn handle_ping(&self, round_trip: Duration) {
+    pub(crate) fn handle_ping(&self, round_trip: Duration) {
         self.metrics.quic_rtt_seconds.observe_duration(round_trip);
     }
 
     /// Counts a panic in a task of a connection.
-    pub(super) fn handle_panic(&self) {
+    pub(crate) fn handle_panic(&self) {
         self.metrics.panics.increment();
     }
 }

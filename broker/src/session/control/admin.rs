@@ -14,7 +14,7 @@ use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
 
 /// Serves one ADMIN stream.
-pub(super) async fn serve(session: &Arc<Session>, stream: &mut Stream) -> Result<(), StreamError> {
+pub(crate) async fn serve(session: &Arc<Session>, stream: &mut Stream) -> Result<(), StreamError> {
     let accept = StreamAccept {
         start: Offset::ZERO,
         log_start: Offset::ZERO,

@@ -14,8 +14,8 @@ use quorate_protocol::Offset;
 use quorate_protocol::RecordBatch;
 use quorate_protocol::RecordFilter;
 
-use crate::session::page;
-use crate::session::page::PageSize;
+use crate::session::consume::page;
+use crate::session::consume::page::PageSize;
 
 /// How many bytes of the log are read at once.
 pub(super) const PAGE_BYTES_MAX: usize = 256 << 10;

@@ -10,7 +10,7 @@ use quorate_protocol::TopicId;
 
 /// For each topic, the number of the last change that gave one of its partitions a new leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct LeaderChanges {
+pub(crate) struct LeaderChanges {
     /// The number of the last change; changes are counted from 1.
     number: u64,
     changed: BTreeMap<TopicId, u64>,
@@ -18,33 +18,33 @@ pub(super) struct LeaderChanges {
 
 impl LeaderChanges {
     /// The number of the last change.
-    pub(super) fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
     /// The topics that changed after the change with this number.
-    pub(super) fn since(&self, number: u64) -> impl Iterator<Item = TopicId> {
+    pub(crate) fn since(&self, number: u64) -> impl Iterator<Item = TopicId> {
         let newer = self.changed.iter().filter(move |(_, at)| **at > number);
         newer.map(|(topic, _)| *topic)
     }
 }
 
 /// The leader of a partition, and the term in which it leads.
-pub(super) type PartitionLeader = (BrokerId, Term);
+pub(crate) type PartitionLeader = (BrokerId, Term);
 
 /// For each topic, the leaders of its partitions by partition number; `None` where none is known.
 type LeadersByTopic = BTreeMap<TopicId, Vec<Option<PartitionLeader>>>;
 
 /// Compares the leaders of all partitions with those known before.
 #[derive(Debug, Default)]
-pub(super) struct LeaderComparison {
+pub(crate) struct LeaderComparison {
     leaders: LeadersByTopic,
     changes: LeaderChanges,
 }
 
 impl LeaderComparison {
     /// Takes the current leaders. Returns all changes so far if this update added one.
-    pub(super) fn update(&mut self, mut now: LeadersByTopic) -> Option<LeaderChanges> {
+    pub(crate) fn update(&mut self, mut now: LeadersByTopic) -> Option<LeaderChanges> {
         // A partition without a leader keeps its last one: the same leader in the same term is no
         // change.
         for (id, leaders) in &mut now {

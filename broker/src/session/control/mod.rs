@@ -3,6 +3,9 @@
 //! Requests run concurrently, each in its own task. Replies go through a bounded queue in the order
 //! in which they are ready, and carry the correlation number of their request.
 
+pub(super) mod admin;
+mod topology_updates;
+
 use std::sync::Arc;
 
 use quorate_protocol::Body;
@@ -23,13 +26,12 @@ use crate::metadata::Topic;
 use crate::metadata::Topology;
 use crate::session::connection::Session;
 use crate::session::connection::SessionEnd;
-use crate::session::leader_changes::LeaderChanges;
+use crate::session::control::topology_updates::Interest;
 use crate::session::requests;
+use crate::session::service::leader_changes::LeaderChanges;
 use crate::session::stream::Refusal;
 use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
-use crate::session::topology_updates;
-use crate::session::topology_updates::Interest;
 use crate::transport::ReceivedFrame;
 
 /// The most requests of one connection that run at the same time.

@@ -22,7 +22,7 @@ const CONTEXT: &str = "traceparent";
 
 /// Begins the trace of a batch, if the batch is sampled. The partition keeps it for the spans of
 /// deliveries.
-pub(super) fn begin(tracer: &Tracer, partition: &Partition, batch: &DraftBatch) -> Option<Trace> {
+pub(crate) fn begin(tracer: &Tracer, partition: &Partition, batch: &DraftBatch) -> Option<Trace> {
     let trace = tracer.sample(context(batch))?;
     let key = (batch.producer_id().get(), batch.base_sequence().get());
     partition.traced().add(key, trace);
@@ -43,7 +43,7 @@ fn context(batch: &DraftBatch) -> Option<TraceContext> {
 }
 
 /// The traces of those batches that have one.
-pub(super) fn traces_of(partition: &Partition, batches: &[RecordBatch]) -> Vec<Trace> {
+pub(crate) fn traces_of(partition: &Partition, batches: &[RecordBatch]) -> Vec<Trace> {
     let keys = batches
         .iter()
         .map(|batch| (batch.producer_id().get(), batch.base_sequence().get()));
@@ -51,7 +51,7 @@ pub(super) fn traces_of(partition: &Partition, batches: &[RecordBatch]) -> Vec<T
 }
 
 /// Records the span of a published batch, with its outcome.
-pub(super) fn record_published(
+pub(crate) fn record_published(
     tracer: &Tracer,
     partition: &Partition,
     trace: Trace,
@@ -82,7 +82,7 @@ pub(super) fn record_published(
 }
 
 /// Records the span of a delivery: from the append of a batch until it was sent to a subscriber.
-pub(super) fn record_delivered(
+pub(crate) fn record_delivered(
     tracer: &Tracer,
     partition: &Partition,
     trace: Trace,

@@ -12,7 +12,7 @@ const DEFAULT: Duration = Duration::from_secs(5);
 const MAX: Duration = Duration::from_secs(60);
 
 /// The time that a request may take, from the deadline in its frame; 0 means none.
-pub(super) fn limited(deadline_ms: u32) -> Duration {
+pub(crate) fn limited(deadline_ms: u32) -> Duration {
     match deadline_ms {
         0 => DEFAULT,
         stated => Duration::from_millis(u64::from(stated)).min(MAX),
@@ -21,13 +21,13 @@ pub(super) fn limited(deadline_ms: u32) -> Duration {
 
 /// One timer for many deadlines. It expires at the earliest one or before it.
 #[derive(Debug, Default)]
-pub(super) struct DeadlineTimer {
+pub(crate) struct DeadlineTimer {
     armed: Option<(Duration, Pin<Box<Sleep>>)>,
 }
 
 impl DeadlineTimer {
     /// Makes the timer expire by `deadline`. Creates no timer if the current one expires before it.
-    pub(super) fn arm(&mut self, now: Duration, deadline: Duration) {
+    pub(crate) fn arm(&mut self, now: Duration, deadline: Duration) {
         if self.armed.as_ref().is_some_and(|(at, _)| *at <= deadline) {
             return;
         }
@@ -36,7 +36,7 @@ impl DeadlineTimer {
     }
 
     /// Waits until the timer expires; forever if it is not armed. Cancel-safe.
-    pub(super) async fn expired(&mut self) {
+    pub(crate) async fn expired(&mut self) {
         match &mut self.armed {
             None => pending().await,
             Some((_, sleep)) => {

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::session::leader_changes::LeaderComparison;
 use crate::session::service::Service;
+use crate::session::service::leader_changes::LeaderComparison;
 
 /// Least time between two notifications. With the lookup it stays below the delay that clients are
 /// promised.

@@ -8,21 +8,11 @@ use std::time::Duration;
 
 use quorate_protocol::Offset;
 
-use crate::session::credit::SubscriberCredit;
+use crate::session::stream::credit::SlowAction;
+use crate::session::stream::credit::SubscriberCredit;
 
 /// How long a caught-up subscriber may be without credit before its slow policy applies.
 pub(super) const SLOW_AFTER: Duration = Duration::from_secs(1);
-
-/// What to do with a slow subscriber.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SlowAction {
-    /// Wait for credit, then continue at the same offset.
-    Pause,
-    /// Wait for credit, then skip to the newest records and report the gap.
-    SkipToLatest,
-    /// End the subscription.
-    Disconnect,
-}
 
 /// What to do next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

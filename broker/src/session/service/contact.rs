@@ -33,7 +33,7 @@ impl Service {
     }
 
     /// Why clients are not served.
-    pub(super) fn cut_off_refusal() -> Refusal {
+    pub(in crate::session) fn cut_off_refusal() -> Refusal {
         let detail = "this broker has no contact to the metadata's leader: use another one";
         Refusal::new(ErrorCode::LEADER_UNKNOWN, detail)
     }

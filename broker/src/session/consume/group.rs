@@ -38,7 +38,7 @@ use crate::consumer_groups::GroupError;
 use crate::consumer_groups::Membership;
 use crate::quotas::Direction;
 use crate::session::connection::Session;
-use crate::session::open;
+use crate::session::connection::open;
 use crate::session::stream::Refusal;
 use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
@@ -57,7 +57,7 @@ const SMALL_FRAMES: Limits = Limits {
 };
 
 /// Serves a member until either side ends the stream.
-pub(super) async fn serve(
+pub(crate) async fn serve(
     session: &Arc<Session>,
     opened: &StreamOpen,
     stream: &mut Stream,

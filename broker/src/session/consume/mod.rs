@@ -1,0 +1,10 @@
+//! The streams that deliver records to clients: SUBSCRIBE, READ, NEWEST and GROUP.
+
+mod cursor;
+mod filter;
+pub(super) mod group;
+pub(super) mod newest;
+mod page;
+pub(super) mod read;
+pub(super) mod subscribe;
+mod time_marks;
