@@ -2,10 +2,14 @@
 
 use crate::source;
 
-/// Modules by layer; the files beside them are the top layer.
-const LAYERS: [(&str, u8); 13] = [
+/// Modules by layer.
+const LAYERS: [(&str, u8); 17] = [
+    ("lifecycle", 10),
+    ("monitor", 9),
     ("session", 8),
+    ("certificates", 7),
     ("consumer_groups", 7),
+    ("environment", 7),
     ("metadata", 6),
     ("partition", 5),
     ("replication", 4),
@@ -17,26 +21,6 @@ const LAYERS: [(&str, u8); 13] = [
     ("config", 0),
     ("clock", 0),
     ("metrics", 0),
-];
-const TOP: [&str; 18] = [
-    "lib.rs",
-    "broker.rs",
-    "certificate.rs",
-    "certificate_files.rs",
-    "certificate_renewal.rs",
-    "clocks.rs",
-    "error.rs",
-    "groups.rs",
-    "membership_file.rs",
-    "memory_limit.rs",
-    "recovery_log.rs",
-    "reload.rs",
-    "start.rs",
-    "folder.rs",
-    "watch.rs",
-    "monitor.rs",
-    "monitor_compatibility.rs",
-    "environment.rs",
 ];
 
 fn layer(module: &str) -> Option<u8> {
@@ -62,11 +46,8 @@ fn breaches(path: &str, code: &str) -> Vec<String> {
         }
     }
     let Some(here) = module(path) else {
-        let name = path.trim_start_matches("broker/src/");
-        if !TOP.contains(&name) {
-            found.push(format!(
-                "{path}: a file beside the modules is not listed in the top layer"
-            ));
+        if path != "broker/src/lib.rs" {
+            found.push(format!("{path}: the file belongs to no module"));
         }
         return found;
     };
@@ -113,5 +94,6 @@ fn upward_and_sideways_imports_are_found() {
     assert!(!hidden.is_empty());
     let homeless = breaches("broker/src/attic/mod.rs", "");
     assert_eq!(homeless.len(), 1, "{homeless:?}");
+    assert_eq!(breaches("broker/src/loose.rs", "").len(), 1);
     assert!(breaches("broker/src/session/mod.rs", "use crate::auth::Principal;").is_empty());
 }

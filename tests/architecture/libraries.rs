@@ -18,7 +18,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
         &[
             "internal/net/src/",
             "broker/src/transport/",
-            "broker/src/environment.rs",
+            "broker/src/environment/mod.rs",
             "sdk/src/connection/",
             "gateway/src/listener/",
             "gateway/src/access/",
@@ -48,7 +48,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
             "certs/src/",
             "internal/pem/src/replacement.rs",
             "broker/src/config/",
-            "broker/src/memory_limit.rs",
+            "broker/src/environment/memory_limit.rs",
             "broker/src/transport/",
             "sdk/src/connection/",
             "sdk/src/config/",

@@ -9,7 +9,7 @@ use quorate_protocol::ClusterStatus;
 use crate::brokers::BrokerRun;
 use crate::brokers::Brokers;
 use crate::brokers::status_when;
-use crate::folder::copy;
+use crate::data_dir::copy;
 
 /// Starts a broker on a copy of its directory, as `--accept-copy` does. Returns why it does not get ready, if it ends.
 async fn start_on_copy(brokers: &Brokers, id: u16, copied: &Path) -> Result<(), String> {

@@ -2,54 +2,31 @@
 //! restart.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::CertificateAuthority;
-use crate::auth::TrustDomain;
-use crate::certificate_renewal::CertificateRenewal;
-use crate::certificate_renewal::prepare_certificate;
+use crate::certificates::renewal::CertificateRenewal;
 use crate::clock::Clock;
 use crate::config::ChangedFiles;
-use crate::config::Config;
 use crate::config::FileChange;
 use crate::config::TlsFiles;
 use crate::config::TlsMaterial;
-use crate::environment::Environment;
-use crate::error::StartError;
 use crate::metadata::LocalStatus;
-use crate::transport::BindError;
 use crate::transport::BrokerTls;
 
 /// The certificates of this broker, and the files that they are in.
 pub(crate) struct CertificateFiles {
-    files: TlsFiles,
-    in_use: TlsMaterial,
+    pub(crate) files: TlsFiles,
+    pub(crate) in_use: TlsMaterial,
     pub(crate) tls: Arc<BrokerTls>,
     /// Renews certificates; `None` without `authority.dir`.
     pub(crate) authority: Option<Arc<CertificateAuthority>>,
 }
 
 impl CertificateFiles {
-    /// Reads and checks the files. Before that, issues or renews this broker's certificate if it has to.
-    pub(crate) fn load(config: &Config, environment: &Environment) -> Result<Self, StartError> {
-        let now = Duration::from_micros(environment.clock.now_micros());
-        let authority = prepare_certificate(config, now)?;
-        let cluster = TrustDomain::parse(&config.node.cluster)?;
-        let in_use = config.tls.read()?;
-        let (crypto, clock) = (environment.crypto.clone(), Arc::clone(&environment.clock));
-        let tls = BrokerTls::load(&in_use, cluster, crypto, clock).map_err(BindError::from)?;
-        Ok(Self {
-            files: config.tls.clone(),
-            in_use,
-            tls: Arc::new(tls),
-            authority,
-        })
-    }
-
     /// The task that renews this broker's certificate. `random` is any number.
     pub(crate) fn renewal(
         &self,

@@ -9,7 +9,7 @@ use quorate_protocol::ClusterId;
 use quorate_storage::DataDirError;
 
 use crate::auth;
-use crate::certificate_renewal::RenewalError;
+use crate::certificates::renewal::RenewalError;
 use crate::config;
 use crate::metadata;
 use crate::replication;

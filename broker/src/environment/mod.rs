@@ -3,6 +3,8 @@
 //!
 //! No module opens any of these itself, so that tests can replace them.
 
+mod memory_limit;
+
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +20,6 @@ use crate::audit::AuditLog;
 use crate::clock::Clock;
 use crate::clock::SystemClock;
 use crate::config::ConfigSource;
-use crate::memory_limit;
 use crate::metadata::Entropy;
 use crate::metrics::Metrics;
 use crate::metrics::SpanSink;

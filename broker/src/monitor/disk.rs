@@ -1,4 +1,4 @@
-//! Watches for failures that end the broker, and for free disk space.
+//! Watches the free space of the data directory's disk, and refuses publishing when it is too low.
 
 use std::io;
 use std::path::Path;
@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_storage::DataDir;
 use quorate_storage::IoPool;
 use quorate_storage::ReservedStorage;
 use quorate_storage::Space;
@@ -15,19 +14,12 @@ use tokio::sync::Notify;
 use tokio::sync::oneshot;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use crate::audit::AuditLog;
 use crate::config;
-use crate::groups::Groups;
-use crate::groups::storage_failed;
 use crate::metadata::LocalStatus;
-use crate::metadata::Metadata;
 use crate::metrics::Metrics;
 use crate::metrics::float;
-use crate::peers::Peers;
 use crate::session::Service;
-use crate::transport::Listener;
 
 /// The longest time between two checks of the free space, and the same while there is little.
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
@@ -38,106 +30,6 @@ const UNCHECKED_BYTES_MIN: u64 = 1 << 20;
 const RESERVE_FILE: &str = "reserve";
 /// Free space must exceed a threshold by this much before the alarm ends.
 const DISK_HYSTERESIS_PERCENT: u8 = 2;
-
-/// Why a broker cannot continue. Its process has to exit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
-    /// A flush failed: the data on this volume cannot be trusted before a new start.
-    StoragePoisoned,
-    /// A QUIC endpoint ended.
-    EndpointDied,
-    /// Group 0 ended because of a panic or lost state.
-    MetadataHalted,
-    /// The broker was removed from its cluster.
-    Removed,
-    /// An administrator has asked the broker to restart.
-    RestartRequested,
-}
-
-/// Reports failures that the broker cannot survive.
-#[derive(Clone)]
-pub(crate) struct FailureWatch {
-    pub(crate) report: watch::Sender<Option<Exit>>,
-    pub(crate) stop: CancellationToken,
-    /// Keeps the data directory locked while anything may write to it.
-    pub(crate) _data: Arc<DataDir>,
-}
-
-impl FailureWatch {
-    /// Starts a session for each connection, until the listener ends.
-    pub(crate) async fn accept(
-        self,
-        listener: Arc<Listener>,
-        service: Arc<Service>,
-        sessions: TaskTracker,
-    ) {
-        while let Some(connection) = listener.accept().await {
-            sessions.spawn(Arc::clone(&service).serve(connection));
-        }
-        if !self.stop.is_cancelled() {
-            tracing::error!("the QUIC endpoint for clients failed; the broker exits");
-            self.report.send_replace(Some(Exit::EndpointDied));
-        }
-    }
-
-    /// Reports the end of the endpoint for other brokers.
-    pub(crate) async fn watch_peers(self, peers: Peers) {
-        let failed = self.stop.run_until_cancelled(peers.failed()).await;
-        if failed.is_some() && !self.stop.is_cancelled() {
-            tracing::error!("the QUIC endpoint for other brokers failed; the broker exits");
-            self.report.send_replace(Some(Exit::EndpointDied));
-        }
-    }
-
-    /// Reports a failed disk, the end of group 0, and the removal of this broker.
-    pub(crate) async fn watch_state(self, groups: Groups, metadata: Metadata) {
-        let poison = tokio::select! {
-            biased;
-            () = self.stop.cancelled() => return,
-            poison = storage_failed(&groups) => poison,
-            () = metadata.halted() => {
-                tracing::error!("the metadata group failed; the broker exits");
-                self.report.send_replace(Some(Exit::MetadataHalted));
-                return;
-            }
-            () = metadata.removed() => {
-                tracing::warn!("this broker was removed from its cluster; it exits");
-                self.report.send_replace(Some(Exit::Removed));
-                return;
-            }
-            () = metadata.restart_requested() => {
-                tracing::info!("an administrator asked this broker to restart; it exits");
-                self.report.send_replace(Some(Exit::RestartRequested));
-                return;
-            }
-        };
-        tracing::error!(
-            path = %poison.path.display(),
-            error = %poison.error,
-            "storage failed: the broker exits and acknowledges nothing more. Check the disk; \
-             acknowledged records are durable"
-        );
-        self.report.send_replace(Some(Exit::StoragePoisoned));
-    }
-}
-
-/// Reports whether the audit log can be written.
-pub(crate) async fn watch_audit_log(
-    log: Arc<dyn AuditLog>,
-    local_status: Arc<watch::Sender<LocalStatus>>,
-    stop: CancellationToken,
-) {
-    loop {
-        let failed = log.has_failed();
-        local_status.send_if_modified(|status| {
-            std::mem::replace(&mut status.audit_log_failed, failed) != failed
-        });
-        let pause = tokio::time::sleep(LOW_DISK_INTERVAL);
-        if stop.run_until_cancelled(pause).await.is_none() {
-            return;
-        }
-    }
-}
 
 /// The disk with the data directory.
 #[derive(Clone)]

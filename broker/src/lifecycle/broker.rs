@@ -18,17 +18,17 @@ use tokio_util::task::TaskTracker;
 use crate::config::Config;
 use crate::config::ReloadReport;
 use crate::environment::Environment;
-use crate::groups::Groups;
+use crate::lifecycle::reload::Reloader;
 use crate::metadata::LocalStatus;
 use crate::metadata::Metadata;
 use crate::metadata::Reload;
 use crate::monitor::Monitor;
+use crate::monitor::failures::Exit;
+use crate::monitor::raft_groups::Groups;
 use crate::peers::Peers;
-use crate::reload::Reloader;
 use crate::session::Diagnostics;
 use crate::session::Service;
 use crate::transport::Listener;
-use crate::watch::Exit;
 
 /// How long sessions may take to end after the clients have disconnected, and other tasks after the logs are closed.
 const TASK_END_TIME_MAX: Duration = Duration::from_secs(2);

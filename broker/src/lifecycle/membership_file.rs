@@ -18,7 +18,7 @@ use crate::config::Config;
 use crate::config::KnownMembers;
 use crate::config::PeerSeed;
 use crate::environment::Environment;
-use crate::error::StartError;
+use crate::lifecycle::error::StartError;
 use crate::metadata::Topology;
 
 /// The path of the file in which the broker with this configuration keeps the id and the members of its cluster.

@@ -1,0 +1,5 @@
+//! This broker's own certificate: checks its validity, renews it, and reloads its files.
+
+pub(crate) mod files;
+pub(crate) mod renewal;
+pub(crate) mod validity;

@@ -1,0 +1,10 @@
+//! Starts a broker from its configuration and data directory, reloads it, and shuts it down.
+
+pub(crate) mod broker;
+pub(crate) mod data_dir;
+pub(crate) mod error;
+pub(crate) mod membership_file;
+mod recovery_log;
+mod reload;
+mod start;
+mod tls;
