@@ -16,16 +16,16 @@ use crate::auth::identity::Role;
 
 /// Why the CAs in `authority.dir` cannot issue a certificate.
 #[derive(Debug, Error)]
-#[error("authority.dir {}: {reason}", folder.display())]
+#[error("authority.dir {}: {reason}", dir.display())]
 pub struct AuthorityError {
-    folder: PathBuf,
+    dir: PathBuf,
     reason: String,
 }
 
 /// The CAs in the directory `authority.dir`.
 #[derive(Debug)]
 pub struct CertificateAuthority {
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 /// A new certificate.
@@ -46,12 +46,12 @@ impl CertificateAuthority {
     /// # Errors
     /// What is wrong with the directory.
     pub fn open(
-        folder: &Path,
+        dir: &Path,
         cluster: &str,
         (peer_cas, client_cas): (&[u8], &[u8]),
     ) -> Result<Self, AuthorityError> {
         let opened = Self {
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
         };
         let authority = opened.load()?;
         let found = authority.cluster();
@@ -92,7 +92,7 @@ impl CertificateAuthority {
         Ok(NewCertificate {
             certificate: renewed.certificate,
             peer_ca: authority.peer_ca().to_owned(),
-            not_after: since_1970(renewed.not_after),
+            not_after: unix_time(renewed.not_after),
         })
     }
 
@@ -121,7 +121,7 @@ impl CertificateAuthority {
         Ok(NewCertificate {
             certificate: issued.certificate,
             peer_ca: authority.peer_ca().to_owned(),
-            not_after: since_1970(issued.not_after),
+            not_after: unix_time(issued.not_after),
         })
     }
 
@@ -150,12 +150,12 @@ impl CertificateAuthority {
     }
 
     fn load(&self) -> Result<Authority, AuthorityError> {
-        Authority::load(&self.folder).map_err(|error| self.failed(error))
+        Authority::load(&self.dir).map_err(|error| self.failed(error))
     }
 
     fn failed(&self, reason: impl ToString) -> AuthorityError {
         AuthorityError {
-            folder: self.folder.clone(),
+            dir: self.dir.clone(),
             reason: reason.to_string(),
         }
     }
@@ -169,6 +169,6 @@ pub(crate) fn requested_key(request: &str) -> Result<u128, String> {
     key_number(request).map_err(|error| error.to_string())
 }
 
-fn since_1970(time: SystemTime) -> Duration {
+fn unix_time(time: SystemTime) -> Duration {
     time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }

@@ -50,7 +50,7 @@ impl Certificate {
             }
         }
         let validity = certificate.validity();
-        let not_before = since_1970(validity.not_before.timestamp());
+        let not_before = unix_time(validity.not_before.timestamp());
         let mut issuers = certificate.issuer().iter_common_name();
         let issuer = issuers.next().and_then(|name| name.as_str().ok());
         Ok(Self {
@@ -58,7 +58,7 @@ impl Certificate {
             not_before,
             issued: not_before + quorate_certs::backdated_by(issuer.unwrap_or_default()),
             serial: hexadecimal(certificate.raw_serial()),
-            not_after: since_1970(validity.not_after.timestamp()),
+            not_after: unix_time(validity.not_after.timestamp()),
             is_self_issued: certificate.issuer().as_raw() == certificate.subject().as_raw(),
         })
     }
@@ -105,7 +105,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn since_1970(seconds: i64) -> Duration {
+fn unix_time(seconds: i64) -> Duration {
     Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }
 

@@ -67,12 +67,12 @@ pub fn prepare_certificate(
     config: &Config,
     now: Duration,
 ) -> Result<Option<Arc<CertificateAuthority>>, RenewalError> {
-    let Some(folder) = &config.authority_dir else {
+    let Some(dir) = &config.authority_dir else {
         return Ok(None);
     };
     let (node, tls) = (&config.node, &config.tls);
     let (peer_cas, client_cas) = tls.read_authorities()?;
-    let authority = CertificateAuthority::open(folder, &node.cluster, (&peer_cas, &client_cas))?;
+    let authority = CertificateAuthority::open(dir, &node.cluster, (&peer_cas, &client_cas))?;
     if !tls.cert_file.exists() {
         let broker = (node.name.as_str(), hosts(config));
         authority.issue_first(broker, (&tls.cert_file, &tls.key_file), now)?;

@@ -34,7 +34,7 @@ impl ConsumerGroups {
             let parts = &shared.parts;
             release::run(
                 &parts.metadata,
-                &shared.participants,
+                &shared.member_history,
                 &*parts.clock,
                 &parts.metrics,
             )

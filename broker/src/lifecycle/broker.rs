@@ -24,7 +24,7 @@ use crate::metadata::Metadata;
 use crate::metadata::Reload;
 use crate::monitor::Monitor;
 use crate::monitor::failures::Exit;
-use crate::monitor::raft_groups::Groups;
+use crate::monitor::raft_groups::RaftGroups;
 use crate::peers::Peers;
 use crate::session::Diagnostics;
 use crate::session::Service;
@@ -54,7 +54,7 @@ pub struct Broker {
     pub(crate) cancel_transport: CancellationToken,
     pub(crate) stop: CancellationToken,
     pub(crate) exit: Receiver<Option<Exit>>,
-    pub(crate) groups: Groups,
+    pub(crate) groups: RaftGroups,
     pub(crate) metadata: Metadata,
     pub(crate) local_status: Arc<Sender<LocalStatus>>,
     pub(crate) environment: Environment,

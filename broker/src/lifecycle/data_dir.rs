@@ -90,8 +90,8 @@ fn has_no_group(storage: &Arc<dyn Storage>, root: &Path) -> io::Result<bool> {
     if !storage.exists(&groups)? {
         return Ok(true);
     }
-    let mut folders = storage.list(&groups)?.into_iter();
-    Ok(folders.all(|folder| matches!(log_identity(storage, &groups.join(folder.name)), Ok(None))))
+    let mut dirs = storage.list(&groups)?.into_iter();
+    Ok(dirs.all(|dir| matches!(log_identity(storage, &groups.join(dir.name)), Ok(None))))
 }
 
 /// Reads the cluster's first members from the directory. For a new directory they come from the
@@ -156,16 +156,16 @@ fn feature_levels(
     config: &Config,
     environment: &Environment,
 ) -> Result<RangeInclusive<u16>, StartError> {
-    let (folder, newest) = (&config.node.data_dir, environment.newest_level);
-    let level = metadata::load_feature_level(environment.storage.as_ref(), folder);
+    let (dir, newest) = (&config.node.data_dir, environment.newest_level);
+    let level = metadata::load_feature_level(environment.storage.as_ref(), dir);
     let failed = |source| StartError::Io {
-        path: folder.clone(),
+        path: dir.clone(),
         source,
     };
     match level.map_err(failed)? {
         level if level <= newest => Ok(level..=newest),
         level => Err(StartError::NewerLevel {
-            folder: folder.clone(),
+            dir: dir.clone(),
             level,
             newest,
         }),
@@ -257,12 +257,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_is_bare_until_a_group_is_complete() {
+    fn directory_is_fresh_until_a_group_is_complete() {
         let storage: Arc<dyn Storage> = Arc::new(SimulatedStorage::inline());
         let (root, group) = (Path::new("/data"), Path::new("/data/g/0-1"));
         assert!(has_no_group(&storage, root).unwrap());
-        for folder in [root, Path::new("/data/g"), group] {
-            storage.create_dir(folder).unwrap();
+        for dir in [root, Path::new("/data/g"), group] {
+            storage.create_dir(dir).unwrap();
         }
         let begun = storage.open(&group.join("1.ckpt.tmp"), Access::CreateNew);
         drop(begun.unwrap());

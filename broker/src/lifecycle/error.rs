@@ -73,11 +73,11 @@ pub enum StartError {
     /// The data directory is of a later version.
     #[error(
         "{} has feature level {level}, but this version supports at most {newest}: install the version that \
-         the other brokers run", folder.display()
+         the other brokers run", dir.display()
     )]
     NewerLevel {
         /// The data directory.
-        folder: PathBuf,
+        dir: PathBuf,
         /// Its feature level.
         level: u16,
         /// The newest one that this broker supports.

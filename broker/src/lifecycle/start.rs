@@ -53,7 +53,7 @@ use crate::monitor::disk::Disk;
 use crate::monitor::disk::DiskWatch;
 use crate::monitor::failures::FailureWatch;
 use crate::monitor::failures::watch_audit_log;
-use crate::monitor::raft_groups::Groups;
+use crate::monitor::raft_groups::RaftGroups;
 use crate::monitor::raft_groups::storage_failed;
 use crate::partition;
 use crate::partition::Registry;
@@ -178,7 +178,7 @@ struct ListenAddresses {
 
 /// The parts that the sessions depend on.
 struct LowerLayers {
-    groups: Groups,
+    groups: RaftGroups,
     peers: Peers,
     metadata: Metadata,
 }
@@ -243,7 +243,7 @@ impl Startup {
         self.tracker.spawn(watch.clone().watch_peers(peers.clone()));
         self.tracker
             .spawn(watch.watch_state(groups.clone(), metadata.clone()));
-        let folder = data.root().to_owned();
+        let dir = data.root().to_owned();
         self.spawn_until_stopped(Arc::clone(&service).watch_contact());
         self.spawn_until_stopped(Arc::clone(&service).follow_quotas());
         self.spawn_until_stopped(Arc::clone(&service).follow_delays());
@@ -255,7 +255,7 @@ impl Startup {
         let local_status = Arc::clone(&self.local_status);
         let metrics = Arc::clone(&self.metrics);
         let config = &self.config.storage;
-        let disk = DiskWatch::new(config, self.disk.clone(), folder, local_status, metrics);
+        let disk = DiskWatch::new(config, self.disk.clone(), dir, local_status, metrics);
         self.tracker
             .spawn(disk.run(Arc::clone(&service), stop.clone()));
         Broker {
@@ -384,7 +384,7 @@ impl Startup {
     }
 
     /// `used`: the data directory holds replicas, and with them their votes.
-    fn start_groups(&self, peers: &Peers, used: bool) -> Result<Groups, StartError> {
+    fn start_groups(&self, peers: &Peers, used: bool) -> Result<RaftGroups, StartError> {
         let config = replication_config(&self.config.raft, self.environment.memory);
         let state_log = |name| self.data.state_log(name, used);
         let metadata = self.replication(state_log("metadata"), peers, Channel::METADATA);
@@ -392,7 +392,7 @@ impl Startup {
         let partitions = self.replication(state_log("partitions"), peers, Channel::PARTITIONS);
         let partitions = Replication::start(partitions, config)?;
         self.data.confirm(&self.environment.storage)?;
-        Ok(Groups {
+        Ok(RaftGroups {
             metadata,
             partitions,
         })
@@ -424,7 +424,7 @@ impl Startup {
         }
     }
 
-    fn registry(&self, groups: &Groups) -> Registry {
+    fn registry(&self, groups: &RaftGroups) -> Registry {
         let config = partition::Config {
             data_dir: self.data.root().to_owned(),
             segment_bytes: self.config.storage.segment_bytes,
@@ -445,7 +445,7 @@ impl Startup {
 
     async fn start_metadata(
         &self,
-        (groups, registry, peers): (&Groups, &Registry, &Peers),
+        (groups, registry, peers): (&RaftGroups, &Registry, &Peers),
         bound: ListenAddresses,
         starting_point: StartingPoint,
     ) -> Result<Metadata, StartError> {

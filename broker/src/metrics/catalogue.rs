@@ -13,7 +13,7 @@ use quorate_protocol::Bounded;
 use quorate_protocol::PeerFigures;
 
 use crate::metrics::groups::GroupColumn;
-use crate::metrics::groups::GroupFigures;
+use crate::metrics::groups::GroupGauges;
 use crate::metrics::groups::GroupMeter;
 use crate::metrics::groups::GroupMeters;
 use crate::metrics::histogram::Histogram;
@@ -230,10 +230,10 @@ impl Metrics {
     /// their counters.
     pub fn set_groups<'a>(
         &self,
-        figures: impl IntoIterator<Item = ((&'a str, &'a str), GroupFigures)>,
+        gauges: impl IntoIterator<Item = ((&'a str, &'a str), GroupGauges)>,
         exists: impl Fn(&str, &str) -> bool,
     ) {
-        self.groups.replace(figures, exists);
+        self.groups.replace(gauges, exists);
     }
 
     /// The figures that other brokers request to show the whole cluster.

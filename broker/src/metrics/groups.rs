@@ -23,7 +23,7 @@ const OTHER: &str = "other";
 
 /// What a consumer group has left in the partitions of one topic that this broker leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupFigures {
+pub struct GroupGauges {
     /// Committed records that the group has not settled.
     pub lag_records: u64,
     /// The age of the oldest of them that is not delayed.
@@ -31,7 +31,7 @@ pub struct GroupFigures {
     /// Members that consume the topic.
     pub members: usize,
     /// Records that were parked.
-    pub aside: u64,
+    pub parked: u64,
     /// Whether the group is a work queue. The following numbers are exported only then.
     pub is_queue: bool,
     /// The part of `lag_records` that waits for a member.
@@ -42,13 +42,13 @@ pub struct GroupFigures {
     pub delayed: u64,
 }
 
-impl GroupFigures {
+impl GroupGauges {
     /// Adds those of another partition, or of another group that shares the label.
     pub fn add(&mut self, other: &Self) {
         self.lag_records = self.lag_records.saturating_add(other.lag_records);
         self.lag = self.lag.max(other.lag);
         self.members = self.members.max(other.members);
-        self.aside = self.aside.saturating_add(other.aside);
+        self.parked = self.parked.saturating_add(other.parked);
         if other.is_queue {
             self.is_queue = true;
             self.waiting = self.waiting.saturating_add(other.waiting);
@@ -64,7 +64,7 @@ pub struct GroupMeter {
     /// Records that the group has settled, with those that were parked.
     pub settled: Counter,
     /// Records that the group has parked.
-    pub aside: Counter,
+    pub parked: Counter,
     /// Records that were removed from the topic before the group had settled them.
     pub missed: Counter,
 }
@@ -74,7 +74,7 @@ pub struct GroupMeter {
 struct GroupSeries {
     meter: GroupMeter,
     /// `None` while this broker leads no partition of the topic that the group has consumed.
-    figures: Option<GroupFigures>,
+    gauges: Option<GroupGauges>,
 }
 
 /// All pairs of labels, by group and topic.
@@ -111,7 +111,7 @@ impl GroupMeters {
     /// Replaces the figures of all groups, and forgets the groups and topics that do not exist any more.
     pub(crate) fn replace<'a>(
         &self,
-        figures: impl IntoIterator<Item = ((&'a str, &'a str), GroupFigures)>,
+        gauges: impl IntoIterator<Item = ((&'a str, &'a str), GroupGauges)>,
         exists: impl Fn(&str, &str) -> bool,
     ) {
         let mut all = self.0.lock();
@@ -120,11 +120,11 @@ impl GroupMeters {
             !topics.is_empty()
         });
         for series in all.values_mut().flat_map(BTreeMap::values_mut) {
-            series.figures = None;
+            series.gauges = None;
         }
-        for ((group, topic), figures) in figures {
+        for ((group, topic), gauges) in gauges {
             let series = series(&mut all, group, topic);
-            series.figures.get_or_insert_default().add(&figures);
+            series.gauges.get_or_insert_default().add(&gauges);
         }
     }
 }
@@ -133,8 +133,8 @@ impl GroupMeters {
 #[derive(Clone, Copy, Debug)]
 enum GroupNumber {
     Count(fn(&GroupMeter) -> &Counter),
-    Figure(fn(&GroupFigures) -> f64),
-    OfQueue(fn(&GroupFigures) -> u64),
+    Gauge(fn(&GroupGauges) -> f64),
+    OfQueue(fn(&GroupGauges) -> u64),
 }
 
 /// One exported metric: the same number of every group and topic.
@@ -152,43 +152,43 @@ impl GroupColumn {
             number,
         };
         let count = |counter| column(GroupNumber::Count(counter));
-        let figure = |figure| column(GroupNumber::Figure(figure));
+        let gauge = |gauge| column(GroupNumber::Gauge(gauge));
         let of_queue = |records| column(GroupNumber::OfQueue(records));
         [
             (
                 "group_lag_records",
                 "Committed records that a consumer group has not settled, by `group` and `topic`",
-                figure(|figures| float(figures.lag_records)),
+                gauge(|gauges| float(gauges.lag_records)),
             ),
             (
                 "group_lag_seconds",
                 "Age of the oldest of these records that is not delayed, by `group` and `topic`",
-                figure(|figures| figures.lag.as_secs_f64()),
+                gauge(|gauges| gauges.lag.as_secs_f64()),
             ),
             (
                 "group_waiting_records",
                 "Records of a work queue that are due and wait for a member, by `group` and `topic`",
-                of_queue(|figures| figures.waiting),
+                of_queue(|gauges| gauges.waiting),
             ),
             (
                 "group_running_records",
                 "Records of a work queue that members have, including those fetched in advance, by `group` and `topic`",
-                of_queue(|figures| figures.running),
+                of_queue(|gauges| gauges.running),
             ),
             (
                 "group_delayed_records",
                 "Records of a work queue that wait for their time of delivery or for their next attempt, by `group` and `topic`",
-                of_queue(|figures| figures.delayed),
+                of_queue(|gauges| gauges.delayed),
             ),
             (
                 "group_members",
                 "Members of a consumer group that consume the topic, the same on each of its leaders, by `group` and `topic`",
-                figure(|figures| float(u64::try_from(figures.members).unwrap_or(u64::MAX))),
+                gauge(|gauges| float(u64::try_from(gauges.members).unwrap_or(u64::MAX))),
             ),
             (
                 "group_aside",
                 "Records that a consumer group has set aside and that are still in the topic, by `group` and `topic`",
-                figure(|figures| float(figures.aside)),
+                gauge(|gauges| float(gauges.parked)),
             ),
             (
                 "group_settled_records",
@@ -198,7 +198,7 @@ impl GroupColumn {
             (
                 "group_aside_records",
                 "Those of them that were set aside, by `group` and `topic`",
-                count(|meter| &meter.aside),
+                count(|meter| &meter.parked),
             ),
             (
                 "group_missed_records",
@@ -221,15 +221,15 @@ impl EncodeMetric for GroupColumn {
                         encoder.encode_counter::<NoLabelSet, u64, f64>(&count, None)?;
                     }
                     GroupNumber::OfQueue(records) => {
-                        if let Some(figures) = series.figures.filter(|figures| figures.is_queue) {
+                        if let Some(gauges) = series.gauges.filter(|gauges| gauges.is_queue) {
                             let mut encoder = encoder.encode_family(&labels)?;
-                            encoder.encode_gauge(&float(records(&figures)))?;
+                            encoder.encode_gauge(&float(records(&gauges)))?;
                         }
                     }
-                    GroupNumber::Figure(figure) => {
-                        if let Some(figures) = &series.figures {
+                    GroupNumber::Gauge(gauge) => {
+                        if let Some(gauges) = &series.gauges {
                             let mut encoder = encoder.encode_family(&labels)?;
-                            encoder.encode_gauge(&figure(figures))?;
+                            encoder.encode_gauge(&gauge(gauges))?;
                         }
                     }
                 }
@@ -241,7 +241,7 @@ impl EncodeMetric for GroupColumn {
     fn metric_type(&self) -> MetricType {
         match self.number {
             GroupNumber::Count(_) => MetricType::Counter,
-            GroupNumber::Figure(_) | GroupNumber::OfQueue(_) => MetricType::Gauge,
+            GroupNumber::Gauge(_) | GroupNumber::OfQueue(_) => MetricType::Gauge,
         }
     }
 
@@ -254,17 +254,17 @@ impl EncodeMetric for GroupColumn {
 mod tests {
     use super::*;
 
-    fn lagging(lag_records: u64, seconds: u64) -> GroupFigures {
-        GroupFigures {
+    fn lagging(lag_records: u64, seconds: u64) -> GroupGauges {
+        GroupGauges {
             lag_records,
             lag: Duration::from_secs(seconds),
             members: 1,
-            ..GroupFigures::default()
+            ..GroupGauges::default()
         }
     }
 
-    fn figures(groups: &GroupMeters, group: &str, topic: &str) -> Option<GroupFigures> {
-        groups.0.lock().get(group)?.get(topic)?.figures
+    fn gauges(groups: &GroupMeters, group: &str, topic: &str) -> Option<GroupGauges> {
+        groups.0.lock().get(group)?.get(topic)?.gauges
     }
 
     #[test]
@@ -276,9 +276,9 @@ mod tests {
             pairs.map(move |pair| (pair, lagging(records, records)))
         };
         groups.replace(all(3), |_, _| true);
-        assert_eq!(figures(&groups, "g0999", "orders"), Some(lagging(3, 3)));
-        assert_eq!(figures(&groups, "g1000", "orders"), None);
-        assert_eq!(figures(&groups, OTHER, OTHER), Some(lagging(6, 3)));
+        assert_eq!(gauges(&groups, "g0999", "orders"), Some(lagging(3, 3)));
+        assert_eq!(gauges(&groups, "g1000", "orders"), None);
+        assert_eq!(gauges(&groups, OTHER, OTHER), Some(lagging(6, 3)));
         groups.replace([], |group, _| group != "g0000");
         groups.open("late", "orders").settled.increment();
         assert_eq!(groups.open("late", "orders").settled.get(), 1);
@@ -309,7 +309,7 @@ mod tests {
         groups.open("billing", "orders").settled.add(5);
         groups.replace([(("billing", "orders"), lagging(1, 1))], |_, _| true);
         groups.replace([], |_, _| true);
-        assert_eq!(figures(&groups, "billing", "orders"), None);
+        assert_eq!(gauges(&groups, "billing", "orders"), None);
         assert_eq!(groups.open("billing", "orders").settled.get(), 5);
         groups.replace([], |_, _| false);
         assert!(groups.0.lock().is_empty());

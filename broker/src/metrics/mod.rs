@@ -14,7 +14,7 @@ mod trace;
 
 pub use crate::metrics::catalogue::MetricDescription;
 pub use crate::metrics::catalogue::Metrics;
-pub use crate::metrics::groups::GroupFigures;
+pub use crate::metrics::groups::GroupGauges;
 pub use crate::metrics::groups::GroupMeter;
 pub use crate::metrics::histogram::Histogram;
 pub use crate::metrics::histogram::float;

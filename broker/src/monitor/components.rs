@@ -18,7 +18,7 @@ use crate::clock::offset_of;
 use crate::metadata::Metadata;
 use crate::metrics::Metrics;
 use crate::metrics::float;
-use crate::monitor::raft_groups::Groups;
+use crate::monitor::raft_groups::RaftGroups;
 use crate::partition::Partition;
 use crate::peers::PeerState;
 use crate::peers::Peers;
@@ -27,7 +27,7 @@ use crate::session::Service;
 use crate::transport::dropped_packets;
 
 /// How long other brokers may take to return their metrics.
-pub(super) const FIGURES_TIME_MAX: Duration = Duration::from_millis(500);
+pub(super) const PEER_METRICS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The parts that metrics and health are read from.
 pub(crate) struct Components {
@@ -35,7 +35,7 @@ pub(crate) struct Components {
     pub(crate) metadata: Metadata,
     pub(crate) peers: Peers,
     pub(crate) service: Arc<Service>,
-    pub(crate) groups: Groups,
+    pub(crate) groups: RaftGroups,
     pub(crate) client: SocketAddr,
     pub(crate) peer: SocketAddr,
 }
@@ -52,7 +52,7 @@ struct TopicTotals {
 impl Components {
     /// Requests the metrics of all connected brokers. An output is `None` if a broker does not
     /// return them.
-    pub(super) fn request_figures(
+    pub(super) fn request_peer_metrics(
         &self,
     ) -> Vec<(BrokerId, impl Future<Output = Option<PeerFigures>> + use<>)> {
         let states = self.peers.states();
@@ -60,7 +60,9 @@ impl Components {
         let up = states.iter().filter(|(_, state)| state.state == Reach::Up);
         let ask = |broker| {
             let (op, nothing) = (Op::PEER_FIGURES, Bytes::new());
-            let asked = self.peers.request(broker, op, nothing, FIGURES_TIME_MAX);
+            let asked = self
+                .peers
+                .request(broker, op, nothing, PEER_METRICS_TIMEOUT);
             async { PeerFigures::from_bytes(&asked.await.ok()?).ok() }
         };
         up.map(|(broker, _)| (*broker, ask(*broker))).collect()
@@ -143,8 +145,8 @@ impl Components {
             &metrics.subscription_lag_seconds,
         ];
         per_topic.iter().for_each(|gauges| gauges.clear());
-        for (label, figures) in topics {
-            for (gauges, value) in per_topic.iter().zip(figures.values()) {
+        for (label, totals) in topics {
+            for (gauges, value) in per_topic.iter().zip(totals.values()) {
                 gauges.of("topic", label).set(value);
             }
         }

@@ -41,12 +41,12 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// Keeps a reserve in the data directory.
-    pub(crate) fn new(storage: Arc<dyn Storage>, folder: &Path) -> Self {
+    pub(crate) fn new(storage: Arc<dyn Storage>, dir: &Path) -> Self {
         let check_due = Arc::new(Notify::new());
         let notify = Arc::clone(&check_due);
         let check = Box::new(move || notify.notify_one());
         Self {
-            storage: ReservedStorage::new(storage, folder.join(RESERVE_FILE), check),
+            storage: ReservedStorage::new(storage, dir.join(RESERVE_FILE), check),
             check_due,
         }
     }
@@ -55,7 +55,7 @@ impl Disk {
 /// Checks the free disk space, and refuses publishing if it is too low.
 pub(crate) struct DiskWatch {
     disk: Disk,
-    folder: PathBuf,
+    dir: PathBuf,
     alarm: DiskAlarm,
     local_status: Arc<watch::Sender<LocalStatus>>,
     metrics: Arc<Metrics>,
@@ -65,7 +65,7 @@ impl DiskWatch {
     pub(crate) fn new(
         config: &config::StorageConfig,
         disk: Disk,
-        folder: PathBuf,
+        dir: PathBuf,
         local_status: Arc<watch::Sender<LocalStatus>>,
         metrics: Arc<Metrics>,
     ) -> Self {
@@ -77,7 +77,7 @@ impl DiskWatch {
         };
         Self {
             disk,
-            folder,
+            dir,
             alarm,
             local_status,
             metrics,
@@ -89,7 +89,7 @@ impl DiskWatch {
             match self.space().await {
                 Some(Ok(space)) => self.handle_space(space, &service),
                 Some(Err(error)) => {
-                    tracing::warn!(folder = %self.folder.display(), %error, "cannot read the free disk space");
+                    tracing::warn!(folder = %self.dir.display(), %error, "cannot read the free disk space");
                 }
                 None => return,
             }
@@ -107,10 +107,10 @@ impl DiskWatch {
 
     async fn space(&self) -> Option<io::Result<Space>> {
         let (sender, receiver) = oneshot::channel();
-        let (storage, folder) = (self.disk.storage.clone(), self.folder.clone());
-        let look = move || drop(sender.send(storage.space(&folder)));
+        let (storage, dir) = (self.disk.storage.clone(), self.dir.clone());
+        let check = move || drop(sender.send(storage.space(&dir)));
         // Not on the background pool, where this would wait for the preallocation of logs.
-        self.disk.storage.submit(IoPool::Read, Box::new(look));
+        self.disk.storage.submit(IoPool::Read, Box::new(check));
         receiver.await.ok()
     }
 
@@ -134,14 +134,16 @@ impl DiskWatch {
             return;
         };
         service.refuse_publishing(state == DiskState::Full);
-        let (folder, free) = (self.folder.display(), space.free);
+        let (dir, free) = (self.dir.display(), space.free);
         match state {
             DiskState::Ample => {
-                tracing::info!(%folder, free, free_percent, "disk has enough free space again")
+                tracing::info!(folder = %dir, free, free_percent, "disk has enough free space again")
             }
-            DiskState::Low => tracing::warn!(%folder, free, free_percent, "disk is nearly full"),
+            DiskState::Low => {
+                tracing::warn!(folder = %dir, free, free_percent, "disk is nearly full")
+            }
             DiskState::Full => {
-                tracing::error!(%folder, free, free_percent, "disk is full: publishing is refused");
+                tracing::error!(folder = %dir, free, free_percent, "disk is full: publishing is refused");
             }
         }
     }

@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 use crate::audit::AuditLog;
 use crate::metadata::LocalStatus;
 use crate::metadata::Metadata;
-use crate::monitor::raft_groups::Groups;
+use crate::monitor::raft_groups::RaftGroups;
 use crate::monitor::raft_groups::storage_failed;
 use crate::peers::Peers;
 use crate::session::Service;
@@ -71,7 +71,7 @@ impl FailureWatch {
     }
 
     /// Reports a failed disk, the end of group 0, and the removal of this broker.
-    pub(crate) async fn watch_state(self, groups: Groups, metadata: Metadata) {
+    pub(crate) async fn watch_state(self, groups: RaftGroups, metadata: Metadata) {
         let poison = tokio::select! {
             biased;
             () = self.stop.cancelled() => return,

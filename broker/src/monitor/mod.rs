@@ -31,8 +31,8 @@ use crate::metadata::Metadata;
 use crate::metadata::MetadataHealth;
 use crate::metrics::Metrics;
 use crate::monitor::components::Components;
-use crate::monitor::components::FIGURES_TIME_MAX;
-use crate::monitor::raft_groups::Groups;
+use crate::monitor::components::PEER_METRICS_TIMEOUT;
+use crate::monitor::raft_groups::RaftGroups;
 use crate::quotas::Quotas;
 
 /// Time between two heartbeats.
@@ -138,11 +138,13 @@ impl Monitor {
     /// Must be called within a tokio runtime.
     pub async fn figures(&self) -> Vec<(BrokerId, PeerFigures)> {
         let (own_id, others) = match &*self.0.components.lock() {
-            Some(components) if self.0.enabled => (components.own_id, components.request_figures()),
+            Some(components) if self.0.enabled => {
+                (components.own_id, components.request_peer_metrics())
+            }
             _ => return Vec::new(),
         };
         let mut all = vec![(own_id, self.0.metrics.figures())];
-        let deadline = self.0.clock.monotonic() + FIGURES_TIME_MAX;
+        let deadline = self.0.clock.monotonic() + PEER_METRICS_TIMEOUT;
         for (broker, answer) in others {
             // The requests run concurrently, so one slow broker does not shorten the time of the
             // others.
@@ -228,7 +230,7 @@ impl Monitor {
     }
 
     /// Records a heartbeat each time the runtime and both groups of shards have responded.
-    pub(crate) async fn send_heartbeats(self, groups: Groups, stop: CancellationToken) {
+    pub(crate) async fn send_heartbeats(self, groups: RaftGroups, stop: CancellationToken) {
         let heartbeats = async {
             loop {
                 let began = self.0.clock.monotonic();

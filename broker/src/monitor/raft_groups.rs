@@ -11,13 +11,13 @@ use crate::replication::Replication;
 
 /// Group 0 and the partitions. They are driven separately, so that neither delays the other.
 #[derive(Clone, Debug)]
-pub(crate) struct Groups {
+pub(crate) struct RaftGroups {
     pub(crate) metadata: Replication<MetadataMachine>,
     pub(crate) partitions: Replication<PartitionMachine>,
 }
 
 /// Resolves when a disk has failed. Never resolves if the groups shut down in order.
-pub(crate) async fn storage_failed(groups: &Groups) -> Poison {
+pub(crate) async fn storage_failed(groups: &RaftGroups) -> Poison {
     let mut disks = (groups.metadata.poisoned(), groups.partitions.poisoned());
     tokio::select! {
         biased;

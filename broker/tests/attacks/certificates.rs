@@ -240,10 +240,10 @@ async fn broker_with_an_unusable_certificate_does_not_start() {
 
 #[tokio::test]
 async fn certificates_of_quorate_certs_are_accepted() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let issued = quorate_certs::init(&quorate_certs::InitRequest {
         cluster: "prod".to_owned(),
-        out: folder.path().join("certs"),
+        out: dir.path().join("certs"),
         brokers: vec![quorate_certs::BrokerRequest {
             name: "one".to_owned(),
             hosts: vec!["localhost".to_owned(), "127.0.0.1".to_owned()],

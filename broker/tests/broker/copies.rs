@@ -13,9 +13,9 @@ use crate::data_dir::copy;
 
 /// Starts a broker on a copy of its directory, as `--accept-copy` does. Returns why it does not get ready, if it ends.
 async fn start_on_copy(brokers: &Brokers, id: u16, copied: &Path) -> Result<(), String> {
-    let folder = brokers.data_dir(id);
-    fs::remove_dir_all(&folder).unwrap();
-    fs::rename(copied, &folder).unwrap();
+    let dir = brokers.data_dir(id);
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(copied, &dir).unwrap();
     let mut run = brokers.begin(id, InitMode::AcceptCopy, &[]);
     let ready = run.ready().await;
     run.kill();

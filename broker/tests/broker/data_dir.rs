@@ -54,7 +54,7 @@ impl StartResult {
 /// partition.
 struct Row {
     name: &'static str,
-    file: fn(&Folder) -> PathBuf,
+    file: fn(&DataFiles) -> PathBuf,
     results: [StartResult; 4],
 }
 
@@ -99,39 +99,39 @@ const ROWS: [Row; 13] = [
     },
     Row {
         name: "`replica.json`",
-        file: |folder| folder.log.join("replica.json"),
+        file: |dir| dir.log.join("replica.json"),
         results: [Closed, Closed, Served, Closed],
     },
     Row {
         name: "the newest segment",
-        file: |folder| folder.nth(".seg", usize::MAX),
+        file: |dir| dir.nth(".seg", usize::MAX),
         results: [Closed; 4],
     },
     Row {
         name: "the oldest segment",
-        file: |folder| folder.nth(".seg", 0),
+        file: |dir| dir.nth(".seg", 0),
         // The segment was already sealed.
         results: [Closed, Closed, Served, Closed],
     },
     Row {
         name: "an index",
-        file: |folder| folder.nth(".idx", 0),
+        file: |dir| dir.nth(".idx", 0),
         results: [Served; 4],
     },
     Row {
         name: "the newest checkpoint",
-        file: |folder| folder.nth(".ckpt", usize::MAX),
+        file: |dir| dir.nth(".ckpt", usize::MAX),
         results: [Served; 4],
     },
     Row {
         name: "the newest segment of the metadata",
-        file: |folder| nth(&folder.root, &folder.metadata, ".seg", usize::MAX),
+        file: |dir| nth(&dir.root, &dir.metadata, ".seg", usize::MAX),
         results: [Refused; 4],
     },
 ];
 
 /// The data directory of a drained broker.
-struct Folder {
+struct DataFiles {
     root: PathBuf,
     /// The directory of the tested partition.
     log: PathBuf,
@@ -140,7 +140,7 @@ struct Folder {
     metadata: PathBuf,
 }
 
-impl Folder {
+impl DataFiles {
     fn new(root: PathBuf) -> Self {
         let groups = fs::read_dir(root.join("g")).unwrap();
         let mut groups: Vec<_> = groups
@@ -241,9 +241,9 @@ fn start_result(site: &Site) -> StartResult {
             Ok(broker) => broker,
             Err(error) => {
                 let text = error.to_string();
-                let folder = site.data_dir();
+                let dir = site.data_dir();
                 assert!(
-                    text.contains(folder.to_str().unwrap()),
+                    text.contains(dir.to_str().unwrap()),
                     "no file is named: {text}"
                 );
                 return Refused;
@@ -264,7 +264,7 @@ fn start_result(site: &Site) -> StartResult {
 fn replacement(
     fate: usize,
     file: &Path,
-    folder: &Folder,
+    dir: &DataFiles,
     [older, other]: [&Path; 2],
 ) -> Option<Vec<u8>> {
     // The only broker of a cluster has no `peers.json`.
@@ -274,29 +274,19 @@ fn replacement(
         1 => Some(Vec::new()),
         2 if older.join(file).exists() => read(older.join(file)),
         // The file did not exist at the earlier start, so there is no older version.
-        2 => read(folder.root.join(file)),
-        _ => match file.strip_prefix(&folder.log) {
+        2 => read(dir.root.join(file)),
+        _ => match file.strip_prefix(&dir.log) {
             Ok(name) if name.ends_with("replica.json") => {
-                read(folder.root.join(&folder.other).join(name))
+                read(dir.root.join(&dir.other).join(name))
             }
-            Ok(name) if name.extension().unwrap() == "ckpt" => read(folder.root.join(nth(
-                &folder.root,
-                &folder.other,
-                ".ckpt",
-                0,
-            ))),
+            Ok(name) if name.extension().unwrap() == "ckpt" => {
+                read(dir.root.join(nth(&dir.root, &dir.other, ".ckpt", 0)))
+            }
             // The other partition has no index, so a segment stands in for one.
-            Ok(_) => read(
-                folder
-                    .root
-                    .join(nth(&folder.root, &folder.other, ".seg", 0)),
-            ),
-            Err(_) if file.starts_with(&folder.metadata) => read(folder.root.join(nth(
-                &folder.root,
-                &folder.other,
-                ".seg",
-                0,
-            ))),
+            Ok(_) => read(dir.root.join(nth(&dir.root, &dir.other, ".seg", 0))),
+            Err(_) if file.starts_with(&dir.metadata) => {
+                read(dir.root.join(nth(&dir.root, &dir.other, ".seg", 0)))
+            }
             Err(_) => read(other.join(file)),
         },
     }
@@ -317,16 +307,16 @@ fn each_missing_or_old_file_has_its_documented_effect() {
     live(&stranger, InitMode::Open, 1);
     copy(&stranger.data_dir(), &other);
 
-    let folder = Folder::new(newest.clone());
+    let dir = DataFiles::new(newest.clone());
     let mut wrong = Vec::new();
     for row in &ROWS {
-        let file = (row.file)(&folder);
+        let file = (row.file)(&dir);
         for (fate, expected) in row.results.iter().enumerate() {
             site.wait_for_files();
             fs::remove_dir_all(site.data_dir()).unwrap();
             copy(&newest, &site.data_dir());
             let path = site.data_dir().join(&file);
-            match replacement(fate, &file, &folder, [&older, &other]) {
+            match replacement(fate, &file, &dir, [&older, &other]) {
                 Some(bytes) => fs::write(&path, bytes).unwrap(),
                 None if !path.exists() => {}
                 None => fs::remove_file(&path).unwrap(),

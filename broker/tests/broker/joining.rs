@@ -14,8 +14,8 @@ use crate::world::within;
 
 fn site() -> Site {
     let site = Site::new();
-    let folder = site.authorities().to_str().unwrap().to_owned();
-    site.with_setting("authority.dir", &folder)
+    let dir = site.authorities().to_str().unwrap().to_owned();
+    site.with_setting("authority.dir", &dir)
 }
 
 async fn connect_with(broker: &Broker, dir: &Path) -> Client {

@@ -57,7 +57,7 @@ async fn drain_ends_although_a_client_does_not_respond() {
 }
 
 #[tokio::test]
-async fn unused_folder_must_be_initialised_first() {
+async fn unused_directory_must_be_initialised_first() {
     let site = Site::new();
     let error = site.try_start(InitMode::Open).await.unwrap_err();
     assert!(matches!(error, StartError::NotInitialised(_)));
@@ -66,7 +66,7 @@ async fn unused_folder_must_be_initialised_first() {
 }
 
 #[tokio::test]
-async fn folder_in_use_or_of_another_broker_is_refused() {
+async fn directory_in_use_or_of_another_broker_is_refused() {
     let site = Site::new();
     let broker = site.start().await;
     let error = site.try_start(InitMode::Open).await.unwrap_err();

@@ -25,8 +25,8 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// A site whose broker renews certificates.
 fn site() -> Site {
     let site = Site::new();
-    let folder = site.authorities().to_str().unwrap().to_owned();
-    site.with_setting("authority.dir", &folder)
+    let dir = site.authorities().to_str().unwrap().to_owned();
+    site.with_setting("authority.dir", &dir)
 }
 
 fn not_after(file: &Path) -> SystemTime {
@@ -175,8 +175,8 @@ async fn broker_issues_a_certificate_that_is_missing_or_expired() {
 #[tokio::test]
 async fn authorities_of_another_cluster_are_refused_at_the_start() {
     let other = Site::new();
-    let folder = other.authorities().to_str().unwrap().to_owned();
-    let site = Site::new().with_setting("authority.dir", &folder);
+    let dir = other.authorities().to_str().unwrap().to_owned();
+    let site = Site::new().with_setting("authority.dir", &dir);
     let refused = site
         .try_start(InitMode::Init)
         .await

@@ -81,14 +81,14 @@ fn drained_broker_restarts_with_all_records() {
 }
 
 /// The largest segment file below a directory.
-fn segment(folder: &Path) -> PathBuf {
+fn segment(dir: &Path) -> PathBuf {
     let mut found = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    let mut dirs = vec![dir.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(dir).unwrap() {
             let entry = entry.unwrap();
             if entry.metadata().unwrap().is_dir() {
-                folders.push(entry.path());
+                dirs.push(entry.path());
             } else {
                 found.push((entry.metadata().unwrap().len(), entry.path()));
             }

@@ -12,8 +12,8 @@ pub(super) const ALL: &[Planted] = &[
     Planted {
         name: "session-end-missed",
         file: "broker/src/consumer_groups/partitioned/mod.rs",
-        right: "        if now >= self.look_at {",
-        wrong: "        if !PLANTED && now >= self.look_at {",
+        right: "        if now >= self.check_at {",
+        wrong: "        if !PLANTED && now >= self.check_at {",
     },
     Planted {
         name: "holders-not-awaited",

@@ -82,8 +82,8 @@ pub(crate) const TESTED: &[TestedBug] = &[
         bug: Planted {
             name: "receipt-out-of-turn",
             file: "broker/src/consumer_groups/queue/answers.rs",
-            right: "partition.has_turn(Offset::new(offset))",
-            wrong: "PLANTED || partition.has_turn(Offset::new(offset))",
+            right: "partition.is_next_of_key(Offset::new(offset))",
+            wrong: "PLANTED || partition.is_next_of_key(Offset::new(offset))",
         },
     },
     TestedBug {
@@ -183,10 +183,10 @@ pub(crate) const TESTED: &[TestedBug] = &[
         bug: Planted {
             name: "lent-before-holder-is-stored",
             file: "broker/src/consumer_groups/queue/leasing.rs",
-            right: "if partition.add_holder(id, member.joining.session) {",
-            wrong: "if partition.add_holder(id, member.joining.session) {
-                if let Some(holder) = partition.holders.get_mut(&id).filter(|_| PLANTED) {
-                    holder.stored = true;
+            right: "if partition.add_member(id, member.joining.session) {",
+            wrong: "if partition.add_member(id, member.joining.session) {
+                if let Some(leases) = partition.members.get_mut(&id).filter(|_| PLANTED) {
+                    leases.stored = true;
                     self.assign(id, key);
                 }",
         },

@@ -289,7 +289,7 @@ pub(super) fn position(partition: &Partition, group: &ConsumerGroup) -> Option<G
         lag_ms: 0,
         member: cursor.owner().map(|(owner, _)| owner),
         generation: cursor.generation(),
-        aside: position.aside,
+        aside: position.parked,
     })
 }
 

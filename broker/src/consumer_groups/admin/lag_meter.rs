@@ -22,7 +22,7 @@ use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::WorkCounts;
 use crate::metadata::ConsumerGroup;
-use crate::metrics::GroupFigures;
+use crate::metrics::GroupGauges;
 use crate::partition::Partition;
 
 /// Time between two measurements.
@@ -90,7 +90,7 @@ impl LagMeter {
         let by_id: BTreeMap<ConsumerGroupId, &Arc<ConsumerGroup>> = by_id.collect();
         let led = parts.partitions.led();
         let counts = groups.count_work(&led, &by_id).await;
-        let mut figures = BTreeMap::<(&str, &str), GroupFigures>::new();
+        let mut gauges = BTreeMap::<(&str, &str), GroupGauges>::new();
         let mut oldest = BTreeMap::new();
         let (mut reads, mut unread) = (TimeReads::default(), None);
         let (before, from) = led.split_at(self.first.min(led.len()));
@@ -117,11 +117,11 @@ impl LagMeter {
                 });
                 oldest.extend(record.map(|record| (key, record)));
                 let pair = (group.name.as_str(), spec.name.as_str());
-                figures.entry(pair).or_default().add(&GroupFigures {
+                gauges.entry(pair).or_default().add(&GroupGauges {
                     lag_records: position.lag,
                     lag: lag.unwrap_or_default(),
                     members: 0,
-                    aside: position.aside,
+                    parked: position.parked,
                     is_queue: is_queue(group),
                     waiting: open.waiting,
                     running: open.running,
@@ -133,8 +133,8 @@ impl LagMeter {
         }
         self.oldest = oldest;
         self.first = unread.map_or(0, |number| (self.first + number) % led.len().max(1));
-        groups.count_members(&mut figures).await;
-        parts.metrics.set_groups(figures, |group, topic| {
+        groups.count_members(&mut gauges).await;
+        parts.metrics.set_groups(gauges, |group, topic| {
             let topic = TopicName::try_from(topic);
             let has_topic = topic.is_ok_and(|topic| topology.topic_named(&topic).is_some());
             has_topic && topology.consumer_group(group).is_some()
@@ -189,10 +189,10 @@ impl ConsumerGroups {
     }
 
     /// Sets the number of members that consume each topic.
-    async fn count_members(&self, figures: &mut BTreeMap<(&str, &str), GroupFigures>) {
+    async fn count_members(&self, gauges: &mut BTreeMap<(&str, &str), GroupGauges>) {
         let topology = self.shared.parts.metadata.topology();
         let mut last = None;
-        for ((name, topic), figures) in figures {
+        for ((name, topic), gauges) in gauges {
             if last.as_ref().is_none_or(|(known, _)| known != name) {
                 let members = match topology.consumer_group(name) {
                     Some(group) => self.members(group).await,
@@ -202,7 +202,7 @@ impl ConsumerGroups {
             }
             let members = last.iter().flat_map(|(_, members)| members);
             let consuming = members.filter(|(member, _)| member.topics.match_topic(topic));
-            figures.members = consuming.count();
+            gauges.members = consuming.count();
         }
     }
 }

@@ -7,7 +7,7 @@ use quorate_protocol::records;
 
 use crate::consumer_groups::log::lease_reads::refused;
 use crate::consumer_groups::log::lease_reads::report_missing;
-use crate::consumer_groups::strategy::events::LoanResult;
+use crate::consumer_groups::strategy::events::LeaseResult;
 use crate::consumer_groups::strategy::events::TimesRead;
 use crate::partition::Partition;
 
@@ -20,8 +20,8 @@ pub(crate) async fn read_times(partition: &Partition, from: Offset) -> TimesRead
         Ok(batches) => batches,
         Err(error) => {
             return match refused(partition, from, &error) {
-                LoanResult::Removed { start } => TimesRead::Removed { start },
-                LoanResult::Sent { .. } | LoanResult::Failed => TimesRead::Failed,
+                LeaseResult::Removed { start } => TimesRead::Removed { start },
+                LeaseResult::Sent { .. } | LeaseResult::Failed => TimesRead::Failed,
             };
         }
     };

@@ -14,7 +14,7 @@ pub(crate) struct GroupPosition {
     /// Committed records that are stored and not settled.
     pub(crate) lag: u64,
     /// Records that were parked and are stored.
-    pub(crate) aside: u64,
+    pub(crate) parked: u64,
     /// Records that are not settled, and not stored any more.
     pub(crate) missed: u64,
 }
@@ -40,7 +40,7 @@ impl GroupPosition {
         Self {
             next,
             lag,
-            aside: cursor.aside() - removed.sum::<u64>(),
+            parked: cursor.aside() - removed.sum::<u64>(),
             missed: cursor.lag(high_watermark) - lag,
         }
     }

@@ -18,13 +18,13 @@ use quorate_protocol::records_header;
 
 use crate::consumer_groups::strategy::events::KeyHash;
 use crate::consumer_groups::strategy::events::KeysRead;
-use crate::consumer_groups::strategy::events::Loan;
-use crate::consumer_groups::strategy::events::LoanResult;
+use crate::consumer_groups::strategy::events::Lease;
+use crate::consumer_groups::strategy::events::LeaseResult;
 use crate::partition::Partition;
 use crate::partition::PartitionReadError;
 
 /// How many bytes one loan has, if its first record is not larger.
-const LOAN_BYTES_MAX: u64 = 1 << 20;
+const LEASE_BYTES_MAX: u64 = 1 << 20;
 /// How many bytes of the log are read at first for a loan. Each further read has twice as many.
 const READ_BYTES: usize = 64 << 10;
 /// How many times the log is read for one loan.
@@ -35,34 +35,34 @@ const DECOMPRESSED_MAX: usize = 4 << 20;
 const KEYS_BYTES: usize = 256 << 10;
 
 /// Reads the records of a loan. Returns the frames for the member, in pieces.
-pub(crate) async fn read(partition: &Partition, loan: &Loan) -> (LoanResult, Vec<Bytes>) {
-    let bytes_max = usize::try_from(loan.bytes_max.min(LOAN_BYTES_MAX)).unwrap_or(usize::MAX);
-    let wanted: Vec<_> = loan.records.iter().collect();
-    let first = loan.records.first().unwrap_or_default();
-    let mut lent = LentBatches {
+pub(crate) async fn read(partition: &Partition, lease: &Lease) -> (LeaseResult, Vec<Bytes>) {
+    let bytes_max = usize::try_from(lease.bytes_max.min(LEASE_BYTES_MAX)).unwrap_or(usize::MAX);
+    let wanted: Vec<_> = lease.records.iter().collect();
+    let first = lease.records.first().unwrap_or_default();
+    let mut leased = LeasedBatches {
         to: first,
         batches: Vec::new(),
         bytes: 0,
     };
     for number in 0..READS_MAX {
-        let next = wanted.iter().map(|(from, to)| (*from.max(&lent.to), *to));
+        let next = wanted.iter().map(|(from, to)| (*from.max(&leased.to), *to));
         let next = next.filter(|(from, to)| from < to).map(|(from, _)| from);
-        let Some(next) = next.min().filter(|_| lent.bytes < bytes_max) else {
+        let Some(next) = next.min().filter(|_| leased.bytes < bytes_max) else {
             break;
         };
-        let bytes = (READ_BYTES << number).min(bytes_max - lent.bytes);
+        let bytes = (READ_BYTES << number).min(bytes_max - leased.bytes);
         match partition.read(next, bytes).await {
-            Ok(batches) if lent.add(next, &batches, &wanted) => {}
+            Ok(batches) if leased.add(next, &batches, &wanted) => {}
             // What was read already is sent, and the rest with a later loan.
-            _ if !lent.batches.is_empty() => break,
+            _ if !leased.batches.is_empty() => break,
             Ok(_) => {
                 report_missing(partition, next);
-                return (LoanResult::Failed, Vec::new());
+                return (LeaseResult::Failed, Vec::new());
             }
             Err(error) => return (refused(partition, next, &error), Vec::new()),
         }
     }
-    frames(loan, &lent)
+    frames(lease, &leased)
 }
 
 /// What a failed read means for the work queue.
@@ -70,16 +70,16 @@ pub(crate) fn refused(
     partition: &Partition,
     from: Offset,
     error: &PartitionReadError,
-) -> LoanResult {
+) -> LeaseResult {
     let partition = partition.spec().label();
     match error {
         PartitionReadError::OutOfRange { start, .. } if *start > from => {
             tracing::warn!(partition, %from, to = %start, "retention removed records that a work queue had not handled");
-            LoanResult::Removed { start: *start }
+            LeaseResult::Removed { start: *start }
         }
         error => {
             tracing::warn!(partition, %error, "could not read records for a work queue; will retry");
-            LoanResult::Failed
+            LeaseResult::Failed
         }
     }
 }
@@ -90,14 +90,14 @@ pub(crate) fn report_missing(partition: &Partition, from: Offset) {
 }
 
 /// What was read for a loan.
-struct LentBatches {
+struct LeasedBatches {
     /// Everything wanted before this offset was read.
     to: Offset,
     batches: Vec<Bytes>,
     bytes: usize,
 }
 
-impl LentBatches {
+impl LeasedBatches {
     /// Adds what is wanted of these batches, which were read from `from` on. Returns whether there was
     /// something.
     fn add(&mut self, from: Offset, batches: &[RecordBatch], wanted: &[(Offset, Offset)]) -> bool {
@@ -138,32 +138,33 @@ fn parts(batch: &RecordBatch, wanted: &[(Offset, Offset)]) -> Vec<RecordBatch> {
     }
 }
 
-fn frames(loan: &Loan, lent: &LentBatches) -> (LoanResult, Vec<Bytes>) {
-    let from = loan.records.first().unwrap_or_default();
-    let sent = loan.records.iter();
-    let sent = sent.map(|(from, to)| (from, to.min(lent.to)));
+fn frames(lease: &Lease, leased: &LeasedBatches) -> (LeaseResult, Vec<Bytes>) {
+    let from = lease.records.first().unwrap_or_default();
+    let sent = lease.records.iter();
+    let sent = sent.map(|(from, to)| (from, to.min(leased.to)));
     let lend = Lend {
-        assignment: loan.assignment,
+        assignment: lease.assignment,
         from,
         lent: Bounded::clipped(offset_runs(from, sent, usize::MAX)),
-        failed: Bounded::clipped(loan.failed.iter().copied()),
+        failed: Bounded::clipped(lease.failed.iter().copied()),
     };
-    let header = records_header(u32::try_from(lent.bytes).unwrap_or(u32::MAX));
-    let mut pieces: Vec<Bytes> = loan.suspects.iter().map(Message::to_frame).collect();
+    let header = records_header(u32::try_from(leased.bytes).unwrap_or(u32::MAX));
+    let mut pieces: Vec<Bytes> = lease.suspects.iter().map(Message::to_frame).collect();
     pieces.extend([lend.to_frame(), Bytes::copy_from_slice(&header)]);
     // Many small batches would fill the queue of the member's stream.
-    match lent.batches.len() {
-        0..=8 => pieces.extend(lent.batches.iter().cloned()),
+    match leased.batches.len() {
+        0..=8 => pieces.extend(leased.batches.iter().cloned()),
         _ => {
-            let mut bytes = BytesMut::with_capacity(lent.bytes);
-            lent.batches
+            let mut bytes = BytesMut::with_capacity(leased.bytes);
+            leased
+                .batches
                 .iter()
                 .for_each(|batch| bytes.extend_from_slice(batch));
             pieces.push(bytes.freeze());
         }
     }
-    let (to, bytes) = (lent.to, u64::try_from(lent.bytes).unwrap_or(u64::MAX));
-    (LoanResult::Sent { to, bytes }, pieces)
+    let (to, bytes) = (leased.to, u64::try_from(leased.bytes).unwrap_or(u64::MAX));
+    (LeaseResult::Sent { to, bytes }, pieces)
 }
 
 /// Reads the keys of the records from `from` on.
@@ -172,8 +173,8 @@ pub(crate) async fn read_keys(partition: &Partition, from: Offset) -> KeysRead {
         Ok(batches) => batches,
         Err(error) => {
             return match refused(partition, from, &error) {
-                LoanResult::Removed { start } => KeysRead::Removed { start },
-                LoanResult::Sent { .. } | LoanResult::Failed => KeysRead::Failed,
+                LeaseResult::Removed { start } => KeysRead::Removed { start },
+                LeaseResult::Sent { .. } | LeaseResult::Failed => KeysRead::Failed,
             };
         }
     };

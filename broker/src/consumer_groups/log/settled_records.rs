@@ -16,7 +16,7 @@ pub(crate) struct SettledRecords {
     /// The start and the end of the partition before the change.
     range: (Offset, Offset),
     before: GroupPosition,
-    aside: usize,
+    parked: usize,
 }
 
 impl SettledRecords {
@@ -30,11 +30,11 @@ impl SettledRecords {
         let is_reset = |change: &CursorChange| {
             matches!(change, CursorChange::Reset { .. } | CursorChange::Reopen)
         };
-        let is_aside =
+        let is_parked =
             |change: &&CursorChange| matches!(change, CursorChange::Fail { aside: true, .. });
         let settles = |change: &CursorChange| matches!(change, CursorChange::Settle { .. });
-        let aside = changes.iter().filter(is_aside).count();
-        if changes.iter().any(is_reset) || (aside == 0 && !changes.iter().any(settles)) {
+        let parked = changes.iter().filter(is_parked).count();
+        if changes.iter().any(is_reset) || (parked == 0 && !changes.iter().any(settles)) {
             return None;
         }
         let range = range(partition);
@@ -43,7 +43,7 @@ impl SettledRecords {
             meter: metrics.group(&group.name, partition.spec().name.as_str()),
             range,
             before,
-            aside,
+            parked,
         })
     }
 
@@ -52,9 +52,9 @@ impl SettledRecords {
         let after = position(partition, group, self.range).unwrap_or(self.before);
         let missed = self.before.missed.saturating_sub(after.missed);
         let settled = self.before.lag.saturating_sub(after.lag) + missed;
-        let aside = u64::try_from(self.aside).unwrap_or(u64::MAX);
+        let parked = u64::try_from(self.parked).unwrap_or(u64::MAX);
         self.meter.settled.add(settled);
-        self.meter.aside.add(aside.min(settled));
+        self.meter.parked.add(parked.min(settled));
         self.meter.missed.add(missed);
     }
 }

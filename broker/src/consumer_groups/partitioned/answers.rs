@@ -6,7 +6,7 @@ use quorate_protocol::Offset;
 use quorate_protocol::Settle;
 use quorate_protocol::offset_ranges;
 
-use crate::consumer_groups::partitioned::GroupState;
+use crate::consumer_groups::partitioned::PartitionedGroup;
 use crate::consumer_groups::strategy::events::Action;
 use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::StreamNumber;
@@ -35,7 +35,7 @@ fn check_range(settle: &Settle, reach: Offset, high_watermark: Offset) -> Result
     }
 }
 
-impl GroupState {
+impl PartitionedGroup {
     pub(super) fn try_settle(
         &mut self,
         stream: StreamNumber,
@@ -51,8 +51,8 @@ impl GroupState {
             number: settle.assignment,
         };
         if partition
-            .told
-            .is_none_or(|told| told.assignment != assignment)
+            .assigned
+            .is_none_or(|assigned| assigned.assignment != assignment)
         {
             return Err(ErrorCode::STALE_GENERATION);
         }

@@ -21,7 +21,7 @@ use quorate_protocol::Settle;
 use crate::consumer_groups::partitioned::balance::Candidate;
 use crate::consumer_groups::partitioned::balance::choose_owners;
 use crate::consumer_groups::strategy::RETRY_DELAY;
-use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::attempts_max;
 use crate::consumer_groups::strategy::events::Action;
 use crate::consumer_groups::strategy::events::GroupPartitions;
@@ -33,8 +33,8 @@ use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::StreamNumber;
 use crate::consumer_groups::strategy::members::MemberAssignment;
 use crate::consumer_groups::strategy::members::Members;
-use crate::consumer_groups::strategy::session_remainder::left_to_note;
-use crate::consumer_groups::strategy::session_remainder::next_note;
+use crate::consumer_groups::strategy::session_remainder::next_persist_time;
+use crate::consumer_groups::strategy::session_remainder::remainder_to_persist;
 use crate::consumer_groups::strategy::session_remainder::stored_ms;
 use crate::partition::cursors::CursorChange;
 
@@ -45,7 +45,7 @@ const MOVE_DELAY: Duration = Duration::from_secs(1);
 struct LedPartition {
     led: Led,
     /// How the owner was told.
-    told: Option<Told>,
+    assigned: Option<OwnerAssignment>,
     /// The owner has finished.
     released: bool,
     /// The member that the log is getting as the next owner, until it leaves.
@@ -60,14 +60,14 @@ struct LedPartition {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Told {
+struct OwnerAssignment {
     assignment: MemberAssignment,
     recalled: bool,
 }
 
 /// The owners of the partitions of one consumer group on one broker.
 #[derive(Debug, Default)]
-pub(super) struct GroupState {
+pub(super) struct PartitionedGroup {
     members: Members,
     /// After how many failed attempts this broker parks a record; 0 = never.
     attempts_max: u32,
@@ -80,11 +80,11 @@ pub(super) struct GroupState {
     /// Partitions to look at.
     changed: BTreeSet<PartitionKey>,
     /// When to look at all partitions.
-    look_at: Duration,
+    check_at: Duration,
     actions: Vec<Action>,
 }
 
-impl Sharing for GroupState {
+impl Strategy for PartitionedGroup {
     fn members(&self) -> &Members {
         &self.members
     }
@@ -102,7 +102,7 @@ impl Sharing for GroupState {
         self.count_crashes();
         self.actions.extend(joined.replaced);
         match joined.as_before {
-            true => self.look_at_all(),
+            true => self.check_all(),
             false => self.rebalance(now),
         }
         Ok(joined.stream)
@@ -167,7 +167,7 @@ impl Sharing for GroupState {
         for (key, led) in led {
             self.partitions.entry(key).or_insert_with(|| LedPartition {
                 led,
-                told: None,
+                assigned: None,
                 released: false,
                 next_owner: None,
                 abandoned: false,
@@ -181,7 +181,7 @@ impl Sharing for GroupState {
             self.cluster = cluster;
             self.rebalance(now);
         }
-        self.look_at_all();
+        self.check_all();
     }
 
     fn written(
@@ -214,8 +214,8 @@ impl Sharing for GroupState {
         if before.generation != ownership.generation {
             partition.released =
                 abandoned && next_owner.is_some_and(|id| partition.is_owned_by(id));
-            if let Some(told) = partition.told.take() {
-                self.unassign(told, ErrorCode::STALE_GENERATION);
+            if let Some(assigned) = partition.assigned.take() {
+                self.unassign(assigned, ErrorCode::STALE_GENERATION);
             }
         }
         self.changed.insert(key);
@@ -227,22 +227,22 @@ impl Sharing for GroupState {
     }
 
     fn poll(&mut self, now: Duration) -> (Vec<Action>, Duration) {
-        for (stream, end) in self.members.quiet(now) {
+        for (stream, end) in self.members.expired_streams(now) {
             self.closed(now, stream, false);
             self.actions.push(end);
         }
-        if !self.members.take_silent(now).is_empty() {
+        if !self.members.take_expired(now).is_empty() {
             self.count_crashes();
             self.rebalance(now);
         }
-        if now >= self.look_at {
-            self.look_at_all();
+        if now >= self.check_at {
+            self.check_all();
         }
         for key in std::mem::take(&mut self.changed) {
             self.decide(now, key);
         }
         let mut wake = now + Duration::from_secs(60);
-        wake = wake.min(self.members.next_silence().unwrap_or(wake));
+        wake = wake.min(self.members.next_deadline().unwrap_or(wake));
         for (key, partition) in &self.partitions {
             if partition.writing.is_some() {
                 continue;
@@ -250,13 +250,13 @@ impl Sharing for GroupState {
             let due = [
                 (partition.retry_at > now).then_some(partition.retry_at),
                 self.session_end(partition).filter(|end| *end > now),
-                self.next_note(partition).filter(|at| *at > now),
+                self.next_persist_time(partition).filter(|at| *at > now),
                 (self.is_to_move(*key, partition) && self.moves_at > now).then_some(self.moves_at),
             ];
             let due = due.into_iter().flatten().min();
             wake = wake.min(due.unwrap_or(wake));
         }
-        self.look_at = wake;
+        self.check_at = wake;
         (std::mem::take(&mut self.actions), wake)
     }
 
@@ -276,7 +276,7 @@ impl Sharing for GroupState {
     }
 }
 
-impl GroupState {
+impl PartitionedGroup {
     /// `exists`: the topic was not deleted, so that the next leader assigns the partition again.
     fn stop_leading(&mut self, key: PartitionKey, exists: bool) {
         let Some(partition) = self.partitions.remove(&key) else {
@@ -292,27 +292,28 @@ impl GroupState {
                 code,
             });
         }
-        if let Some(told) = partition.told {
+        if let Some(assigned) = partition.assigned {
             let code = if exists {
                 code
             } else {
                 ErrorCode::STALE_GENERATION
             };
-            self.unassign(told, code);
+            self.unassign(assigned, code);
         }
     }
 
-    fn unassign(&mut self, told: Told, code: ErrorCode) {
+    fn unassign(&mut self, assigned: OwnerAssignment, code: ErrorCode) {
         self.actions
-            .extend(self.members.unassign(told.assignment, code));
+            .extend(self.members.unassign(assigned.assignment, code));
     }
 
     fn is_to_move(&self, key: PartitionKey, partition: &LedPartition) -> bool {
         let target = self.targets.get(&key).copied();
         // An owner that was disconnected meanwhile may not know that it was asked.
-        let is_asked =
-            |told: Told| told.recalled && self.members.id_of(told.assignment.stream).is_some();
-        let recalled = partition.told.is_some_and(is_asked);
+        let is_asked = |assigned: OwnerAssignment| {
+            assigned.recalled && self.members.id_of(assigned.assignment.stream).is_some()
+        };
+        let recalled = partition.assigned.is_some_and(is_asked);
         // An owner that has passed open records gets the partition again after it has given it back.
         let Ownership { owner, passed, .. } = partition.led.ownership;
         !recalled && owner.is_some_and(|(owner, _)| passed || target != Some(owner))
@@ -321,16 +322,16 @@ impl GroupState {
     /// When the session of a partition's owner ends if the owner stays silent.
     fn session_end(&self, partition: &LedPartition) -> Option<Duration> {
         let (owner, session) = partition.led.ownership.owner?;
-        let heard = self.members.get(owner).map(|member| member.heard);
-        Some(heard.unwrap_or_default().max(partition.led.since) + session)
+        let last_heartbeat = self.members.get(owner).map(|member| member.last_heartbeat);
+        Some(last_heartbeat.unwrap_or_default().max(partition.led.since) + session)
     }
 
     /// When the log is to say how much is left of the session of a partition's owner, if the owner stays away.
-    fn next_note(&self, partition: &LedPartition) -> Option<Duration> {
+    fn next_persist_time(&self, partition: &LedPartition) -> Option<Duration> {
         let (owner, session) = partition.led.ownership.owner?;
         let member = self.members.get(owner);
         let is_away = member.is_none_or(|member| member.stream.is_none());
-        next_note(self.session_end(partition)?, session).filter(|_| is_away)
+        next_persist_time(self.session_end(partition)?, session).filter(|_| is_away)
     }
 
     /// The session time that the log is to have for the owner of a partition, if it has another one: all of it before
@@ -340,7 +341,7 @@ impl GroupState {
         let member = self.members.get(owner);
         match member.filter(|member| member.stream.is_some()) {
             Some(member) => Some(member.joining.session).filter(|all| *all != session),
-            None => left_to_note(now, self.session_end(partition)?, session),
+            None => remainder_to_persist(now, self.session_end(partition)?, session),
         }
     }
 
@@ -432,11 +433,11 @@ impl GroupState {
             return;
         };
         if partition
-            .told
-            .is_none_or(|told| told.assignment.stream != stream)
+            .assigned
+            .is_none_or(|assigned| assigned.assignment.stream != stream)
             && let Some(assignment) = self.members.assign(owner, key)
         {
-            partition.told = Some(Told {
+            partition.assigned = Some(OwnerAssignment {
                 assignment,
                 recalled: false,
             });
@@ -446,12 +447,12 @@ impl GroupState {
                 partition: key,
             });
         }
-        if let Some(told) = &mut partition.told
+        if let Some(assigned) = &mut partition.assigned
             && to_move
-            && !told.recalled
+            && !assigned.recalled
         {
-            told.recalled = true;
-            let assignment = told.assignment.number;
+            assigned.recalled = true;
+            let assignment = assigned.assignment.number;
             self.actions.push(Action::Recall { stream, assignment });
         }
     }
@@ -476,10 +477,10 @@ impl GroupState {
             last = Some((topic, eligible));
         }
         self.targets = choose_owners(&members, candidates);
-        self.look_at_all();
+        self.check_all();
     }
 
-    fn look_at_all(&mut self) {
+    fn check_all(&mut self) {
         self.changed.extend(self.partitions.keys());
     }
 }

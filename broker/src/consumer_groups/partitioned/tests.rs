@@ -1,6 +1,7 @@
 //! Members, leaders and a log, driven by random events: a partition never has two owners at a time.
 
 use proptest::prelude::*;
+use proptest::strategy::Strategy as Generator;
 use quorate_protocol::Bounded;
 use quorate_protocol::ConsumerGroupId;
 use quorate_protocol::PartitionId;
@@ -10,6 +11,7 @@ use quorate_protocol::TopicPatterns;
 
 use super::*;
 use crate::auth::PrincipalKey;
+use crate::consumer_groups::strategy::Strategy;
 use crate::partition::cursors::Cursors;
 use crate::partition::cursors::RetryDelay;
 use crate::partition::cursors::encode_changes;
@@ -49,7 +51,7 @@ impl FakeMember {
 struct World {
     now: Duration,
     log: BTreeMap<PartitionKey, Cursors>,
-    leader: GroupState,
+    leader: PartitionedGroup,
     term: u64,
     clients: Vec<FakeMember>,
     /// Members that still reach the leader before this one, and until when it answers them.
@@ -70,7 +72,7 @@ enum Event {
     Wait(u32),
 }
 
-fn event() -> impl Strategy<Value = Event> {
+fn event() -> impl Generator<Value = Event> {
     let member = || 0_usize..4;
     prop_oneof![
         3 => member().prop_map(Event::Start),
@@ -104,7 +106,7 @@ impl World {
             log: (0..PARTITIONS)
                 .map(|number| (key(number), cursors.clone()))
                 .collect(),
-            leader: GroupState::default(),
+            leader: PartitionedGroup::default(),
             term: 0,
             clients: clients.collect(),
             cut_off: None,
@@ -119,7 +121,7 @@ impl World {
 
     fn failover(&mut self, behind: Vec<usize>) {
         self.term += 1;
-        self.leader = GroupState::default();
+        self.leader = PartitionedGroup::default();
         self.cut_off = Some((behind, self.now + CUT_OFF));
         let led = self.log.keys().map(|key| {
             let led = Led {
@@ -277,7 +279,7 @@ impl World {
                 stream
             }
         };
-        self.leader.heard(now, stream);
+        self.leader.heartbeat(now, stream);
         client.last_ping = now;
         client.valid_until = now + SESSION * 5 / 6;
     }
@@ -327,13 +329,13 @@ impl World {
                 }
             }
             Action::Answer { .. } | Action::Suspect { .. } => {}
-            Action::Lend(_)
+            Action::Lease(_)
             | Action::Await { .. }
             | Action::ReadKeys { .. }
             | Action::ReadTimes { .. }
             | Action::Warn { .. }
             | Action::Missed { .. }
-            | Action::LoansAnswered { .. } => {
+            | Action::ReceiptsAnswered { .. } => {
                 panic!("no work queue")
             }
         }

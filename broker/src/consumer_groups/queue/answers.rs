@@ -33,7 +33,7 @@ struct ValidAnswers {
     done: Vec<Offset>,
     failed: Vec<FailedRecord>,
     /// Leases that begin or are extended, with their times.
-    leases: Vec<(LentRecord, Duration)>,
+    receipt_leases: Vec<(LentRecord, Duration)>,
     /// Records whose time the member counts.
     extended: Vec<Offset>,
 }
@@ -44,7 +44,7 @@ fn milliseconds(time: Duration) -> u64 {
 
 impl WorkQueue {
     /// Takes the answers, whose request has stream number 0. Returns `None` if this broker cannot say yet whether the receipts hold.
-    pub(super) fn settle_received(
+    pub(super) fn apply_receipts(
         &mut self,
         now: Duration,
         request: u64,
@@ -57,12 +57,15 @@ impl WorkQueue {
         let partition = self.partitions.get(&key);
         let partition = partition.filter(|partition| partition.is_loaded())?;
         let (valid, unused) = self.check_receipts(partition, wanted)?;
-        let told = partition.holders.get(&id).and_then(|holder| holder.told);
-        match valid.done.is_empty() && valid.failed.is_empty() && valid.leases.is_empty() {
+        let assigned = partition
+            .members
+            .get(&id)
+            .and_then(|leases| leases.assigned);
+        match valid.done.is_empty() && valid.failed.is_empty() && valid.receipt_leases.is_empty() {
             true => self.answer(0, request, ErrorCode::OK),
             false => self.settle_for(now, request, (id, key), &valid),
         }
-        let Some(told) = told else {
+        let Some(assigned) = assigned else {
             return Some(unused);
         };
         let (parked, retried): (Vec<_>, Vec<_>) =
@@ -70,7 +73,7 @@ impl WorkQueue {
         let mut passed = valid.done;
         passed.extend(parked.iter().map(|failed| failed.offset));
         // For the member, a lease is like a failure: the record is gone, and later ones of its key have to wait.
-        let leased = valid.leases.iter().map(|(record, _)| record.offset);
+        let leased = valid.receipt_leases.iter().map(|(record, _)| record.offset);
         let gone: Vec<Offset> = retried
             .iter()
             .map(|failed| failed.offset)
@@ -80,10 +83,10 @@ impl WorkQueue {
         let first = (passed, parts.next().unwrap_or_default(), valid.extended);
         let others = parts.map(|part| (Vec::new(), part, Vec::new()));
         for (passed, failed, extended) in std::iter::once(first).chain(others) {
-            self.actions.push(Action::LoansAnswered {
-                stream: told.stream,
+            self.actions.push(Action::ReceiptsAnswered {
+                stream: assigned.stream,
                 answered: LoansAnswered {
-                    assignment: told.number,
+                    assignment: assigned.number,
                     passed: Bounded::clipped(passed),
                     failed: Bounded::clipped(failed.iter().copied()),
                     extended: Bounded::clipped(extended),
@@ -101,14 +104,15 @@ impl WorkQueue {
     ) -> Option<(ValidAnswers, UnusedAnswers)> {
         let (answers, id) = (&wanted.answers, wanted.answers.member);
         let (mut valid, mut unused) = (ValidAnswers::default(), UnusedAnswers::default());
-        let is_leased = |record: &LentRecord| partition.lease_of(id, record).is_some();
+        let has_receipt_lease =
+            |record: &LentRecord| partition.receipt_lease_time(id, record).is_some();
         let failed = answers.failed.iter().map(|failed| &failed.record);
         let mut not_done = failed.chain(&answers.extended).chain(&wanted.held);
-        if !partition.knows_loans_of(id) && !not_done.all(is_leased) {
+        if !partition.knows_leases_of(id) && !not_done.all(has_receipt_lease) {
             return None;
         }
         let mut holds = |record: &LentRecord| {
-            let holds = is_leased(record) || partition.has_lent(id, record);
+            let holds = has_receipt_lease(record) || partition.is_leased_to(id, record);
             unused.lost.extend((!holds).then_some(record.offset));
             holds
         };
@@ -122,18 +126,18 @@ impl WorkQueue {
         }
         let held = wanted.held.iter().filter(|record| holds(record));
         valid
-            .leases
+            .receipt_leases
             .extend(held.map(|record| (*record, wanted.hold)));
         for record in answers.extended.iter().filter(|record| holds(record)) {
-            match partition.lease_of(id, record) {
-                Some(time) => valid.leases.push((*record, time)),
+            match partition.receipt_lease_time(id, record) {
+                Some(time) => valid.receipt_leases.push((*record, time)),
                 None => valid.extended.push(record.offset),
             }
         }
         if partition
-            .holders
+            .members
             .get(&id)
-            .is_none_or(|holder| holder.told.is_none())
+            .is_none_or(|leases| leases.assigned.is_none())
         {
             // The member counts the time, and it cannot be told.
             unused.lost.append(&mut valid.extended);
@@ -148,15 +152,15 @@ impl WorkQueue {
             .map(|at| (at, at.next()))
             .collect();
         valid
-            .leases
+            .receipt_leases
             .retain(|(record, _)| !answered.contains(record.offset));
         valid
             .failed
             .retain(|failed| !valid.done.contains(&failed.offset));
         // If the member died now, an earlier record of the key would be handled after this one.
         let mut offsets = answered.iter().flat_map(|(from, to)| from.get()..to.get());
-        let have_turn = offsets.all(|offset| partition.has_turn(Offset::new(offset)));
-        have_turn.then_some((valid, unused))
+        let in_key_order = offsets.all(|offset| partition.is_next_of_key(Offset::new(offset)));
+        in_key_order.then_some((valid, unused))
     }
 
     /// A wait that begins now.
@@ -189,8 +193,8 @@ impl WorkQueue {
             }
         }
         // The records of a member count for its stream from its claim on.
-        let holder = partition.holders.get(&id);
-        match holder.is_some_and(|holder| holder.answered) {
+        let leases = partition.members.get(&id);
+        match leases.is_some_and(|leases| leases.has_claimed) {
             true => freed,
             false => 0,
         }
@@ -253,17 +257,20 @@ impl WorkQueue {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
-        for (record, time) in &valid.leases {
+        for (record, time) in &valid.receipt_leases {
             let delay_ms = milliseconds(*time);
-            freed += partition.lease(id, *record, now, RetryDelay { delay_ms, ..wait });
+            freed += partition.lease_to_receipt(id, *record, now, RetryDelay { delay_ms, ..wait });
         }
         partition.requests.push((0, request));
-        let holder = partition.holders.get(&id).filter(|holder| holder.answered);
-        let stream = holder
-            .and_then(|holder| holder.told)
-            .map(|told| told.stream);
-        if let Some(worker) = stream.and_then(|stream| self.workers.get_mut(&stream)) {
-            worker.give_back(freed);
+        let leases = partition
+            .members
+            .get(&id)
+            .filter(|leases| leases.has_claimed);
+        let stream = leases
+            .and_then(|leases| leases.assigned)
+            .map(|assigned| assigned.stream);
+        if let Some(load) = stream.and_then(|stream| self.loads.get_mut(&stream)) {
+            load.release(freed);
         }
         self.changed.insert(key);
     }

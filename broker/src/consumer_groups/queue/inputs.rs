@@ -6,8 +6,8 @@ use quorate_protocol::Offset;
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::strategy::events::Loan;
-use crate::consumer_groups::strategy::events::LoanResult;
+use crate::consumer_groups::strategy::events::Lease;
+use crate::consumer_groups::strategy::events::LeaseResult;
 use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::QueueEvent;
 
@@ -16,8 +16,8 @@ impl WorkQueue {
         let wall = self.wall_start + now;
         match event {
             QueueEvent::Demand { stream, demand } => {
-                if let Some(worker) = self.workers.get_mut(&stream) {
-                    worker.demand = demand;
+                if let Some(load) = self.loads.get_mut(&stream) {
+                    load.demand = demand;
                 }
             }
             QueueEvent::Claim {
@@ -25,7 +25,11 @@ impl WorkQueue {
                 assignment,
                 held,
             } => self.claim(stream, assignment, &held),
-            QueueEvent::Lent { loan, term, result } => self.handle_lent(now, &loan, term, result),
+            QueueEvent::LeaseRead {
+                lease,
+                term,
+                result,
+            } => self.handle_lease_read(now, &lease, term, result),
             QueueEvent::Keys {
                 partition,
                 term,
@@ -59,14 +63,14 @@ impl WorkQueue {
         }
     }
 
-    fn handle_lent(&mut self, now: Duration, loan: &Loan, term: u64, result: LoanResult) {
-        let Loan {
+    fn handle_lease_read(&mut self, now: Duration, lease: &Lease, term: u64, result: LeaseResult) {
+        let Lease {
             stream,
             partition: key,
             ref records,
             ..
-        } = *loan;
-        let worker = self.workers.get_mut(&stream);
+        } = *lease;
+        let load = self.loads.get_mut(&stream);
         let id = self.members.id_of(stream);
         let partition = self.partitions.get_mut(&key);
         let partition = partition.filter(|partition| partition.term == term);
@@ -74,24 +78,24 @@ impl WorkQueue {
         // If the member was disconnected, what it did not get is missing in its next claim.
         if let (Some(id), Some(partition)) = (id, partition) {
             let unsent = match result {
-                LoanResult::Sent { to, .. } => to,
-                LoanResult::Removed { .. } | LoanResult::Failed => Offset::ZERO,
+                LeaseResult::Sent { to, .. } => to,
+                LeaseResult::Removed { .. } | LeaseResult::Failed => Offset::ZERO,
             };
             for (from, to) in records.iter() {
                 returned += partition.take_back(id, from.max(unsent), to);
             }
             match result {
-                LoanResult::Sent { .. } => {}
-                LoanResult::Removed { start } => partition.miss(start),
-                LoanResult::Failed => partition.pause(now),
+                LeaseResult::Sent { .. } => {}
+                LeaseResult::Removed { start } => partition.miss(start),
+                LeaseResult::Failed => partition.pause(now),
             }
         }
-        if let Some(worker) = worker {
+        if let Some(load) = load {
             let bytes = match result {
-                LoanResult::Sent { bytes, .. } => bytes,
-                LoanResult::Removed { .. } | LoanResult::Failed => 0,
+                LeaseResult::Sent { bytes, .. } => bytes,
+                LeaseResult::Removed { .. } | LeaseResult::Failed => 0,
             };
-            worker.sent(bytes, returned);
+            load.sent(bytes, returned);
         }
         self.changed.insert(key);
     }

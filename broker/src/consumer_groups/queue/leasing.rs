@@ -4,30 +4,30 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use crate::consumer_groups::queue::WorkQueue;
-use crate::consumer_groups::queue::member_load::LoanLimits;
+use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::queue::member_load::Pick;
 use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::Loan;
+use crate::consumer_groups::strategy::events::Lease;
 use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::StreamNumber;
 
 impl WorkQueue {
     /// Lends what is ready to the members that have room.
-    pub(super) fn lend(&mut self, now: Duration) {
+    pub(super) fn grant_leases(&mut self, now: Duration) {
         if self.ready.is_empty() {
             return;
         }
-        let hungry = self.workers.iter().filter(|(_, worker)| worker.room() > 0);
-        let hungry = hungry.map(|(stream, worker)| (worker.turn(), *stream));
-        let mut hungry: Vec<_> = hungry.collect();
-        hungry.sort_unstable();
-        let shares = u64::try_from(hungry.len() * 2).unwrap_or(u64::MAX);
-        for (_, stream) in hungry {
+        let candidates = self.loads.iter().filter(|(_, load)| load.capacity() > 0);
+        let candidates = candidates.map(|(stream, load)| (load.rank(), *stream));
+        let mut candidates: Vec<_> = candidates.collect();
+        candidates.sort_unstable();
+        let shares = u64::try_from(candidates.len() * 2).unwrap_or(u64::MAX);
+        for (_, stream) in candidates {
             if self.ready.is_empty() {
                 break;
             }
             for key in self.ready_for(stream) {
-                if self.lend_to(now, stream, key, shares) {
+                if self.lease_to(now, stream, key, shares) {
                     break;
                 }
             }
@@ -38,10 +38,10 @@ impl WorkQueue {
     fn ready_for(&self, stream: StreamNumber) -> Vec<PartitionKey> {
         let member = self.members.id_of(stream);
         let member = member.and_then(|id| self.members.get(id));
-        let Some((member, worker)) = member.zip(self.workers.get(&stream)) else {
+        let Some((member, load)) = member.zip(self.loads.get(&stream)) else {
             return Vec::new();
         };
-        let last = worker.last;
+        let last = load.last;
         let later = self.ready.range((Bound::Excluded(last), Bound::Unbounded));
         let keys = later.chain(self.ready.range(..=last));
         let mut keys: Vec<PartitionKey> = keys.copied().collect();
@@ -50,14 +50,17 @@ impl WorkQueue {
             keys.sort_by_cached_key(|key| {
                 let partition = self.partitions.get(key)?;
                 let position = topics.position(&partition.topic)?;
-                Some((topics.rank(position, worker.loans), partition.last_loan))
+                Some((
+                    topics.rank(position, load.lease_count),
+                    partition.last_lease,
+                ))
             });
         }
         keys
     }
 
     /// Lends records of one partition to a member. Returns whether that was possible.
-    fn lend_to(
+    fn lease_to(
         &mut self,
         now: Duration,
         stream: StreamNumber,
@@ -66,20 +69,20 @@ impl WorkQueue {
     ) -> bool {
         let id = self.members.id_of(stream);
         let member = id.and_then(|id| Some((id, self.members.get(id)?)));
-        let (Some((id, member)), Some(partition), Some(worker)) = (
+        let (Some((id, member)), Some(partition), Some(load)) = (
             member,
             self.partitions.get_mut(&key),
-            self.workers.get_mut(&stream),
+            self.loads.get_mut(&stream),
         ) else {
             return false;
         };
         if !member.joining.topics.match_topic(&partition.topic) {
             return false;
         }
-        let Some(holder) = partition.holders.get(&id).filter(|holder| holder.stored) else {
-            if partition.add_holder(id, member.joining.session) {
+        let Some(leases) = partition.members.get(&id).filter(|leases| leases.stored) else {
+            if partition.add_member(id, member.joining.session) {
                 self.changed.insert(key);
-            } else if partition.has_all_holders() && !partition.holders.contains_key(&id) {
+            } else if partition.is_full() && !partition.members.contains_key(&id) {
                 let what = "too many members have records of the partition; further ones get none";
                 self.actions.push(Action::Warn {
                     partition: key,
@@ -88,34 +91,34 @@ impl WorkQueue {
             }
             return false;
         };
-        let Some(told) = holder.told.filter(|_| holder.answered) else {
+        let Some(assigned) = leases.assigned.filter(|_| leases.has_claimed) else {
             return false;
         };
-        let limits = LoanLimits {
-            room: worker.room(),
+        let limits = LeaseLimits {
+            capacity: load.capacity(),
             share: (partition.shared() / shares).max(1),
-            has_none: worker.lent == 0,
+            is_idle: load.leased == 0,
             isolates: !member.joining.announces,
-            pick: if worker.demand.untried {
+            pick: if load.demand.untried {
                 Pick::Untried
             } else {
                 Pick::Oldest
             },
         };
-        let Some((records, alone)) = partition.next_loan(limits) else {
+        let Some((records, alone)) = partition.next_lease(limits) else {
             if !partition.has_work(now) {
                 self.ready.remove(&key);
                 self.changed.insert(key);
             }
             return false;
         };
-        let failed = partition.lend(id, &records);
-        self.last_loan += 1;
-        partition.last_loan = self.last_loan;
-        worker.lend(self.last_loan, key, records.len(), alone);
-        self.actions.push(Action::Lend(Loan {
+        let failed = partition.lease_to_member(id, &records);
+        self.last_lease += 1;
+        partition.last_lease = self.last_lease;
+        load.add_lease(self.last_lease, key, records.len(), alone);
+        self.actions.push(Action::Lease(Lease {
             stream,
-            assignment: told.number,
+            assignment: assigned.number,
             partition: key,
             suspects: match limits.isolates {
                 true => Vec::new(),
@@ -123,7 +126,7 @@ impl WorkQueue {
             },
             records,
             failed,
-            bytes_max: worker.bytes_left(),
+            bytes_max: load.bytes_left(),
         }));
         if !partition.has_work(now) {
             self.ready.remove(&key);

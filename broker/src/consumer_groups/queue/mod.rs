@@ -24,10 +24,10 @@ use quorate_protocol::Offset;
 use quorate_protocol::Settle;
 use quorate_protocol::offset_ranges;
 
-use crate::consumer_groups::queue::member_load::Worker;
+use crate::consumer_groups::queue::member_load::MemberLoad;
 use crate::consumer_groups::queue::partition::OpenWork;
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::attempts_max;
 use crate::consumer_groups::strategy::events::Action;
 use crate::consumer_groups::strategy::events::GroupPartitions;
@@ -51,9 +51,9 @@ const CLOCK_STEP_MIN: Duration = Duration::from_millis(1);
 pub(super) struct WorkQueue {
     settings: GroupSettings,
     members: Members,
-    workers: BTreeMap<StreamNumber, Worker>,
+    loads: BTreeMap<StreamNumber, MemberLoad>,
     /// The number of the last loan.
-    last_loan: u64,
+    last_lease: u64,
     partitions: BTreeMap<PartitionKey, QueuePartition>,
     /// Partitions with records that may be lent now.
     ready: BTreeSet<PartitionKey>,
@@ -73,8 +73,8 @@ impl WorkQueue {
         Self {
             settings: settings.clone(),
             members: Members::default(),
-            workers: BTreeMap::new(),
-            last_loan: 0,
+            loads: BTreeMap::new(),
+            last_lease: 0,
             partitions: BTreeMap::new(),
             ready: BTreeSet::new(),
             changed: BTreeSet::new(),
@@ -114,7 +114,7 @@ impl WorkQueue {
         let key = member.and_then(|member| member.assignments.get(&settle.assignment).copied());
         let key = key.ok_or(ErrorCode::STALE_GENERATION)?;
         let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
-        if !partition.is_told(id, stream, settle.assignment) {
+        if !partition.has_assignment(id, stream, settle.assignment) {
             return Err(ErrorCode::STALE_GENERATION);
         }
         let last = offset_ranges(settle.from, &settle.settled).last();
@@ -126,8 +126,8 @@ impl WorkQueue {
         self.members.note_answers(stream, settle);
         let freed = self.take_answers(now, (id, key), settle, false);
         let partition = self.partitions.get_mut(&key).ok_or(ErrorCode::NOT_LEADER)?;
-        if let Some(worker) = self.workers.get_mut(&stream) {
-            worker.give_back(freed);
+        if let Some(load) = self.loads.get_mut(&stream) {
+            load.release(freed);
         }
         if settle.release {
             partition.forget(id);
@@ -149,9 +149,9 @@ impl WorkQueue {
         let Some((key, partition)) = partition else {
             return;
         };
-        if partition.is_told(id, stream, assignment) {
+        if partition.has_assignment(id, stream, assignment) {
             let records = partition.claim(id, held);
-            self.workers.entry(stream).or_default().lent += records;
+            self.loads.entry(stream).or_default().leased += records;
             self.changed.insert(key);
         }
     }
@@ -199,7 +199,7 @@ impl WorkQueue {
     }
 }
 
-impl Sharing for WorkQueue {
+impl Strategy for WorkQueue {
     fn members(&self) -> &Members {
         &self.members
     }
@@ -213,16 +213,16 @@ impl Sharing for WorkQueue {
         let joined = self.members.join(now, joining)?;
         self.count_crashes();
         if let Some(Action::End { stream, .. }) = joined.replaced {
-            self.workers.remove(&stream);
+            self.loads.remove(&stream);
         }
         self.actions.extend(joined.replaced);
-        self.workers.insert(joined.stream, Worker::default());
-        self.greet(id, None);
+        self.loads.insert(joined.stream, MemberLoad::default());
+        self.send_assignments(id, None);
         Ok(joined.stream)
     }
 
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool) {
-        self.workers.remove(&stream);
+        self.loads.remove(&stream);
         self.sessions_at = now;
         if let Some(id) = self.members.closed(stream, finished) {
             self.count_crashes();
@@ -242,13 +242,13 @@ impl Sharing for WorkQueue {
         }
     }
 
-    fn settle_loans(
+    fn settle_receipts(
         &mut self,
         now: Duration,
         request: u64,
         wanted: &ReceiptAnswers,
     ) -> Option<UnusedAnswers> {
-        self.settle_received(now, request, wanted)
+        self.apply_receipts(now, request, wanted)
     }
 
     fn set_settings(&mut self, settings: &GroupSettings) {
@@ -336,10 +336,10 @@ impl Sharing for WorkQueue {
             };
             partition.topic = name.unwrap_or_default();
             self.sessions_at = now;
-            let holders: Vec<MemberId> = partition.holders.keys().copied().collect();
+            let members: Vec<MemberId> = partition.members.keys().copied().collect();
             self.partitions.insert(key, partition);
-            for id in holders {
-                self.greet(id, Some(key));
+            for id in members {
+                self.send_assignments(id, Some(key));
             }
             self.changed.insert(key);
         }
@@ -387,12 +387,12 @@ impl Sharing for WorkQueue {
     }
 
     fn poll(&mut self, now: Duration) -> (Vec<Action>, Duration) {
-        for (stream, end) in self.members.quiet(now) {
+        for (stream, end) in self.members.expired_streams(now) {
             self.closed(now, stream, false);
             self.actions.push(end);
         }
         // Each partition decides when it takes the records back: an earlier leader may have heard the member later than this broker.
-        if !self.members.take_silent(now).is_empty() {
+        if !self.members.take_expired(now).is_empty() {
             self.count_crashes();
             self.sessions_at = now;
         }
@@ -401,17 +401,17 @@ impl Sharing for WorkQueue {
             self.changed.insert(key);
         }
         if now >= self.sessions_at {
-            self.look_at_sessions(now);
+            self.check_sessions(now);
         }
         // Lending may need a change of the log first, which is written at once.
         for _ in 0..2 {
             for key in std::mem::take(&mut self.changed) {
                 self.visit(now, key);
             }
-            self.lend(now);
+            self.grant_leases(now);
         }
         let mut wake = now + Duration::from_secs(60);
-        wake = wake.min(self.members.next_silence().unwrap_or(wake));
+        wake = wake.min(self.members.next_deadline().unwrap_or(wake));
         wake = wake.min(self.timers.first().map_or(wake, |(due, _)| *due));
         wake = wake.min(self.sessions_at);
         if !self.changed.is_empty() {
@@ -423,7 +423,7 @@ impl Sharing for WorkQueue {
     fn end(&mut self, code: ErrorCode, detail: &'static str) {
         let ends = self.members.end(code, detail);
         self.actions.extend(ends);
-        self.workers.clear();
+        self.loads.clear();
     }
 
     fn is_idle(&self) -> bool {
@@ -434,15 +434,15 @@ impl Sharing for WorkQueue {
 impl WorkQueue {
     /// This broker does not lead a partition any more, or the group's position was moved.
     fn end_partition(&mut self, partition: QueuePartition, code: ErrorCode) {
-        let OpenWork { requests, told } = partition.into_open();
+        let OpenWork { requests, assigned } = partition.into_open();
         for (stream, request) in requests {
             self.answer(stream, request, ErrorCode::NOT_LEADER);
         }
-        for (told, held) in told {
-            if let Some(worker) = self.workers.get_mut(&told.stream) {
-                worker.give_back(held);
+        for (assigned, held) in assigned {
+            if let Some(load) = self.loads.get_mut(&assigned.stream) {
+                load.release(held);
             }
-            self.actions.extend(self.members.unassign(told, code));
+            self.actions.extend(self.members.unassign(assigned, code));
         }
     }
 }

@@ -12,8 +12,8 @@ use crate::consumer_groups::strategy::events::PartitionKey;
 
 impl WorkQueue {
     /// Tells a connected member about the partitions of which it may have records.
-    pub(super) fn greet(&mut self, id: MemberId, only: Option<PartitionKey>) {
-        let may_have = |partition: &QueuePartition| partition.holders.contains_key(&id);
+    pub(super) fn send_assignments(&mut self, id: MemberId, only: Option<PartitionKey>) {
+        let may_have = |partition: &QueuePartition| partition.members.contains_key(&id);
         let held = self.partitions.iter().filter(|(key, partition)| {
             may_have(partition) && only.is_none_or(|only| only == **key)
         });
@@ -35,26 +35,26 @@ impl WorkQueue {
     }
 
     pub(super) fn assign(&mut self, id: MemberId, key: PartitionKey) {
-        let holder = self
+        let leases = self
             .partitions
             .get_mut(&key)
-            .and_then(|partition| partition.holders.get_mut(&id));
-        if let Some(holder) = holder
-            && let Some(told) = self.members.assign(id, key)
+            .and_then(|partition| partition.members.get_mut(&id));
+        if let Some(leases) = leases
+            && let Some(assigned) = self.members.assign(id, key)
         {
             // The member's claim counts its records again.
-            if holder.answered
-                && let Some(worker) = holder
-                    .told
-                    .and_then(|before| self.workers.get_mut(&before.stream))
+            if leases.has_claimed
+                && let Some(load) = leases
+                    .assigned
+                    .and_then(|before| self.loads.get_mut(&before.stream))
             {
-                worker.give_back(holder.held.len());
+                load.release(leases.held.len());
             }
-            holder.told = Some(told);
-            holder.answered = false;
+            leases.assigned = Some(assigned);
+            leases.has_claimed = false;
             self.actions.push(Action::Assign {
-                stream: told.stream,
-                assignment: told.number,
+                stream: assigned.stream,
+                assignment: assigned.number,
                 partition: key,
             });
         }
@@ -87,10 +87,10 @@ impl WorkQueue {
     }
 
     /// Looks at the sessions of members that are away, and takes back what those have whose session is over.
-    pub(super) fn look_at_sessions(&mut self, now: Duration) {
+    pub(super) fn check_sessions(&mut self, now: Duration) {
         self.sessions_at = now + Duration::from_secs(60);
         for (key, partition) in &mut self.partitions {
-            let sessions = partition.look_at_sessions(now, &self.members);
+            let sessions = partition.check_sessions(now, &self.members);
             for id in sessions.over {
                 partition.forget(id);
             }

@@ -26,9 +26,10 @@ use crate::consumer_groups::queue::tests::records::key;
 use crate::consumer_groups::queue::tests::records::key_of;
 use crate::consumer_groups::queue::tests::steps::ModelStep;
 use crate::consumer_groups::queue::tests::steps::event;
+use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::events::KeyHash;
+use crate::consumer_groups::strategy::events::Lease;
 use crate::consumer_groups::strategy::events::Led;
-use crate::consumer_groups::strategy::events::Loan;
 use crate::partition::cursors::Cursors;
 use crate::partition::cursors::encode_changes;
 
@@ -63,7 +64,7 @@ struct World {
     received: BTreeMap<u64, Place>,
     last_received: u64,
     /// Records that a leader reads for a member, with the leader's term.
-    reads: Vec<(u64, Loan)>,
+    reads: Vec<(u64, Lease)>,
 }
 
 impl World {
@@ -236,21 +237,21 @@ impl World {
                 }
             }
         }
-        for (term, loan) in std::mem::take(&mut self.reads) {
+        for (term, lease) in std::mem::take(&mut self.reads) {
             match self.random(3) {
-                0 => self.reads.push((term, loan)),
-                _ => self.lend(term, loan),
+                0 => self.reads.push((term, lease)),
+                _ => self.lease(term, lease),
             }
         }
         self.check();
     }
 
     fn check(&self) {
-        let mut holders = BTreeMap::<Place, u128>::new();
+        let mut owners = BTreeMap::<Place, u128>::new();
         let valid = |client: &&FakeMember| client.running && self.now < client.valid_until;
         for client in self.clients.iter().filter(valid) {
             for place in &client.held {
-                let other = holders.insert(*place, client.id);
+                let other = owners.insert(*place, client.id);
                 assert_eq!(other, None, "{place:?} is also at {}", client.id);
                 assert!(!self.confirmed.contains(place), "{place:?} was confirmed");
             }
@@ -301,7 +302,7 @@ impl World {
                 stream
             }
         };
-        leader.heard(now, stream);
+        leader.heartbeat(now, stream);
         client.last_ping = now;
         client.valid_until = now + SESSION * 5 / 6;
         self.set_partitions();
@@ -442,7 +443,7 @@ impl World {
             }
             Action::ReadKeys { partition, from } => self.read_keys(leader, partition, from),
             Action::ReadTimes { partition, from } => self.read_times(leader, partition, from),
-            Action::Lend(loan) => self.reads.push((self.leaders[leader].term, loan)),
+            Action::Lease(lease) => self.reads.push((self.leaders[leader].term, lease)),
             Action::Assign {
                 stream,
                 assignment,
@@ -467,9 +468,9 @@ impl World {
                 let at = of(&self.clients, stream);
                 self.take_answer(at, request, code);
             }
-            Action::LoansAnswered { stream, answered } => {
+            Action::ReceiptsAnswered { stream, answered } => {
                 let at = of(&self.clients, stream);
-                self.take_loan_answers(at, &answered);
+                self.take_receipt_answers(at, &answered);
             }
             Action::End { stream, .. } => {
                 if let Some(at) = of(&self.clients, stream) {

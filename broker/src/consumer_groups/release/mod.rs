@@ -21,8 +21,8 @@ use crate::clock::Clock;
 use crate::consumer_groups::release::blocked::Blockage;
 use crate::consumer_groups::release::blocked::BlockageAlarms;
 use crate::consumer_groups::release::blocked::BlockageCause;
+use crate::consumer_groups::release::side_effects::MemberHistory;
 use crate::consumer_groups::release::side_effects::NoRelease;
-use crate::consumer_groups::release::side_effects::Participants;
 use crate::metadata::ConsumerGroup;
 use crate::metadata::Metadata;
 use crate::metadata::TopicConsumers;
@@ -40,7 +40,7 @@ const PARTITION_TIME_MAX: Duration = Duration::from_secs(2);
 /// Releases records in the partitions that this broker leads. Never returns.
 pub(super) async fn run(
     metadata: &Metadata,
-    participants: &Mutex<Participants>,
+    member_history: &Mutex<MemberHistory>,
     clock: &dyn Clock,
     metrics: &Metrics,
 ) {
@@ -49,13 +49,13 @@ pub(super) async fn run(
     loop {
         tokio::time::sleep(registry.space().pause(INTERVAL)).await;
         let topology = metadata.topology();
-        participants
+        member_history
             .lock()
             .refresh(|group| topology.has_consumer_group(group));
         let groups = topology.consumer_groups();
         let mut round = ReleaseRound {
             metadata,
-            participants,
+            member_history,
             groups: groups.map(|group| (group.id, &**group)).collect(),
             consumers: BTreeMap::new(),
             now_micros: clock.now_micros(),
@@ -73,7 +73,7 @@ pub(super) async fn run(
 /// One round over the partitions.
 struct ReleaseRound<'a> {
     metadata: &'a Metadata,
-    participants: &'a Mutex<Participants>,
+    member_history: &'a Mutex<MemberHistory>,
     groups: BTreeMap<ConsumerGroupId, &'a ConsumerGroup>,
     /// Of the topics that have records to delete.
     consumers: BTreeMap<TopicId, TopicConsumers>,
@@ -131,7 +131,11 @@ impl ReleaseRound<'_> {
         let groups = ids.iter().filter_map(|id| self.groups.get(id));
         let mut refusal = (String::new(), NoRelease::NoMember);
         for group in groups.filter(|group| group.settings.release) {
-            match self.participants.lock().check_release(&rules, group, topic) {
+            match self
+                .member_history
+                .lock()
+                .check_release(&rules, group, topic)
+            {
                 Ok(()) => return Ok(()),
                 Err(why_not) => refusal = (group.name.clone(), why_not),
             }

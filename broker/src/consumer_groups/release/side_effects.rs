@@ -23,13 +23,13 @@ use crate::metadata::ConsumerGroup;
 
 /// What a member has asked for.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Participant {
+pub(crate) struct MemberProfile {
     pub(crate) principal: Principal,
     pub(crate) topics: TopicPatterns,
     pub(in crate::consumer_groups) named: Vec<GroupSetting>,
 }
 
-impl Participant {
+impl MemberProfile {
     /// Whether the member has asked for the value that the group has.
     fn has_named(&self, group: &ConsumerGroup, name: &str) -> bool {
         let mut asked = GroupSettings::default();
@@ -123,64 +123,64 @@ const FORMER_MAX: usize = 64;
 
 /// The present and former members of each group. Of those that consume a topic, the ones that were seen last decide on its release.
 #[derive(Debug, Default)]
-pub(crate) struct Participants {
-    groups: BTreeMap<ConsumerGroupId, Vec<SeenParticipant>>,
+pub(crate) struct MemberHistory {
+    groups: BTreeMap<ConsumerGroupId, Vec<SeenMember>>,
     /// Counts the times that members were looked for.
-    looks: u64,
+    scans: u64,
 }
 
 #[derive(Debug)]
-struct SeenParticipant {
+struct SeenMember {
     /// A present member holds a clone.
-    participant: Arc<Participant>,
+    profile: Arc<MemberProfile>,
     /// The last look that found it.
-    look: u64,
+    scan: u64,
 }
 
 /// Notes which members are present, and forgets the oldest former ones.
-fn look_for_members(known: &mut Vec<SeenParticipant>, look: u64) {
+fn scan_members(known: &mut Vec<SeenMember>, scan: u64) {
     for seen in known
         .iter_mut()
-        .filter(|seen| Arc::strong_count(&seen.participant) > 1)
+        .filter(|seen| Arc::strong_count(&seen.profile) > 1)
     {
-        seen.look = look;
+        seen.scan = scan;
     }
     let mut former: Vec<_> = known
         .iter()
-        .map(|seen| seen.look)
-        .filter(|seen| *seen < look)
+        .map(|seen| seen.scan)
+        .filter(|seen| *seen < scan)
         .collect();
     former.sort_unstable_by_key(|seen| Reverse(*seen));
     // Those that were seen together go together, or the others would decide without them.
     if let Some(too_old) = former.get(FORMER_MAX) {
-        known.retain(|seen| seen.look > *too_old);
+        known.retain(|seen| seen.scan > *too_old);
     }
 }
 
-impl Participants {
-    pub(crate) fn add(&mut self, group: ConsumerGroupId, new: Participant) -> Arc<Participant> {
-        self.looks += 1;
+impl MemberHistory {
+    pub(crate) fn add(&mut self, group: ConsumerGroupId, new: MemberProfile) -> Arc<MemberProfile> {
+        self.scans += 1;
         let known = self.groups.entry(group).or_default();
-        let equal = known.iter().find(|seen| *seen.participant == new);
-        let participant = equal
-            .map(|seen| Arc::clone(&seen.participant))
+        let equal = known.iter().find(|seen| *seen.profile == new);
+        let profile = equal
+            .map(|seen| Arc::clone(&seen.profile))
             .unwrap_or_else(|| {
-                let participant = Arc::new(new);
-                known.push(SeenParticipant {
-                    participant: Arc::clone(&participant),
-                    look: 0,
+                let profile = Arc::new(new);
+                known.push(SeenMember {
+                    profile: Arc::clone(&profile),
+                    scan: 0,
                 });
-                participant
+                profile
             });
-        look_for_members(known, self.looks);
-        participant
+        scan_members(known, self.scans);
+        profile
     }
 
     /// Notes which members are present, and forgets deleted groups.
     pub(crate) fn refresh(&mut self, exists: impl Fn(ConsumerGroupId) -> bool) {
-        self.looks += 1;
+        self.scans += 1;
         self.groups.retain(|group, known| {
-            look_for_members(known, self.looks);
+            scan_members(known, self.scans);
             exists(*group)
         });
     }
@@ -193,14 +193,13 @@ impl Participants {
         topic: &str,
     ) -> Result<(), NoRelease> {
         let known = self.groups.get(&group.id).into_iter().flatten();
-        let of_topic = known.filter(|seen| seen.participant.topics.match_topic(topic));
-        let last = of_topic.clone().map(|seen| seen.look).max();
+        let of_topic = known.filter(|seen| seen.profile.topics.match_topic(topic));
+        let last = of_topic.clone().map(|seen| seen.scan).max();
         if last.is_none() && !rules.allow_everyone(Permission::Delete, topic) {
             return Err(NoRelease::NoMember);
         }
-        let mut deciding = of_topic.filter(|seen| Some(seen.look) == last);
-        let checked =
-            deciding.try_for_each(|seen| seen.participant.check_release(rules, group, topic));
+        let mut deciding = of_topic.filter(|seen| Some(seen.scan) == last);
+        let checked = deciding.try_for_each(|seen| seen.profile.check_release(rules, group, topic));
         checked.map_err(NoRelease::Forbidden)
     }
 }
@@ -256,9 +255,9 @@ mod tests {
         group
     }
 
-    fn member(name: &str, topic: &str, named: &[(&str, &str)]) -> Participant {
+    fn member(name: &str, topic: &str, named: &[(&str, &str)]) -> MemberProfile {
         let domain = TrustDomain::parse("prod").unwrap();
-        Participant {
+        MemberProfile {
             principal: Principal::named(name, &domain).unwrap(),
             topics: TopicPatterns::new([topic].into_iter()).unwrap(),
             named: texts(named),
@@ -285,8 +284,8 @@ mod tests {
     #[test]
     fn last_members_decide_until_others_come() {
         let (rules, group) = (rules(), group_of_a(RELEASE));
-        let mut known = Participants::default();
-        let releases = |known: &mut Participants| {
+        let mut known = MemberHistory::default();
+        let releases = |known: &mut MemberHistory| {
             known.refresh(|_| true);
             known.check_release(&rules, &group, "a.jobs")
         };
@@ -309,7 +308,7 @@ mod tests {
     #[test]
     fn members_of_other_topics_change_nothing_up_to_a_limit() {
         let (rules, group) = (rules(), group_of_a(RELEASE));
-        let mut known = Participants::default();
+        let mut known = MemberHistory::default();
         drop(known.add(group.id, member("client/a", "a.jobs", &[])));
         for visit in 0..=FORMER_MAX {
             assert_eq!(known.check_release(&rules, &group, "a.jobs"), Ok(()));
@@ -351,12 +350,12 @@ mod tests {
             "a.jobs",
             &[("retry_attempts_max", "3"), ("release", "true")],
         );
-        let told = report.inherited(&rules(), &group).settings;
-        let told: Vec<_> = told
+        let assigned = report.inherited(&rules(), &group).settings;
+        let assigned: Vec<_> = assigned
             .iter()
             .map(|one| (one.setting.name.as_str(), one.ignored_because.as_str()))
             .collect();
         let forbidden = "client/report may not delete a.jobs: no rule allows it";
-        assert_eq!(told, [("order", ""), ("release", forbidden)]);
+        assert_eq!(assigned, [("order", ""), ("release", forbidden)]);
     }
 }

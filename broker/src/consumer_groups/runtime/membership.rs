@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 
 use crate::auth::Principal;
-use crate::consumer_groups::release::side_effects::Participant;
+use crate::consumer_groups::release::side_effects::MemberProfile;
 use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::runtime::service::GroupError;
@@ -42,7 +42,7 @@ pub(crate) struct Membership {
     stream: StreamNumber,
     inputs: mpsc::Sender<Input>,
     finished: bool,
-    pub(crate) participant: Arc<Participant>,
+    pub(crate) profile: Arc<MemberProfile>,
 }
 
 impl ConsumerGroups {
@@ -77,12 +77,12 @@ impl ConsumerGroups {
             self.refuse_compacted(&topics)?;
         }
         self.refuse_full_partitions(&group, &topics)?;
-        let participant = Participant {
+        let profile = MemberProfile {
             principal: principal.clone(),
             topics: topics.clone(),
             named: join.settings.to_vec(),
         };
-        let participant = self.shared.participants.lock().add(group.id, participant);
+        let profile = self.shared.member_history.lock().add(group.id, profile);
         let joining = Joining {
             member: params.member,
             epoch: params.epoch,
@@ -111,7 +111,7 @@ impl ConsumerGroups {
             stream,
             inputs,
             finished: false,
-            participant,
+            profile,
         })
     }
 
@@ -186,8 +186,11 @@ impl Membership {
     }
 
     /// The member has sent a heartbeat. Returns false if the group has ended here.
-    pub(crate) async fn heard(&self) -> bool {
-        self.inputs.send(Input::Heard(self.stream)).await.is_ok()
+    pub(crate) async fn heartbeat(&self) -> bool {
+        self.inputs
+            .send(Input::Heartbeat(self.stream))
+            .await
+            .is_ok()
     }
 
     /// The member keeps no partitions when it closes its stream, although it has a name. `aborted`: its program has crashed.

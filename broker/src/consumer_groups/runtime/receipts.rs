@@ -14,7 +14,7 @@ use quorate_protocol::TopicPatterns;
 use tokio::sync::oneshot;
 
 use crate::auth::Principal;
-use crate::consumer_groups::release::side_effects::Participant;
+use crate::consumer_groups::release::side_effects::MemberProfile;
 use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::runtime::service::GroupError;
@@ -71,7 +71,7 @@ impl ConsumerGroups {
         }
         let group = self.group(wanted.answers.group.as_str())?;
         let dead_letter = group.settings.dead_letter.as_str();
-        let caller = Participant {
+        let caller = MemberProfile {
             principal: principal.clone(),
             topics: TopicPatterns::new([topic].into_iter()).unwrap_or_default(),
             named: Vec::new(),
@@ -144,7 +144,7 @@ impl ConsumerGroups {
         }
         let (unused, found) = oneshot::channel();
         let (stored, result) = oneshot::channel();
-        let input = |(unused, stored)| Input::SettleLoans {
+        let input = |(unused, stored)| Input::SettleReceipts {
             wanted: Box::new(wanted),
             unused,
             stored,

@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 use crate::auth::Principal;
 use crate::auth::TrustDomain;
 use crate::clock::Clock;
-use crate::consumer_groups::release::side_effects::Participants;
+use crate::consumer_groups::release::side_effects::MemberHistory;
 use crate::consumer_groups::runtime::dispatcher::Dispatcher;
 use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::metadata::ConsumerGroup;
@@ -67,7 +67,7 @@ pub struct ConsumerGroups {
 pub(crate) struct GroupsInner {
     pub(crate) parts: GroupParts,
     dispatchers: Mutex<BTreeMap<ConsumerGroupId, mpsc::Sender<Input>>>,
-    pub(crate) participants: Mutex<Participants>,
+    pub(crate) member_history: Mutex<MemberHistory>,
     /// For each partition that this broker leads: the term, and when it began to lead.
     leaderships: Mutex<BTreeMap<GroupId, (u64, Duration)>>,
 }
@@ -116,7 +116,7 @@ impl ConsumerGroups {
             shared: Arc::new(GroupsInner {
                 parts,
                 dispatchers: Mutex::default(),
-                participants: Mutex::default(),
+                member_history: Mutex::default(),
                 leaderships: Mutex::default(),
             }),
         }
@@ -152,7 +152,7 @@ impl ConsumerGroups {
         };
         let does_now = || {
             self.shared
-                .participants
+                .member_history
                 .lock()
                 .check_release(&rules, group, topic)
                 .is_ok()

@@ -86,11 +86,11 @@ mod tests {
         crashes.add(set(5, 20));
         assert_eq!(crashes.alone(), &set(5, 10));
         let notices = crashes.notices(&set(8, 30));
-        let told = notices
+        let assigned = notices
             .iter()
             .map(|one| (one.records[0].1, one.alone, one.wait_ms));
         assert_eq!(
-            told.collect::<Vec<_>>(),
+            assigned.collect::<Vec<_>>(),
             [(12, false, 4_000), (2, true, 4_000)]
         );
         crashes.forget(Offset::ZERO, Offset::new(20));

@@ -36,7 +36,7 @@ pub(crate) type StreamNumber = u64;
 /// What is to be done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Write changes of the group's cursor to the log of a partition, and call `GroupState::written`.
+    /// Write changes of the group's cursor to the log of a partition, and call `PartitionedGroup::written`.
     Write {
         partition: PartitionKey,
         changes: Vec<CursorChange>,
@@ -58,8 +58,8 @@ pub(crate) enum Action {
         assignment: u32,
         code: ErrorCode,
     },
-    /// Read records of a work queue, send them to a member, and report it with [`QueueEvent::Lent`].
-    Lend(Loan),
+    /// Read records of a work queue, send them to a member, and report it with [`QueueEvent::LeaseRead`].
+    Lease(Lease),
     /// Read the keys of the records from an offset on, and report them with [`QueueEvent::Keys`].
     ReadKeys {
         partition: PartitionKey,
@@ -92,7 +92,7 @@ pub(crate) enum Action {
         code: ErrorCode,
     },
     /// Tell a member what another program has answered for its records.
-    LoansAnswered {
+    ReceiptsAnswered {
         stream: StreamNumber,
         answered: LoansAnswered,
     },
@@ -111,7 +111,7 @@ pub(crate) enum Action {
 
 /// Records of a work queue that a member gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Loan {
+pub(crate) struct Lease {
     pub(crate) stream: StreamNumber,
     pub(crate) assignment: u32,
     pub(crate) partition: PartitionKey,
@@ -126,7 +126,7 @@ pub(crate) struct Loan {
 
 /// What became of a loan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LoanResult {
+pub(crate) enum LeaseResult {
     /// The records before `to` were sent.
     Sent { to: Offset, bytes: u64 },
     /// The log begins at this offset: retention has removed the records before it.
@@ -216,10 +216,10 @@ pub(crate) enum QueueEvent {
         held: Vec<(Offset, Offset)>,
     },
     /// The result of a loan, in the term in which it was made.
-    Lent {
-        loan: Loan,
+    LeaseRead {
+        lease: Lease,
         term: u64,
-        result: LoanResult,
+        result: LeaseResult,
     },
     /// The keys of the records from an offset on.
     Keys {

@@ -28,7 +28,7 @@ pub(crate) struct Member {
     /// None while it is not connected.
     pub(crate) stream: Option<StreamNumber>,
     /// When it sent the last heartbeat.
-    pub(crate) heard: Duration,
+    pub(crate) last_heartbeat: Duration,
     pub(crate) assignments: BTreeMap<u32, PartitionKey>,
     last_assignment: u32,
     /// The only record that its program has.
@@ -59,13 +59,13 @@ impl Member {
     }
 
     /// When its stream ends if it stays silent.
-    fn quiet_at(&self) -> Duration {
-        self.heard + self.joining.session / 2
+    fn stream_deadline(&self) -> Duration {
+        self.last_heartbeat + self.joining.session / 2
     }
 
     /// When its session ends if it stays silent.
-    fn silent_at(&self) -> Duration {
-        self.heard + self.joining.session
+    fn session_deadline(&self) -> Duration {
+        self.last_heartbeat + self.joining.session
     }
 }
 
@@ -136,15 +136,18 @@ impl Members {
         let member = Member {
             joining,
             stream: Some(stream),
-            heard: now,
+            last_heartbeat: now,
             assignments: BTreeMap::new(),
             last_assignment: 0,
             running: None,
             finished: false,
             aborted: false,
         };
-        let quiet_at = member.quiet_at();
-        self.check_at = Some(self.check_at.map_or(quiet_at, |at| at.min(quiet_at)));
+        let stream_deadline = member.stream_deadline();
+        self.check_at = Some(
+            self.check_at
+                .map_or(stream_deadline, |at| at.min(stream_deadline)),
+        );
         let earlier = self.by_id.insert(id, member).filter(|_| !same_process);
         self.crashes
             .extend(earlier.and_then(|earlier| earlier.crash()));
@@ -156,9 +159,9 @@ impl Members {
     }
 
     /// A member has sent a heartbeat.
-    pub(crate) fn heard(&mut self, now: Duration, stream: StreamNumber) {
+    pub(crate) fn heartbeat(&mut self, now: Duration, stream: StreamNumber) {
         if let Some(member) = self.of_mut(stream) {
-            member.heard = now;
+            member.last_heartbeat = now;
         }
     }
 
@@ -214,34 +217,34 @@ impl Members {
 
     /// The streams to end because their members were silent for half their session time. Such a member may have been killed,
     /// which QUIC notices late, so it counts as away. If it is only slow, it opens another stream.
-    pub(crate) fn quiet(&self, now: Duration) -> Vec<(StreamNumber, Action)> {
+    pub(crate) fn expired_streams(&self, now: Duration) -> Vec<(StreamNumber, Action)> {
         if !self.is_check_due(now) {
             return Vec::new();
         }
-        let quiet = self.all().filter(|member| now >= member.quiet_at());
+        let expired = self.all().filter(|member| now >= member.stream_deadline());
         let end = |stream| Action::End {
             stream,
             code: ErrorCode::SESSION_EXPIRED,
             detail: "the member has sent no heartbeat for half its session time",
         };
-        let streams = quiet.filter_map(|member| member.stream);
+        let streams = expired.filter_map(|member| member.stream);
         streams.map(|stream| (stream, end(stream))).collect()
     }
 
     /// Removes the members that were silent for their session time. Their streams have ended before.
-    pub(crate) fn take_silent(&mut self, now: Duration) -> Vec<MemberId> {
+    pub(crate) fn take_expired(&mut self, now: Duration) -> Vec<MemberId> {
         if !self.is_check_due(now) {
             return Vec::new();
         }
         let silent = self
             .by_id
-            .extract_if(.., |_, member| now >= member.silent_at());
+            .extract_if(.., |_, member| now >= member.session_deadline());
         let (silent, crashes): (_, Vec<_>) =
             silent.map(|(id, member)| (id, member.crash())).unzip();
         self.crashes.extend(crashes.into_iter().flatten());
         let end = |member: &Member| match member.stream {
-            Some(_) => member.quiet_at(),
-            None => member.silent_at(),
+            Some(_) => member.stream_deadline(),
+            None => member.session_deadline(),
         };
         self.check_at = self.all().map(end).min();
         silent
@@ -252,7 +255,7 @@ impl Members {
     }
 
     /// The earliest time at which a stream or session may end because its member is silent.
-    pub(crate) const fn next_silence(&self) -> Option<Duration> {
+    pub(crate) const fn next_deadline(&self) -> Option<Duration> {
         self.check_at
     }
 

@@ -40,7 +40,7 @@ pub(crate) fn attempts_max(settings: &GroupSettings) -> u32 {
 
 /// Decides how the members of one group share the partitions that this broker leads. No I/O, no clock: the
 /// answers are actions.
-pub(crate) trait Sharing: Send {
+pub(crate) trait Strategy: Send {
     fn members(&self) -> &Members;
 
     fn members_mut(&mut self) -> &mut Members;
@@ -49,8 +49,8 @@ pub(crate) trait Sharing: Send {
     fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal>;
 
     /// A member has sent a heartbeat.
-    fn heard(&mut self, now: Duration, stream: StreamNumber) {
-        self.members_mut().heard(now, stream);
+    fn heartbeat(&mut self, now: Duration, stream: StreamNumber) {
+        self.members_mut().heartbeat(now, stream);
     }
 
     /// A stream has ended; `finished` if the member has closed it, not lost it.
@@ -67,7 +67,7 @@ pub(crate) trait Sharing: Send {
 
     /// Takes answers with receipts of a work queue. The result of the request has stream number 0. Returns `None` if this broker
     /// does not know yet whether the receipts hold.
-    fn settle_loans(
+    fn settle_receipts(
         &mut self,
         _now: Duration,
         _request: u64,

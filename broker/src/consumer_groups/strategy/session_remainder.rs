@@ -7,20 +7,24 @@
 use std::time::Duration;
 
 /// The log does not get less.
-const LEFT_MIN: Duration = Duration::from_secs(1);
+const REMAINDER_MIN: Duration = Duration::from_secs(1);
 
 /// When the log is to say how much is left of a session that ends at `end`. `stored`: the session time that the log says.
-pub(crate) fn next_note(end: Duration, stored: Duration) -> Option<Duration> {
+pub(crate) fn next_persist_time(end: Duration, stored: Duration) -> Option<Duration> {
     let left = stored / 2;
-    (left >= LEFT_MIN).then(|| end.saturating_sub(left))
+    (left >= REMAINDER_MIN).then(|| end.saturating_sub(left))
 }
 
 /// What is left of a session, in whole milliseconds, if the log is to say it now.
-pub(crate) fn left_to_note(now: Duration, end: Duration, stored: Duration) -> Option<Duration> {
-    let is_due = next_note(end, stored).is_some_and(|due| now >= due);
+pub(crate) fn remainder_to_persist(
+    now: Duration,
+    end: Duration,
+    stored: Duration,
+) -> Option<Duration> {
+    let is_due = next_persist_time(end, stored).is_some_and(|due| now >= due);
     let left = end.saturating_sub(now).as_micros().div_ceil(1_000);
     let left = Duration::from_millis(u64::try_from(left).unwrap_or(u64::MAX));
-    (is_due && left >= LEFT_MIN).then_some(left)
+    (is_due && left >= REMAINDER_MIN).then_some(left)
 }
 
 /// A session time as the log has it.
@@ -38,9 +42,9 @@ mod tests {
         let (mut now, mut end) = (Duration::ZERO, session);
         let mut stored = session;
         let mut notes = Vec::new();
-        while let Some(due) = next_note(end, stored) {
+        while let Some(due) = next_persist_time(end, stored) {
             now = due.max(now);
-            let left = left_to_note(now, end, stored).unwrap();
+            let left = remainder_to_persist(now, end, stored).unwrap();
             notes.push(left.as_millis());
             (stored, end) = (left, now + left);
         }
@@ -51,10 +55,10 @@ mod tests {
     #[test]
     fn rest_is_never_too_short() {
         let at = Duration::from_micros;
-        let left = left_to_note(at(5_000_001), at(10_000_000), at(10_000_000));
+        let left = remainder_to_persist(at(5_000_001), at(10_000_000), at(10_000_000));
         assert_eq!(left, Some(Duration::from_millis(5_000)));
         assert_eq!(
-            left_to_note(at(4_999_999), at(10_000_000), at(10_000_000)),
+            remainder_to_persist(at(4_999_999), at(10_000_000), at(10_000_000)),
             None
         );
     }

@@ -62,7 +62,7 @@ impl Session {
     }
 
     /// Waits until `bytes` may be sent, and meanwhile tells the client so. Returns false if the session ends first.
-    pub(crate) async fn await_turn(
+    pub(crate) async fn await_quota(
         &self,
         throttle: &mut Throttle,
         stream: &mut Stream,

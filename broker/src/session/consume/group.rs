@@ -155,7 +155,7 @@ fn adapt_settings(
             // The next frame ends the stream.
             continue;
         };
-        let (member, rules) = (&membership.participant, topology.access_rules());
+        let (member, rules) = (&membership.profile, topology.access_rules());
         let inherited = member.inherited(rules, group);
         // Suggested rules have to allow these too.
         let topics = member.topics.as_slice().iter().map(String::as_str);
@@ -227,7 +227,7 @@ async fn take(
     match frame.header.kind {
         Kind::PING => {
             let Ping { nonce } = Ping::decode_frame(&frame.header, &frame.body)?;
-            let known = membership.heard().await;
+            let known = membership.heartbeat().await;
             if known {
                 stream.send(&Pong { nonce }).await?;
             }

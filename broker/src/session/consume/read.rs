@@ -112,7 +112,7 @@ pub(crate) async fn serve(
         }
         let page = page::append(&mut chunks, batches);
         if !session
-            .await_turn(&mut throttle, stream, page.bytes)
+            .await_quota(&mut throttle, stream, page.bytes)
             .await?
         {
             return Err(session.expiry_reason().into());

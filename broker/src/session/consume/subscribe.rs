@@ -332,7 +332,7 @@ impl SubscribeStream<'_> {
             traces: self.traces_of(&batches),
         };
         let page = page::append_with_gaps(&mut self.chunks, from, batches);
-        if let Some(end) = self.await_turn(page.bytes).await? {
+        if let Some(end) = self.await_quota(page.bytes).await? {
             return Ok(Some(end));
         }
         self.cursor.sent(sent.next, page.bytes, page.records);
@@ -344,10 +344,10 @@ impl SubscribeStream<'_> {
     }
 
     /// Waits until the quota allows a page. Returns the reason if the subscription ends first.
-    async fn await_turn(&mut self, bytes: u64) -> Result<Option<Refusal>, StreamError> {
+    async fn await_quota(&mut self, bytes: u64) -> Result<Option<Refusal>, StreamError> {
         let turn = self
             .session
-            .await_turn(&mut self.throttle, self.stream, bytes);
+            .await_quota(&mut self.throttle, self.stream, bytes);
         Ok((!turn.await?).then(|| self.session.expiry_reason()))
     }
 
@@ -362,7 +362,7 @@ impl SubscribeStream<'_> {
             return Ok(None);
         };
         let page = filter.append(&mut self.chunks, batches, now);
-        if let Some(end) = self.await_turn(page.size.bytes).await? {
+        if let Some(end) = self.await_quota(page.size.bytes).await? {
             return Ok(Some(end));
         }
         self.cursor

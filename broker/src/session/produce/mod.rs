@@ -98,7 +98,7 @@ pub(super) async fn serve(
         producer_state,
         timer: DeadlineTimer::default(),
         held: None,
-        turn_timer: DeadlineTimer::default(),
+        quota_timer: DeadlineTimer::default(),
         next: Sequence::ZERO,
         phase: Phase::Open,
     };
@@ -125,9 +125,9 @@ struct ProduceStream<'a> {
     params: ProduceParams,
     producer_state: ProducerState,
     timer: DeadlineTimer,
-    /// The batch that waits for its turn, until `turn_timer` expires.
+    /// The batch that waits for its turn, until `quota_timer` expires.
     held: Option<ReceivedBatch>,
-    turn_timer: DeadlineTimer,
+    quota_timer: DeadlineTimer,
     /// The sequence after the last batch. A batch that cannot be parsed is reported under it.
     next: Sequence,
     phase: Phase,
@@ -180,7 +180,7 @@ impl ProduceStream<'_> {
                 ProduceEvent::Overdue => self.handle_overdue().await?,
                 ProduceEvent::Turn => {
                     if let Some(held) = self.held.take() {
-                        self.append_in_turn(held).await?;
+                        self.append_or_hold(held).await?;
                     }
                 }
                 ProduceEvent::Ending => self.phase = Phase::Ending,
@@ -198,7 +198,7 @@ impl ProduceStream<'_> {
             producer_state,
             timer,
             held,
-            turn_timer,
+            quota_timer,
             ..
         } = self;
         let event = tokio::select! {
@@ -207,7 +207,7 @@ impl ProduceStream<'_> {
             () = session.ending(), if can_end => ProduceEvent::Ending,
             frame = stream.receiver.next(), if can_read => ProduceEvent::Frame(frame?),
             () = timer.expired() => ProduceEvent::Overdue,
-            () = turn_timer.expired(), if held.is_some() => ProduceEvent::Turn,
+            () = quota_timer.expired(), if held.is_some() => ProduceEvent::Turn,
         };
         Ok(event)
     }
@@ -324,7 +324,7 @@ impl ProduceStream<'_> {
         }
         let header = PublishHeader::parse(&body)?;
         let batch = body.split_off(PUBLISH_HEADER_LEN);
-        self.append_in_turn(ReceivedBatch {
+        self.append_or_hold(ReceivedBatch {
             header,
             batch,
             bytes,
@@ -333,13 +333,13 @@ impl ProduceStream<'_> {
     }
 
     /// Appends a batch if its turn has come, and holds it otherwise.
-    async fn append_in_turn(&mut self, received: ReceivedBatch) -> Result<(), StreamError> {
+    async fn append_or_hold(&mut self, received: ReceivedBatch) -> Result<(), StreamError> {
         let Some(delay) = self.producer_state.throttle.poll(received.bytes) else {
             self.append(&received.header, received.batch, received.bytes);
             return Ok(());
         };
         let now = self.session.monotonic();
-        self.turn_timer.arm(now, now + delay.time);
+        self.quota_timer.arm(now, now + delay.time);
         self.held = Some(received);
         match delay.notice {
             Some(notice) => self.stream.send(&notice).await,

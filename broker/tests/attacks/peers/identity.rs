@@ -243,7 +243,7 @@ async fn peer_with_an_older_start_number_is_refused() {
 }
 
 #[tokio::test]
-async fn refusal_of_an_unknown_data_folder_names_the_remedy() {
+async fn refusal_of_an_unknown_directory_names_the_remedy() {
     let cluster = Cluster::of(2);
     let mut members = cluster.members(&[1, 2]);
     members[1].storage = Some(StorageId::new(77));

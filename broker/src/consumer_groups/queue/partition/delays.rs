@@ -120,7 +120,7 @@ impl QueuePartition {
     fn has_only_delayed(&self, block: u64) -> bool {
         let (start, end) = block_range(block);
         let reopened = self.writing.as_ref().map(|writing| &writing.reopened);
-        let held = self.holders.values().map(|holder| &holder.held);
+        let held = self.members.values().map(|leases| &leases.held);
         let sets = [self.free.all(), self.delayed.to_read(), &self.reopening];
         let mut sets = sets.into_iter().chain(reopened).chain(held);
         end <= self.timed_below

@@ -17,7 +17,7 @@ struct RetryState {
     /// When the record may be lent again, if it waits.
     due: Option<Duration>,
     /// The member in the receipt and the time of the lease, if a program with a receipt has the record for the last of these attempts.
-    lease: Option<Box<(MemberId, Duration)>>,
+    receipt_lease: Option<Box<(MemberId, Duration)>>,
 }
 
 /// The failed records of one partition.
@@ -34,13 +34,13 @@ impl FailedAttempts {
     pub(super) fn add(&mut self, offset: Offset, attempts: u32, due: Option<Duration>) {
         self.forget(offset, offset.next());
         self.waiting.extend(due.map(|due| (due, offset)));
-        let lease = None;
+        let receipt_lease = None;
         self.records.insert(
             offset,
             RetryState {
                 attempts,
                 due,
-                lease,
+                receipt_lease,
             },
         );
         if attempts > 0 {
@@ -49,19 +49,19 @@ impl FailedAttempts {
     }
 
     /// A program with a receipt has a record until `due`. After that the attempt has failed.
-    pub(super) fn add_lease(
+    pub(super) fn add_receipt_lease(
         &mut self,
         offset: Offset,
         attempt: u32,
         due: Duration,
-        lease: (MemberId, Duration),
+        receipt_lease: (MemberId, Duration),
     ) {
         self.add(offset, attempt, Some(due));
-        self.records.entry(offset).or_default().lease = Some(Box::new(lease));
+        self.records.entry(offset).or_default().receipt_lease = Some(Box::new(receipt_lease));
     }
 
     /// The member and the time of a record's lease for this attempt, and whether the record waits for its end.
-    pub(super) fn lease(
+    pub(super) fn receipt_lease(
         &self,
         offset: Offset,
         attempt: u32,
@@ -70,13 +70,14 @@ impl FailedAttempts {
             .records
             .get(&offset)
             .filter(|record| record.attempts == attempt)?;
-        Some((**record.lease.as_ref()?, record.due.is_some()))
+        Some((**record.receipt_lease.as_ref()?, record.due.is_some()))
     }
 
     /// The records that programs with receipts have.
-    pub(super) fn leased(&self) -> impl Iterator<Item = Offset> {
+    pub(super) fn leased_to_receipts(&self) -> impl Iterator<Item = Offset> {
         let records = self.records.iter();
-        let leased = records.filter(|(_, record)| record.lease.is_some() && record.due.is_some());
+        let leased =
+            records.filter(|(_, record)| record.receipt_lease.is_some() && record.due.is_some());
         leased.map(|(offset, _)| *offset)
     }
 
@@ -112,7 +113,7 @@ impl FailedAttempts {
         self.waiting.pop_first();
         let record = self.records.entry(offset).or_default();
         record.due = None;
-        Some((offset, record.lease.take().is_some()))
+        Some((offset, record.receipt_lease.take().is_some()))
     }
 
     /// Ends the wait of the records in a range, and returns them.
@@ -146,7 +147,7 @@ impl FailedAttempts {
     }
 
     /// How many records a loan may have. A member counts the attempts of a record from 1 again if its loan does not list them.
-    pub(super) fn loan_max(&self) -> u64 {
+    pub(super) fn lease_records_max(&self) -> u64 {
         match self.records.len() > LISTED_MAX {
             true => LISTED_MAX as u64,
             false => u64::MAX,

@@ -30,9 +30,10 @@ impl QueuePartition {
             }
             let time = Duration::from_millis(failure.delay.delay_ms);
             match lessee {
-                Some(id) => self
-                    .failed
-                    .add_lease(offset, failure.attempts, due, (id, time)),
+                Some(id) => {
+                    self.failed
+                        .add_receipt_lease(offset, failure.attempts, due, (id, time))
+                }
                 None => {
                     self.failed
                         .add(offset, failure.attempts, Some(due).filter(|due| *due > now))
@@ -47,15 +48,15 @@ impl QueuePartition {
         let offset = failed.offset;
         let waits = self.failed.waiting_in(offset, offset.next()).count() > 0;
         self.holds(id, offset)
-            || !self.knows_loans_of(id)
+            || !self.knows_leases_of(id)
                 && offset < self.unknown_below
                 && (waits || self.free.all().contains(offset))
                 && failed.attempts >= self.failed.attempts(offset)
     }
 
     fn holds(&self, id: MemberId, offset: Offset) -> bool {
-        let holder = self.holders.get(&id);
-        holder.is_some_and(|holder| holder.held.contains(offset))
+        let leases = self.members.get(&id);
+        leases.is_some_and(|leases| leases.held.contains(offset))
     }
 
     /// Takes that the handling of a record has failed. Returns 1 if the member had it.
@@ -89,7 +90,7 @@ impl QueuePartition {
 
     fn park(&mut self, offset: Offset, attempts: u32, reason: &str) {
         self.settle_range(offset, offset.next());
-        self.aside.insert(offset, offset.next());
+        self.parked.insert(offset, offset.next());
         self.changes.push(CursorChange::Fail {
             offset,
             attempts,
@@ -102,10 +103,10 @@ impl QueuePartition {
     /// The records that a member has, each with the number of its attempt.
     pub(crate) fn held_by(&self, id: MemberId) -> impl Iterator<Item = LentRecord> {
         let held = self
-            .holders
+            .members
             .get(&id)
             .into_iter()
-            .flat_map(|holder| holder.held.iter());
+            .flat_map(|leases| leases.held.iter());
         let offsets = held.flat_map(|(from, to)| (from.get()..to.get()).map(Offset::new));
         offsets.map(|offset| LentRecord {
             offset,
@@ -115,8 +116,8 @@ impl QueuePartition {
 
     /// A member has crashed with any of its records, or with none.
     pub(crate) fn suspect(&mut self, id: MemberId) {
-        if let Some(holder) = self.holders.get(&id) {
-            self.crashes.add(holder.held.clone());
+        if let Some(leases) = self.members.get(&id) {
+            self.crashes.add(leases.held.clone());
         }
     }
 
@@ -124,7 +125,7 @@ impl QueuePartition {
     /// was attempt `attempts_max`.
     pub(crate) fn count_crash(&mut self, id: MemberId, record: LentRecord, attempts_max: u32) {
         let LentRecord { offset, attempt } = record;
-        if !self.holds(id, offset) || !self.has_lent(id, &record) {
+        if !self.holds(id, offset) || !self.is_leased_to(id, &record) {
             return;
         }
         if attempts_max > 0 && attempt >= attempts_max {
@@ -140,13 +141,13 @@ impl QueuePartition {
 
     /// The time of the lease that a receipt of this member stands for, if it has not ended. A member that has missed the beginning
     /// of the lease claims the record from the next leader.
-    pub(crate) fn lease_of(&self, id: MemberId, record: &LentRecord) -> Option<Duration> {
-        let ((lessee, time), waits) = self.failed.lease(record.offset, record.attempt)?;
+    pub(crate) fn receipt_lease_time(&self, id: MemberId, record: &LentRecord) -> Option<Duration> {
+        let ((lessee, time), waits) = self.failed.receipt_lease(record.offset, record.attempt)?;
         (lessee == id && (waits || self.holds(id, record.offset))).then_some(time)
     }
 
     /// Begins or extends a lease. Returns 1 if the member had the record.
-    pub(crate) fn lease(
+    pub(crate) fn lease_to_receipt(
         &mut self,
         id: MemberId,
         record: LentRecord,
@@ -157,7 +158,7 @@ impl QueuePartition {
         let length = Duration::from_millis(time.delay_ms);
         self.drop_records(offset, offset.next());
         self.failed
-            .add_lease(offset, attempt, now + length, (id, length));
+            .add_receipt_lease(offset, attempt, now + length, (id, length));
         self.changes.push(CursorChange::Lease {
             member: id,
             offset,
@@ -169,9 +170,9 @@ impl QueuePartition {
 
     /// Records whose wait is over are free. One whose lease was attempt `attempts_max` is parked.
     pub(crate) fn end_waits(&mut self, now: Duration, attempts_max: u32) {
-        while let Some((offset, was_leased)) = self.failed.take_due(now) {
+        while let Some((offset, had_receipt_lease)) = self.failed.take_due(now) {
             let attempts = self.failed.attempts(offset);
-            match was_leased && attempts_max > 0 && attempts >= attempts_max {
+            match had_receipt_lease && attempts_max > 0 && attempts >= attempts_max {
                 true => self.park(offset, attempts, "the lease ended without an answer"),
                 false => self.free.insert(offset, offset.next()),
             }

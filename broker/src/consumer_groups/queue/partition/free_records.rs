@@ -3,7 +3,7 @@
 use quorate_protocol::Offset;
 use quorate_protocol::RangeSet;
 
-use crate::consumer_groups::queue::member_load::LoanLimits;
+use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::queue::member_load::Pick;
 use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
 use crate::consumer_groups::queue::partition::key_order::KeyOrder;
@@ -33,9 +33,9 @@ impl FreeRecords {
     }
 
     /// Whether no earlier record has to be done before this one.
-    pub(super) fn has_turn(&self, offset: Offset) -> bool {
+    pub(super) fn is_next_of_key(&self, offset: Offset) -> bool {
         let keys = self.keys.as_ref();
-        keys.is_none_or(|keys| keys.has_turn(offset))
+        keys.is_none_or(|keys| keys.is_next_of_key(offset))
     }
 
     /// The free records, whether an earlier one of the same key holds them back or not.
@@ -128,15 +128,15 @@ impl FreeRecords {
     }
 
     /// The next records to lend from a range, and whether the member must have no others. `alone`: the records for which that holds.
-    pub(super) fn next_loan(
+    pub(super) fn next_lease(
         &mut self,
         (mut from, below): (Offset, Offset),
         failed: &FailedAttempts,
         alone: &RangeSet,
-        limits: LoanLimits,
+        limits: LeaseLimits,
     ) -> Option<(RangeSet, bool)> {
-        let limits = LoanLimits {
-            room: limits.room.min(failed.loan_max()),
+        let limits = LeaseLimits {
+            capacity: limits.capacity.min(failed.lease_records_max()),
             ..limits
         };
         let none = RangeSet::default();
@@ -151,11 +151,11 @@ impl FreeRecords {
                 .newest(below, skipped)
                 .filter(|newest| *newest >= from)?;
         }
-        let (lent, alone) = match &mut self.keys {
-            Some(keys) => keys.next_loan(from, &self.records, (skipped, alone), limits),
+        let (leased, alone) = match &mut self.keys {
+            Some(keys) => keys.next_lease(from, &self.records, (skipped, alone), limits),
             None => self.oldest((from, below), (skipped, alone), limits),
         };
-        (!lent.is_empty()).then_some((lent, alone))
+        (!leased.is_empty()).then_some((leased, alone))
     }
 
     /// The last record before `below` that may be lent and is not `skipped`.
@@ -178,33 +178,33 @@ impl FreeRecords {
         &self,
         (mut at, below): (Offset, Offset),
         (skipped, alone): (&RangeSet, &RangeSet),
-        limits: LoanLimits,
+        limits: LeaseLimits,
     ) -> (RangeSet, bool) {
-        let most = limits.room.min(limits.share);
-        let (mut lent, mut ranges) = (RangeSet::default(), 0);
-        while lent.len() < most
+        let most = limits.capacity.min(limits.share);
+        let (mut leased, mut ranges) = (RangeSet::default(), 0);
+        while leased.len() < most
             && ranges < RANGES_MAX
             && let Some((from, to)) = self.records.within(at, below).next()
         {
-            let to = to.min(from.checked_add(most - lent.len()).unwrap_or(to));
+            let to = to.min(from.checked_add(most - leased.len()).unwrap_or(to));
             let stops = [skipped, alone].map(|set| set.within(from, to).next());
             at = stops
                 .into_iter()
                 .flatten()
                 .fold(to, |to, (stop, _)| to.min(stop));
             if at > from {
-                lent.insert(from, at);
+                leased.insert(from, at);
                 ranges += 1;
             } else if skipped.contains(from) {
                 at = skipped.end_of(from);
-            } else if limits.has_none && lent.is_empty() {
-                lent.insert(from, from.next());
-                return (lent, true);
+            } else if limits.is_idle && leased.is_empty() {
+                leased.insert(from, from.next());
+                return (leased, true);
             } else {
                 at = alone.end_of(from);
             }
         }
-        (lent, false)
+        (leased, false)
     }
 }
 
@@ -212,10 +212,10 @@ impl FreeRecords {
 mod tests {
     use super::*;
 
-    const LIMITS: LoanLimits = LoanLimits {
-        room: 5_000,
+    const LIMITS: LeaseLimits = LeaseLimits {
+        capacity: 5_000,
         share: 5_000,
-        has_none: true,
+        is_idle: true,
         isolates: true,
         pick: Pick::Oldest,
     };
@@ -230,26 +230,26 @@ mod tests {
     }
 
     #[test]
-    fn scattered_records_share_a_loan() {
+    fn scattered_records_share_a_lease() {
         let mut free = free((0..200).step_by(2));
-        let loan = free.next_loan(
+        let lease = free.next_lease(
             ALL,
             &FailedAttempts::default(),
             &RangeSet::default(),
             LIMITS,
         );
-        assert_eq!(loan, Some((free.all().clone(), false)));
+        assert_eq!(lease, Some((free.all().clone(), false)));
     }
 
     #[test]
-    fn loan_names_the_attempts_of_all_its_records() {
+    fn lease_lists_the_attempts_of_all_its_records() {
         let mut failed = FailedAttempts::default();
         (0..3_000).for_each(|offset| failed.add(Offset::new(offset), 3, None));
-        let (lent, _) = free(0..3_000)
-            .next_loan(ALL, &failed, &RangeSet::default(), LIMITS)
+        let (leased, _) = free(0..3_000)
+            .next_lease(ALL, &failed, &RangeSet::default(), LIMITS)
             .unwrap();
-        let listed = lent.iter().flat_map(|(from, to)| failed.listed(from, to));
-        assert_eq!(u64::try_from(listed.count()), Ok(lent.len()));
+        let listed = leased.iter().flat_map(|(from, to)| failed.listed(from, to));
+        assert_eq!(u64::try_from(listed.count()), Ok(leased.len()));
     }
 
     #[test]
@@ -263,28 +263,28 @@ mod tests {
             (Pick::Untried, 2),
             (Pick::NewestUntried, 7),
         ] {
-            let limits = LoanLimits {
-                room: 1,
+            let limits = LeaseLimits {
+                capacity: 1,
                 pick,
                 ..LIMITS
             };
-            let loan = free(0..10).next_loan(ALL, &failed, &RangeSet::default(), limits);
-            assert_eq!(loan.unwrap().0.first(), Some(Offset::new(expected)));
+            let lease = free(0..10).next_lease(ALL, &failed, &RangeSet::default(), limits);
+            assert_eq!(lease.unwrap().0.first(), Some(Offset::new(expected)));
         }
     }
 
     #[test]
-    fn record_that_kills_members_is_lent_alone() {
+    fn record_that_kills_members_is_leased_alone() {
         let (failed, deadly) = (FailedAttempts::default(), Offset::new(4));
         let suspects = RangeSet::from_iter([(deadly, deadly.next())]);
         let mut free = free(0..10);
-        let (others, alone) = free.next_loan(ALL, &failed, &suspects, LIMITS).unwrap();
+        let (others, alone) = free.next_lease(ALL, &failed, &suspects, LIMITS).unwrap();
         assert_eq!(
             (others.len(), others.contains(deadly), alone),
             (9, false, false)
         );
         let (one, alone) = free
-            .next_loan((deadly, ALL.1), &failed, &suspects, LIMITS)
+            .next_lease((deadly, ALL.1), &failed, &suspects, LIMITS)
             .unwrap();
         assert_eq!((one.len(), one.contains(deadly), alone), (1, true, true));
     }

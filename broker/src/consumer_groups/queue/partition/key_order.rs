@@ -10,7 +10,7 @@ use std::num::NonZeroU64;
 use quorate_protocol::Offset;
 use quorate_protocol::RangeSet;
 
-use crate::consumer_groups::queue::member_load::LoanLimits;
+use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::strategy::events::KeyHash;
 
 /// Records whose keys are known, at most. If so many wait for earlier ones of their keys, later records wait too.
@@ -20,7 +20,7 @@ const DELAYED_MAX: u64 = 2_000_000;
 /// With so many records whose keys are known, no further keys are read while one may be lent.
 const KNOWN_ENOUGH: u64 = 16_384;
 /// How many records one loan has: their offsets fit into one Lend frame, also if none follows another.
-pub(super) const LOAN_MAX: u64 = 4_096;
+pub(super) const LEASE_RECORDS_MAX: u64 = 4_096;
 /// How many records of one key a member gets at once.
 const RUN_MAX: u64 = 128;
 
@@ -107,7 +107,7 @@ impl KeyOrder {
     }
 
     /// Whether all earlier records of its key are done. Also false if the record's key is not known.
-    pub(super) fn has_turn(&self, offset: Offset) -> bool {
+    pub(super) fn is_next_of_key(&self, offset: Offset) -> bool {
         let key = self.keys.get(&offset);
         key.is_some_and(|key| self.is_next(offset, *key))
     }
@@ -171,17 +171,17 @@ impl KeyOrder {
 
     /// The next records to lend, from `from` on and without those that are `skipped`. Also returns whether the member must have no
     /// others, because the record is one of `alone`.
-    pub(super) fn next_loan(
+    pub(super) fn next_lease(
         &mut self,
         from: Offset,
         free: &RangeSet,
         (skipped, alone): (&RangeSet, &RangeSet),
-        limits: LoanLimits,
+        limits: LeaseLimits,
     ) -> (RangeSet, bool) {
-        let room = limits.room.min(LOAN_MAX);
-        let mut lent = RangeSet::default();
+        let capacity = limits.capacity.min(LEASE_RECORDS_MAX);
+        let mut leased = RangeSet::default();
         let (mut at, mut keys) = (from, 0);
-        while keys < limits.share && lent.len() < room {
+        while keys < limits.share && leased.len() < capacity {
             let Some(next) = self.ready.range(at..).next().copied() else {
                 break;
             };
@@ -194,20 +194,20 @@ impl KeyOrder {
                 continue;
             }
             if alone.contains(next) {
-                if limits.has_none && lent.is_empty() {
+                if limits.is_idle && leased.is_empty() {
                     self.ready.remove(&next);
-                    lent.insert(next, at);
-                    return (lent, true);
+                    leased.insert(next, at);
+                    return (leased, true);
                 }
                 continue;
             }
             self.ready.remove(&next);
-            lent.insert(next, at);
+            leased.insert(next, at);
             keys += 1;
-            let most = room.saturating_sub(lent.len()).min(RUN_MAX - 1);
-            self.add_run(next, free, alone, most, &mut lent);
+            let most = capacity.saturating_sub(leased.len()).min(RUN_MAX - 1);
+            self.add_run(next, free, alone, most, &mut leased);
         }
-        (lent, false)
+        (leased, false)
     }
 
     /// Adds up to `most` records that follow `first` and have its key.
@@ -217,7 +217,7 @@ impl KeyOrder {
         free: &RangeSet,
         alone: &RangeSet,
         most: u64,
-        lent: &mut RangeSet,
+        leased: &mut RangeSet,
     ) {
         let Some(Some(key)) = self.keys.get(&first) else {
             return;
@@ -228,7 +228,7 @@ impl KeyOrder {
             if alone.contains(*offset) || !free.contains(*offset) {
                 return;
             }
-            lent.insert(*offset, offset.next());
+            leased.insert(*offset, offset.next());
         }
     }
 }
@@ -258,10 +258,13 @@ mod tests {
         let mut held = RangeSet::default();
         held.insert(at(0), at(1));
         order.removed(at(3), &held);
-        assert!(order.has_turn(at(3)), "no member has a record of its key");
+        assert!(
+            order.is_next_of_key(at(3)),
+            "no member has a record of its key"
+        );
         held.insert(at(5), at(6));
-        assert!(!order.has_turn(at(4)));
+        assert!(!order.is_next_of_key(at(4)));
         order.done(at(0), at(1));
-        assert!(order.has_turn(at(4)));
+        assert!(order.is_next_of_key(at(4)));
     }
 }

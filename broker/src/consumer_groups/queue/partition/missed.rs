@@ -34,7 +34,7 @@ impl QueuePartition {
         }
         self.drop_records(Offset::ZERO, start);
         let mut held = RangeSet::default();
-        for (from, to) in self.holders.values().flat_map(|holder| holder.held.iter()) {
+        for (from, to) in self.members.values().flat_map(|leases| leases.held.iter()) {
             held.insert(from, to);
         }
         self.free.expire(start, &held);
@@ -43,13 +43,13 @@ impl QueuePartition {
     /// The notice of missed records, once a connected member knows the partition.
     pub(crate) fn take_missed(&mut self, members: &Members) -> Option<Action> {
         let (from, to) = self.missed?;
-        let mut told = self.holders.values().filter_map(|holder| holder.told);
-        let told = told.find(|told| members.id_of(told.stream).is_some())?;
+        let mut assigned = self.members.values().filter_map(|leases| leases.assigned);
+        let assigned = assigned.find(|assigned| members.id_of(assigned.stream).is_some())?;
         self.missed = None;
         Some(Action::Missed {
-            stream: told.stream,
+            stream: assigned.stream,
             missed: Missed {
-                assignment: told.number,
+                assignment: assigned.number,
                 from,
                 to,
             },

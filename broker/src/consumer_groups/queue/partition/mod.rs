@@ -21,12 +21,12 @@ use quorate_protocol::RangeSet;
 use quorate_protocol::Settle;
 use quorate_protocol::offset_ranges;
 
-use crate::consumer_groups::queue::member_load::LoanLimits;
+use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::queue::member_load::Pick;
 use crate::consumer_groups::queue::partition::delayed_records::DelayedRecords;
 use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
 use crate::consumer_groups::queue::partition::free_records::FreeRecords;
-use crate::consumer_groups::queue::partition::member_leases::Holder;
+use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
 use crate::consumer_groups::strategy::crashes::Crashes;
 use crate::consumer_groups::strategy::events::KeysRead;
 use crate::consumer_groups::strategy::events::Led;
@@ -44,7 +44,7 @@ const READ_PAUSE: Duration = Duration::from_secs(1);
 struct Writing {
     requests: Vec<(StreamNumber, u64)>,
     /// The members that may have records, with their session times in milliseconds.
-    holders: Vec<(MemberId, u32)>,
+    members: Vec<(MemberId, u32)>,
     /// Records that are free once the log says that they are open again.
     reopened: RangeSet,
     /// Records that are done once the log says so.
@@ -56,7 +56,7 @@ pub(super) struct OpenWork {
     /// Requests without an answer.
     pub(super) requests: Vec<(StreamNumber, u64)>,
     /// The members that know the partition, with the number of records that each has.
-    pub(super) told: Vec<(MemberAssignment, u64)>,
+    pub(super) assigned: Vec<(MemberAssignment, u64)>,
 }
 
 /// One partition that this broker leads.
@@ -65,13 +65,13 @@ pub(super) struct QueuePartition {
     pub(super) topic: String,
     pub(super) term: u64,
     /// The number of the last loan of its records.
-    pub(super) last_loan: u64,
+    pub(super) last_lease: u64,
     /// None until the group has a position.
     pub(super) generation: Option<Generation>,
     /// Records that no member has and that do not wait.
     free: FreeRecords,
     /// Records that were parked.
-    aside: RangeSet,
+    parked: RangeSet,
     /// Records that are to be opened again.
     reopening: RangeSet,
     /// Records that the log will say are done. Only counted if keys are in order.
@@ -91,10 +91,10 @@ pub(super) struct QueuePartition {
     /// When the log may get the times of blocks again.
     defer_at: Duration,
     /// Changes with each loan, so that records that have failed and others take turns.
-    turn: bool,
+    alternate: bool,
     /// The range of the records that were removed before they were done, until a member is told.
     missed: Option<(Offset, Offset)>,
-    pub(super) holders: BTreeMap<MemberId, Holder>,
+    pub(super) members: BTreeMap<MemberId, MemberLeases>,
     pub(super) changes: Vec<CursorChange>,
     pub(super) requests: Vec<(StreamNumber, u64)>,
     writing: Option<Writing>,
@@ -113,10 +113,10 @@ impl QueuePartition {
         let mut partition = Self {
             topic: String::new(),
             term: led.term,
-            last_loan: 0,
+            last_lease: 0,
             generation: cursor.map(GroupCursor::generation),
             free: FreeRecords::default(),
-            aside: RangeSet::default(),
+            parked: RangeSet::default(),
             reopening: RangeSet::default(),
             settling: RangeSet::default(),
             end: led.high_watermark,
@@ -128,9 +128,9 @@ impl QueuePartition {
             first_end: led.high_watermark,
             reading_times: false,
             defer_at: Duration::ZERO,
-            turn: false,
+            alternate: false,
             missed: None,
-            holders: BTreeMap::new(),
+            members: BTreeMap::new(),
             changes: Vec::new(),
             requests: Vec::new(),
             writing: None,
@@ -144,17 +144,17 @@ impl QueuePartition {
             partition.free.insert(start, end);
         }
         for (start, end) in cursor.aside_ranges() {
-            partition.aside.insert(start, end);
+            partition.parked.insert(start, end);
         }
         partition.end = partition.end.max(cursor.reach());
         partition.free.insert(cursor.reach(), partition.end);
         partition.load_failures(cursor, now, wall_start);
         partition.load_delays(cursor);
-        let holders = cursor.holders().map(|(member, session_ms)| {
+        let members = cursor.holders().map(|(member, session_ms)| {
             let session = Duration::from_millis(u64::from(session_ms));
-            (member, Holder::of_log(session, led.since))
+            (member, MemberLeases::from_log(session, led.since))
         });
-        partition.holders = holders.collect();
+        partition.members = members.collect();
         partition.find_unknown();
         partition
     }
@@ -177,8 +177,8 @@ impl QueuePartition {
         if let Some(before) = before {
             self.changes = before.changes;
             self.requests = before.requests;
-            for holder in self.holders.values_mut() {
-                holder.known = true;
+            for leases in self.members.values_mut() {
+                leases.known = true;
             }
             self.find_unknown();
         }
@@ -192,12 +192,12 @@ impl QueuePartition {
     /// Whether nothing is going on, and nothing would have to be found out again for the open records.
     pub(super) fn is_idle(&self) -> bool {
         let open = self.free.all().len() + self.delayed.len() + self.failed.waiting();
-        open == 0 && self.writing.is_none() && self.requests.is_empty() && self.holders.is_empty()
+        open == 0 && self.writing.is_none() && self.requests.is_empty() && self.members.is_empty()
     }
 
     pub(super) fn counts(&self) -> WorkCounts {
-        let held = self.holders.values().map(|holder| &holder.held);
-        let leased = self.failed.leased().count() as u64;
+        let held = self.members.values().map(|leases| &leases.held);
+        let leased = self.failed.leased_to_receipts().count() as u64;
         let firsts = held
             .clone()
             .chain([self.free.all()])
@@ -205,12 +205,12 @@ impl QueuePartition {
         WorkCounts {
             running: held.map(RangeSet::len).sum::<u64>() + leased,
             delayed: self.delayed.len() + self.failed.waiting() - leased,
-            first_due: firsts.chain(self.failed.leased().next()).min(),
+            first_due: firsts.chain(self.failed.leased_to_receipts().next()).min(),
         }
     }
 
     fn find_unknown(&mut self) {
-        if self.holders.values().all(|holder| holder.known) {
+        if self.members.values().all(|leases| leases.known) {
             self.unknown_below = Offset::ZERO;
         } else if self.unknown_below == Offset::ZERO {
             self.unknown_below = self.end;
@@ -220,7 +220,7 @@ impl QueuePartition {
     /// The records in a range that are not done according to the log.
     fn open_in(&self, from: Offset, to: Offset) -> RangeSet {
         let writing = self.writing.as_ref().map(|writing| &writing.done);
-        let held = self.holders.values().map(|holder| &holder.held);
+        let held = self.members.values().map(|leases| &leases.held);
         let sets = [self.free.all(), &self.settling].into_iter();
         let sets = sets.chain(writing).chain(held);
         let failed = self
@@ -234,7 +234,7 @@ impl QueuePartition {
     /// Records are settled: they are neither free nor waiting any more.
     fn drop_records(&mut self, start: Offset, end: Offset) {
         self.free.remove(start, end);
-        self.aside.remove(start, end);
+        self.parked.remove(start, end);
         self.reopening.remove(start, end);
         if let Some(writing) = &mut self.writing {
             writing.reopened.remove(start, end);
@@ -253,38 +253,38 @@ impl QueuePartition {
     }
 
     /// Whether this broker knows which records a member has. An earlier leader may have lent it some.
-    pub(super) fn knows_loans_of(&self, id: MemberId) -> bool {
-        self.holders.get(&id).is_none_or(|holder| holder.known)
+    pub(super) fn knows_leases_of(&self, id: MemberId) -> bool {
+        self.members.get(&id).is_none_or(|leases| leases.known)
     }
 
     /// Whether a member has a record in this attempt. A member that has not said what it has may have ended: then its receipt
     /// counts, as long as no other member says that it has the record.
-    pub(super) fn has_lent(&self, id: MemberId, lent: &LentRecord) -> bool {
-        let offset = lent.offset;
-        let has = self.holders.get(&id).is_some_and(|holder| {
-            let unsaid = !holder.known && offset < self.unknown_below;
-            holder.held.contains(offset) || (unsaid && self.free.all().contains(offset))
+    pub(super) fn is_leased_to(&self, id: MemberId, record: &LentRecord) -> bool {
+        let offset = record.offset;
+        let has = self.members.get(&id).is_some_and(|leases| {
+            let unclaimed = !leases.known && offset < self.unknown_below;
+            leases.held.contains(offset) || (unclaimed && self.free.all().contains(offset))
         });
-        has && self.failed.attempts(offset) + 1 == lent.attempt
+        has && self.failed.attempts(offset) + 1 == record.attempt
     }
 
     /// Whether no earlier record has to be done before this one, by the order of the group.
-    pub(super) fn has_turn(&self, offset: Offset) -> bool {
-        self.free.has_turn(offset)
+    pub(super) fn is_next_of_key(&self, offset: Offset) -> bool {
+        self.free.is_next_of_key(offset)
     }
 
     /// Whether the member knows the partition by this number.
-    pub(super) fn is_told(&self, id: MemberId, stream: StreamNumber, number: u32) -> bool {
-        let told = self.holders.get(&id).and_then(|holder| holder.told);
-        told == Some(MemberAssignment { stream, number })
+    pub(super) fn has_assignment(&self, id: MemberId, stream: StreamNumber, number: u32) -> bool {
+        let assigned = self.members.get(&id).and_then(|leases| leases.assigned);
+        assigned == Some(MemberAssignment { stream, number })
     }
 
     /// The member has no records any more. Returns whether it may have had any.
     pub(super) fn forget(&mut self, id: MemberId) -> bool {
-        let Some(holder) = self.holders.remove(&id) else {
+        let Some(leases) = self.members.remove(&id) else {
             return false;
         };
-        for (start, end) in holder.held.iter() {
+        for (start, end) in leases.held.iter() {
             self.free.insert(start, end);
         }
         self.changes.push(CursorChange::Hold {
@@ -298,7 +298,7 @@ impl QueuePartition {
     /// Changes the position of the group.
     pub(super) fn change(&mut self, change: CursorChange) {
         if matches!(change, CursorChange::Reopen) {
-            self.reopening.extend(std::mem::take(&mut self.aside));
+            self.reopening.extend(std::mem::take(&mut self.parked));
         }
         if let CursorChange::Settle { from, runs } = &change {
             for (start, end) in offset_ranges(*from, runs) {
@@ -309,20 +309,20 @@ impl QueuePartition {
     }
 
     fn take_held(&mut self, id: MemberId, start: Offset, end: Offset) -> u64 {
-        let holder = self.holders.get_mut(&id);
-        let before = holder.as_ref().map_or(0, |holder| holder.held.len());
-        holder.map_or(0, |holder| {
-            holder.held.remove(start, end);
-            before - holder.held.len()
+        let leases = self.members.get_mut(&id);
+        let before = leases.as_ref().map_or(0, |leases| leases.held.len());
+        leases.map_or(0, |leases| {
+            leases.held.remove(start, end);
+            before - leases.held.len()
         })
     }
 
     /// Records that a member did not get, or returns, are free again. Returns their number.
     pub(super) fn take_back(&mut self, id: MemberId, start: Offset, end: Offset) -> u64 {
-        let Some(holder) = self.holders.get_mut(&id) else {
+        let Some(leases) = self.members.get_mut(&id) else {
             return 0;
         };
-        let returned = holder.held.remove(start, end);
+        let returned = leases.held.remove(start, end);
         let mut records = 0;
         for (from, to) in returned {
             self.free.insert(from, to);
@@ -352,10 +352,10 @@ impl QueuePartition {
 
     /// Takes what a member says that it has. Returns the number of records that it keeps.
     pub(super) fn claim(&mut self, id: MemberId, claimed: &[(Offset, Offset)]) -> u64 {
-        let Some(holder) = self.holders.get_mut(&id) else {
+        let Some(leases) = self.members.get_mut(&id) else {
             return 0;
         };
-        for (start, end) in std::mem::take(&mut holder.held).iter() {
+        for (start, end) in std::mem::take(&mut leases.held).iter() {
             self.free.insert(start, end);
         }
         let mut held = RangeSet::default();
@@ -373,8 +373,8 @@ impl QueuePartition {
             }
         }
         let records = held.len();
-        if let Some(holder) = self.holders.get_mut(&id) {
-            (holder.answered, holder.known, holder.held) = (true, true, held);
+        if let Some(leases) = self.members.get_mut(&id) {
+            (leases.has_claimed, leases.known, leases.held) = (true, true, held);
         }
         self.find_unknown();
         records
@@ -462,8 +462,8 @@ impl QueuePartition {
     }
 
     /// The next records to lend, and whether the member must have no others.
-    pub(super) fn next_loan(&mut self, limits: LoanLimits) -> Option<(RangeSet, bool)> {
-        let picks: &[Pick] = match (limits.pick, self.turn) {
+    pub(super) fn next_lease(&mut self, limits: LeaseLimits) -> Option<(RangeSet, bool)> {
+        let picks: &[Pick] = match (limits.pick, self.alternate) {
             (Pick::Oldest, true) if !self.failed.tried().is_empty() => {
                 &[Pick::Untried, Pick::Oldest]
             }
@@ -473,26 +473,30 @@ impl QueuePartition {
             (_, false) => &[Pick::Untried],
         };
         let range = (self.unknown_below, self.timed_below);
-        let loan = picks.iter().find_map(|pick| {
-            let limits = LoanLimits {
+        let lease = picks.iter().find_map(|pick| {
+            let limits = LeaseLimits {
                 pick: *pick,
                 ..limits
             };
             self.free
-                .next_loan(range, &self.failed, self.crashes.alone(), limits)
+                .next_lease(range, &self.failed, self.crashes.alone(), limits)
         })?;
-        self.turn = !self.turn;
-        Some(loan)
+        self.alternate = !self.alternate;
+        Some(lease)
     }
 
     /// A member gets records. Returns those that have failed before, with the number of attempts.
-    pub(super) fn lend(&mut self, id: MemberId, records: &RangeSet) -> Vec<(Offset, u32)> {
+    pub(super) fn lease_to_member(
+        &mut self,
+        id: MemberId,
+        records: &RangeSet,
+    ) -> Vec<(Offset, u32)> {
         let mut failed = Vec::new();
         for (from, to) in records.iter() {
             self.free.remove(from, to);
             failed.extend(self.failed.listed(from, to));
-            if let Some(holder) = self.holders.get_mut(&id) {
-                holder.held.insert(from, to);
+            if let Some(leases) = self.members.get_mut(&id) {
+                leases.held.insert(from, to);
             }
         }
         failed
@@ -504,7 +508,7 @@ impl QueuePartition {
             return None;
         }
         let mut generation = self.generation.unwrap_or_default();
-        let mut holders = Vec::new();
+        let mut members = Vec::new();
         for change in &mut self.changes {
             match change {
                 CursorChange::Reset {
@@ -514,14 +518,14 @@ impl QueuePartition {
                     *next = generation;
                 }
                 CursorChange::Hold { member, session_ms } if *session_ms > 0 => {
-                    holders.push((*member, *session_ms));
+                    members.push((*member, *session_ms));
                 }
                 _ => {}
             }
         }
         self.writing = Some(Writing {
             requests: std::mem::take(&mut self.requests),
-            holders,
+            members,
             reopened: std::mem::take(&mut self.reopening),
             done: std::mem::take(&mut self.settling),
         });
@@ -535,14 +539,14 @@ impl QueuePartition {
         };
         let Writing {
             requests,
-            holders,
+            members,
             reopened,
             done,
         } = writing;
         done.iter()
             .for_each(|(start, end)| self.free.finish(start, end));
         self.free.reopen(reopened);
-        (requests, self.holders_stored(&holders))
+        (requests, self.members_stored(&members))
     }
 
     /// What is open when the partition ends here.
@@ -552,11 +556,11 @@ impl QueuePartition {
             .into_iter()
             .flat_map(|writing| writing.requests);
         let requests = writing.chain(self.requests).collect();
-        let holders = self.holders.into_values();
-        let told = holders.filter_map(|holder| Some((holder.told?, holder.held.len())));
+        let members = self.members.into_values();
+        let assigned = members.filter_map(|leases| Some((leases.assigned?, leases.held.len())));
         OpenWork {
             requests,
-            told: told.collect(),
+            assigned: assigned.collect(),
         }
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use quorate_protocol::MemberId;
 
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::queue::partition::member_leases::Holder;
+use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
 use crate::consumer_groups::strategy::members::Members;
-use crate::consumer_groups::strategy::session_remainder::left_to_note;
-use crate::consumer_groups::strategy::session_remainder::next_note;
+use crate::consumer_groups::strategy::session_remainder::next_persist_time;
+use crate::consumer_groups::strategy::session_remainder::remainder_to_persist;
 use crate::consumer_groups::strategy::session_remainder::stored_ms;
 use crate::partition::cursors::CursorChange;
 use crate::partition::cursors::HOLDERS_MAX;
@@ -25,16 +25,16 @@ pub(crate) struct Sessions {
 
 impl QueuePartition {
     /// Whether no further member can get records.
-    pub(crate) fn has_all_holders(&self) -> bool {
-        self.holders.len() >= HOLDERS_MAX
+    pub(crate) fn is_full(&self) -> bool {
+        self.members.len() >= HOLDERS_MAX
     }
 
     /// A member is to get records. Returns whether the log has to say so first.
-    pub(crate) fn add_holder(&mut self, id: MemberId, session: Duration) -> bool {
-        if self.holders.contains_key(&id) || self.has_all_holders() {
+    pub(crate) fn add_member(&mut self, id: MemberId, session: Duration) -> bool {
+        if self.members.contains_key(&id) || self.is_full() {
             return false;
         }
-        self.holders.insert(id, Holder::new(session));
+        self.members.insert(id, MemberLeases::new(session));
         self.changes.push(CursorChange::Hold {
             member: id,
             session_ms: stored_ms(session),
@@ -43,17 +43,19 @@ impl QueuePartition {
     }
 
     /// Looks at the sessions of the members that are away: the log is to say how much is left of them.
-    pub(crate) fn look_at_sessions(&mut self, now: Duration, members: &Members) -> Sessions {
+    pub(crate) fn check_sessions(&mut self, now: Duration, members: &Members) -> Sessions {
         let mut sessions = Sessions::default();
-        for (id, holder) in &mut self.holders {
+        for (id, leases) in &mut self.members {
             let member = members.get(*id);
             if member.is_some_and(|member| member.stream.is_some()) {
                 continue;
             }
-            let heard = member.map(|member| member.heard).unwrap_or_default();
-            let end = heard.max(holder.since) + holder.session;
-            if let Some(left) = left_to_note(now, end, holder.session) {
-                (holder.session, holder.since) = (left, now);
+            let last_heartbeat = member
+                .map(|member| member.last_heartbeat)
+                .unwrap_or_default();
+            let end = last_heartbeat.max(leases.since) + leases.session;
+            if let Some(left) = remainder_to_persist(now, end, leases.session) {
+                (leases.session, leases.since) = (left, now);
                 self.changes.push(CursorChange::Hold {
                     member: *id,
                     session_ms: stored_ms(left),
@@ -63,7 +65,9 @@ impl QueuePartition {
                 sessions.over.push(*id);
             }
             // The time for a note may have passed without one, because too little was left.
-            let times = next_note(end, holder.session).into_iter().chain([end]);
+            let times = next_persist_time(end, leases.session)
+                .into_iter()
+                .chain([end]);
             let next = times.filter(|next| *next > now).min();
             sessions.next = [sessions.next, next].into_iter().flatten().min();
         }
@@ -72,12 +76,12 @@ impl QueuePartition {
 
     /// A member has come back. Returns whether the log has to get its whole session time before it learns what it may have.
     pub(crate) fn restore_session(&mut self, id: MemberId, session: Duration) -> bool {
-        let holder = self.holders.get_mut(&id);
-        let Some(holder) = holder.filter(|holder| holder.session != session) else {
+        let leases = self.members.get_mut(&id);
+        let Some(leases) = leases.filter(|leases| leases.session != session) else {
             return false;
         };
-        holder.session = session;
-        (holder.stored, holder.answered, holder.told) = (false, false, None);
+        leases.session = session;
+        (leases.stored, leases.has_claimed, leases.assigned) = (false, false, None);
         self.changes.push(CursorChange::Hold {
             member: id,
             session_ms: stored_ms(session),
@@ -86,14 +90,14 @@ impl QueuePartition {
     }
 
     /// The log has got session times of members. Returns those that may have records now.
-    pub(super) fn holders_stored(&mut self, stored: &[(MemberId, u32)]) -> Vec<MemberId> {
+    pub(super) fn members_stored(&mut self, stored: &[(MemberId, u32)]) -> Vec<MemberId> {
         let mut may_have = Vec::new();
         for (id, session_ms) in stored {
             // The member may have come back while the log got what was left of its session.
-            let holder = self.holders.get_mut(id);
-            let holder = holder.filter(|holder| stored_ms(holder.session) == *session_ms);
-            if let Some(holder) = holder {
-                holder.stored = true;
+            let leases = self.members.get_mut(id);
+            let leases = leases.filter(|leases| stored_ms(leases.session) == *session_ms);
+            if let Some(leases) = leases {
+                leases.stored = true;
                 may_have.push(*id);
             }
         }

@@ -46,7 +46,7 @@ fn take_over(log: &Cursors, now: Duration) -> QueuePartition {
 /// A new leader that knows what its one member has.
 fn lead(log: &mut Cursors, now: Duration) -> QueuePartition {
     let mut partition = take_over(log, now);
-    partition.add_holder(MEMBER, Duration::from_secs(10));
+    partition.add_member(MEMBER, Duration::from_secs(10));
     write(&mut partition, log);
     partition.claim(MEMBER, &[]);
     partition
@@ -69,18 +69,21 @@ fn first_failure(offset: Offset, delay_ms: u64) -> FailedRecord {
     }
 }
 
-/// Lends up to `room` records. Returns their offsets, and those that have failed before.
-fn lend(partition: &mut QueuePartition, room: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
-    let limits = LoanLimits {
-        room,
-        share: room,
-        has_none: true,
+/// Lends up to `capacity` records. Returns their offsets, and those that have failed before.
+fn lease(partition: &mut QueuePartition, capacity: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
+    let limits = LeaseLimits {
+        capacity,
+        share: capacity,
+        is_idle: true,
         isolates: false,
         pick: Pick::Oldest,
     };
-    let (records, _) = partition.next_loan(limits).unwrap_or_default();
+    let (records, _) = partition.next_lease(limits).unwrap_or_default();
     let offsets = records.iter().flat_map(|(from, to)| from.get()..to.get());
-    (offsets.collect(), partition.lend(MEMBER, &records))
+    (
+        offsets.collect(),
+        partition.lease_to_member(MEMBER, &records),
+    )
 }
 
 #[test]
@@ -89,7 +92,7 @@ fn next_record_of_a_key_waits_until_the_log_has_the_ack() {
     let mut partition = lead(&mut log, START).in_key_order();
     let from = partition.take_key_read(START).unwrap();
     partition.keys_read(START, from, &KeysRead::Keys(vec![NonZeroU64::new(9); 3]));
-    assert_eq!(lend(&mut partition, 1).0, [0]);
+    assert_eq!(lease(&mut partition, 1).0, [0]);
     let ack = Settle {
         request: 1,
         assignment: 1,
@@ -100,16 +103,16 @@ fn next_record_of_a_key_waits_until_the_log_has_the_ack() {
         release: false,
     };
     partition.settle(MEMBER, &ack);
-    assert!(lend(&mut partition, 1).0.is_empty());
+    assert!(lease(&mut partition, 1).0.is_empty());
     write(&mut partition, &mut log);
-    assert_eq!(lend(&mut partition, 1).0, [1]);
+    assert_eq!(lease(&mut partition, 1).0, [1]);
 }
 
 #[test]
 fn next_leader_knows_which_record_failed_and_when_it_is_due() {
     let (mut log, offset, due) = (log(), Offset::new(1), Duration::from_secs(60));
     let mut partition = lead(&mut log, START);
-    assert_eq!(lend(&mut partition, 3).0, [0, 1, 2]);
+    assert_eq!(lease(&mut partition, 3).0, [0, 1, 2]);
     let failed = first_failure(offset, 60_000);
     let delay = RetryDelay {
         since_us: 0,
@@ -120,10 +123,10 @@ fn next_leader_knows_which_record_failed_and_when_it_is_due() {
     write(&mut partition, &mut log);
 
     let mut partition = lead(&mut log, due / 2);
-    assert_eq!(lend(&mut partition, 3), (vec![0, 2], vec![]));
+    assert_eq!(lease(&mut partition, 3), (vec![0, 2], vec![]));
     assert_eq!(partition.next_change(due / 2, START), Some(due));
     partition.end_waits(due, 0);
-    assert_eq!(lend(&mut partition, 3), (vec![1], vec![(offset, 1)]));
+    assert_eq!(lease(&mut partition, 3), (vec![1], vec![(offset, 1)]));
 }
 
 #[test]
@@ -131,8 +134,8 @@ fn session_ends_in_time_when_it_was_too_late_for_a_note() {
     let mut partition = lead(&mut log(), START);
     let (end, none) = (Duration::from_secs(10), Members::default());
     let late = end - Duration::from_millis(500);
-    assert_eq!(partition.look_at_sessions(late, &none).next, Some(end));
-    assert_eq!(partition.look_at_sessions(end, &none).over, [MEMBER]);
+    assert_eq!(partition.check_sessions(late, &none).next, Some(end));
+    assert_eq!(partition.check_sessions(end, &none).over, [MEMBER]);
 }
 
 #[test]
@@ -152,18 +155,18 @@ fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
     let mut partition = lead(&mut log, START);
     assert_eq!(partition.claim(MEMBER, &[(offset, offset.next())]), 1);
     partition.end_waits(Duration::from_secs(2), 0);
-    assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+    assert_eq!(lease(&mut partition, 3).0, [1, 2]);
 }
 
 /// The last leader has lent a failed record to another member, and has not stored the failure.
 #[test]
-fn record_that_was_lent_again_stays_with_its_second_member() {
+fn record_leased_again_stays_with_its_second_member() {
     let (second, offset) = (MemberId::new(8), Offset::ZERO);
     let failed = first_failure(offset, 0);
     for failure_comes_first in [true, false] {
         let mut log = log();
         let mut last = lead(&mut log, START);
-        last.add_holder(second, Duration::from_secs(10));
+        last.add_member(second, Duration::from_secs(10));
         write(&mut last, &mut log);
         let mut partition = take_over(&log, START);
         let claim = |partition: &mut QueuePartition| {
@@ -181,7 +184,7 @@ fn record_that_was_lent_again_stays_with_its_second_member() {
             claim(&mut partition);
         }
         partition.end_waits(Duration::from_secs(2), 0);
-        assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+        assert_eq!(lease(&mut partition, 3).0, [1, 2]);
     }
 }
 
@@ -194,9 +197,9 @@ fn next_leader_takes_a_failure_that_the_last_did_not_store() {
     assert!(partition.may_have_had(MEMBER, &failed));
     partition.fail(MEMBER, &failed, due, RetryDelay::default());
     partition.claim(MEMBER, &[]);
-    assert_eq!(lend(&mut partition, 3), (vec![1, 2], vec![]));
+    assert_eq!(lease(&mut partition, 3), (vec![1, 2], vec![]));
     partition.end_waits(due, 0);
-    assert_eq!(lend(&mut partition, 3), (vec![0], vec![(offset, 1)]));
+    assert_eq!(lease(&mut partition, 3), (vec![0], vec![(offset, 1)]));
 }
 
 #[test]
@@ -224,7 +227,7 @@ fn next_leader_reads_a_block_of_delayed_records_when_due() {
     let from = partition.take_times_read(START).unwrap();
     assert_eq!(from.get(), end - 1);
     partition.times_read((START, START), from, delayed(end - 1, end));
-    assert_eq!(lend(&mut partition, 9).0, [end - 1]);
+    assert_eq!(lease(&mut partition, 9).0, [end - 1]);
     assert_eq!(partition.counts().delayed, end - 1);
     assert_eq!(
         (
@@ -237,7 +240,7 @@ fn next_leader_reads_a_block_of_delayed_records_when_due() {
     assert_eq!(partition.take_times_read(due), Some(Offset::ZERO));
     partition.times_read((due, due), Offset::ZERO, delayed(0, end));
     assert_eq!(
-        (lend(&mut partition, 9).0, partition.counts().delayed),
+        (lease(&mut partition, 9).0, partition.counts().delayed),
         (vec![0], end - 2)
     );
 }
@@ -246,12 +249,12 @@ fn next_leader_reads_a_block_of_delayed_records_when_due() {
 fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
     let (mut log, hold) = (log(), Duration::from_secs(60));
     let mut partition = lead(&mut log, START);
-    assert_eq!(lend(&mut partition, 1).0, [0]);
+    assert_eq!(lease(&mut partition, 1).0, [0]);
     let record = LentRecord {
         offset: Offset::ZERO,
         attempt: 1,
     };
-    partition.lease(
+    partition.lease_to_receipt(
         MEMBER,
         record,
         START,
@@ -264,17 +267,20 @@ fn lease_outlasts_member_and_leader_and_ends_as_an_attempt() {
     write(&mut partition, &mut log);
     for (attempts_max, again) in [(2, vec![0]), (1, vec![])] {
         let mut partition = lead(&mut log.clone(), hold / 2);
-        assert_eq!(partition.lease_of(MEMBER, &record), Some(hold));
-        assert_eq!(partition.lease_of(MemberId::new(8), &record), None);
+        assert_eq!(partition.receipt_lease_time(MEMBER, &record), Some(hold));
+        assert_eq!(
+            partition.receipt_lease_time(MemberId::new(8), &record),
+            None
+        );
         assert_eq!(
             (partition.counts().running, partition.counts().delayed),
             (1, 0)
         );
-        assert_eq!(lend(&mut partition, 3).0, [1, 2]);
+        assert_eq!(lease(&mut partition, 3).0, [1, 2]);
         partition.end_waits(hold, attempts_max);
-        assert_eq!(partition.lease_of(MEMBER, &record), None);
-        assert_eq!(lend(&mut partition, 3).0, again);
-        assert_eq!(partition.aside.len(), u64::from(again.is_empty()));
+        assert_eq!(partition.receipt_lease_time(MEMBER, &record), None);
+        assert_eq!(lease(&mut partition, 3).0, again);
+        assert_eq!(partition.parked.len(), u64::from(again.is_empty()));
     }
 }
 
@@ -287,19 +293,19 @@ fn scattered_removed_records_take_several_changes() {
         .collect();
     let to = Offset::new(140_000);
     partition.times_read((START, START), Offset::ZERO, TimesRead::Times { to, times });
-    while !lend(&mut partition, 4_096).0.is_empty() {}
+    while !lease(&mut partition, 4_096).0.is_empty() {}
     partition.miss(to);
     write(&mut partition, &mut log);
     assert_eq!(log.get(GROUP).unwrap().lag(to), 70_000);
 }
 
 #[test]
-fn partition_takes_no_more_holders_than_its_log() {
+fn partition_takes_no_more_members_than_its_log() {
     let mut partition = take_over(&log(), START);
     let added =
-        (0..=HOLDERS_MAX as u128).filter(|id| partition.add_holder(MemberId::new(*id), START));
+        (0..=HOLDERS_MAX as u128).filter(|id| partition.add_member(MemberId::new(*id), START));
     assert_eq!(added.count(), HOLDERS_MAX);
-    assert!(partition.has_all_holders());
+    assert!(partition.is_full());
 }
 
 #[test]
@@ -316,6 +322,6 @@ fn times_are_read_again_once_the_backlog_is_short() {
         },
     );
     assert_eq!(partition.take_times_read(START), None);
-    lend(&mut partition, 1);
+    lease(&mut partition, 1);
     assert_eq!(partition.take_times_read(START), Some(to));
 }

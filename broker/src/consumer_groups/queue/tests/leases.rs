@@ -9,10 +9,10 @@ use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::Place;
 use crate::consumer_groups::queue::tests::records::key_of;
 use crate::consumer_groups::queue::tests::steps::ModelStep;
-use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::events::KeysRead;
-use crate::consumer_groups::strategy::events::Loan;
-use crate::consumer_groups::strategy::events::LoanResult;
+use crate::consumer_groups::strategy::events::Lease;
+use crate::consumer_groups::strategy::events::LeaseResult;
 use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::QueueEvent;
 use crate::consumer_groups::strategy::events::TimesRead;
@@ -53,39 +53,46 @@ impl World {
     }
 
     /// A leader has read records, or some of them, and the member gets them.
-    pub(super) fn lend(&mut self, term: u64, loan: Loan) {
+    pub(super) fn lease(&mut self, term: u64, lease: Lease) {
         let Some(leader) = self.leaders.iter().position(|leader| leader.term == term) else {
             return;
         };
-        let last = loan.records.iter().last().map(|(_, end)| end).unwrap();
+        let last = lease.records.iter().last().map(|(_, end)| end).unwrap();
         let to = match self.random(4) {
-            0 => loan.records.first().unwrap().next(),
+            0 => lease.records.first().unwrap().next(),
             _ => last,
         };
         let mut clients = self.clients.iter_mut();
         let client =
-            clients.find(|client| client.stream == Some(loan.stream) && client.leader == leader);
+            clients.find(|client| client.stream == Some(lease.stream) && client.leader == leader);
         // The member knows this number no longer if it has got another one for the partition.
-        let client = client.filter(|client| client.assignments.contains_key(&loan.assignment));
+        let client = client.filter(|client| client.assignments.contains_key(&lease.assignment));
         if let Some(client) = client {
-            let sent = |offset| offset < to && loan.records.contains(offset);
-            let lent = |place: &Place| place.0 == loan.partition && sent(place.1);
-            client.failed.retain(|place, _| !lent(place));
-            client.unconfirmed.retain(|place, _| !lent(place));
-            let failed = loan.failed.iter().filter(|(offset, _)| sent(*offset));
-            let failed = failed.map(|(offset, attempts)| ((loan.partition, *offset), *attempts));
+            let sent = |offset| offset < to && lease.records.contains(offset);
+            let leased = |place: &Place| place.0 == lease.partition && sent(place.1);
+            client.failed.retain(|place, _| !leased(place));
+            client.unconfirmed.retain(|place, _| !leased(place));
+            let failed = lease.failed.iter().filter(|(offset, _)| sent(*offset));
+            let failed = failed.map(|(offset, attempts)| ((lease.partition, *offset), *attempts));
             client.failed.extend(failed);
-            for (from, to) in loan.records.iter() {
+            for (from, to) in lease.records.iter() {
                 let offsets = (from.get()..to.get()).map(Offset::new);
                 let offsets = offsets.filter(|offset| sent(*offset));
                 client
                     .held
-                    .extend(offsets.map(|offset| (loan.partition, offset)));
+                    .extend(offsets.map(|offset| (lease.partition, offset)));
             }
         }
-        let result = LoanResult::Sent { to, bytes: 100 };
+        let result = LeaseResult::Sent { to, bytes: 100 };
         let state = &mut self.leaders[leader].state;
-        state.take_event(self.now, QueueEvent::Lent { loan, term, result });
+        state.take_event(
+            self.now,
+            QueueEvent::LeaseRead {
+                lease,
+                term,
+                result,
+            },
+        );
     }
 }
 
@@ -115,18 +122,18 @@ fn records_count_once_when_a_partition_is_assigned_again() {
         MemberId::new(world.clients[0].id),
         world.clients[0].held.clone(),
     );
-    let lent = |world: &World| {
+    let leased = |world: &World| {
         world.leaders[0]
             .state
-            .workers
+            .loads
             .values()
-            .map(|worker| worker.lent)
+            .map(|load| load.leased)
             .sum::<u64>()
     };
-    assert_eq!((lent(&world), held.len()), (5, 5));
-    world.leaders[0].state.greet(id, None);
+    assert_eq!((leased(&world), held.len()), (5, 5));
+    world.leaders[0].state.send_assignments(id, None);
     for action in std::mem::take(&mut world.leaders[0].state.actions) {
         world.act(0, action);
     }
-    assert_eq!(lent(&world), 5);
+    assert_eq!(leased(&world), 5);
 }

@@ -11,7 +11,7 @@ use quorate_protocol::Text;
 
 use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::Place;
-use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::events::DeadLetterWriter;
 use crate::consumer_groups::strategy::events::ReceiptAnswers;
 
@@ -41,7 +41,7 @@ impl World {
             };
             self.last_received += 1;
             let state = &mut self.leaders[0].state;
-            let lost = state.settle_loans(self.now, self.last_received, &wanted);
+            let lost = state.settle_receipts(self.now, self.last_received, &wanted);
             // The member has returned the record, which a leader that is cut off may lend again.
             let is_late = !self.clients[at].running && self.leaders.len() > 1;
             if lost.is_some_and(|unused| unused.lost.is_empty()) && !is_late {
@@ -51,7 +51,7 @@ impl World {
     }
 
     /// The member learns which of its records others are done with.
-    pub(super) fn take_loan_answers(&mut self, at: Option<usize>, answered: &LoansAnswered) {
+    pub(super) fn take_receipt_answers(&mut self, at: Option<usize>, answered: &LoansAnswered) {
         // The member may have ended.
         if let Some(at) = at {
             let client = &mut self.clients[at];

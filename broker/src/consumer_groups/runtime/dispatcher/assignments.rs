@@ -104,8 +104,8 @@ impl Dispatcher {
         assignment: u32,
         key: PartitionKey,
     ) -> Option<Vec<Bytes>> {
-        let term = Term::new(self.state.term(key)?);
-        let members = self.state.members();
+        let term = Term::new(self.strategy.term(key)?);
+        let members = self.strategy.members();
         let announces = members.get(members.id_of(stream)?)?.joining.announces;
         let partition = self.partition(key)?;
         let cursors = partition.cursors().read();

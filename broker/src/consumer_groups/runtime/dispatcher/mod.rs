@@ -26,11 +26,11 @@ use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use crate::consumer_groups::partitioned::GroupState;
+use crate::consumer_groups::partitioned::PartitionedGroup;
 use crate::consumer_groups::queue::WorkQueue;
-use crate::consumer_groups::runtime::dispatcher::reads::Lent;
+use crate::consumer_groups::runtime::dispatcher::reads::ReadOutcome;
 use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::strategy::Sharing;
+use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::crashes::Crashes;
 use crate::consumer_groups::strategy::events::Action;
 use crate::consumer_groups::strategy::events::GroupPartitions;
@@ -67,7 +67,7 @@ pub(crate) enum Input {
         frames: mpsc::Sender<Bytes>,
         answer: oneshot::Sender<Result<StreamNumber, JoinRefusal>>,
     },
-    Heard(StreamNumber),
+    Heartbeat(StreamNumber),
     Limit(StreamNumber, Throttle),
     /// `aborted`: the member's program has crashed.
     WillNotReturn {
@@ -85,7 +85,7 @@ pub(crate) enum Input {
     Members(oneshot::Sender<Vec<KnownMember>>),
     Count(CountsSender),
     /// Answers for records by their receipts. `unused` gets those that change nothing, and `stored` the result.
-    SettleLoans {
+    SettleReceipts {
         wanted: Box<ReceiptAnswers>,
         unused: oneshot::Sender<Option<UnusedAnswers>>,
         stored: oneshot::Sender<ErrorCode>,
@@ -111,7 +111,7 @@ pub(crate) struct Dispatcher {
     groups: ConsumerGroups,
     group: Arc<ConsumerGroup>,
     inputs: mpsc::Receiver<Input>,
-    state: Box<dyn Sharing>,
+    strategy: Box<dyn Strategy>,
     frames: BTreeMap<StreamNumber, mpsc::Sender<Bytes>>,
     /// The quotas of the streams in `frames`.
     throttles: BTreeMap<StreamNumber, Throttle>,
@@ -120,7 +120,7 @@ pub(crate) struct Dispatcher {
     /// Partitions whose position was to be moved, which the group may not consume at the moment.
     moved: BTreeSet<PartitionKey>,
     writes: JoinSet<Written>,
-    loans: JoinSet<Lent>,
+    reads: JoinSet<ReadOutcome>,
     /// Unless the group is a work queue: what owners may have had when they crashed, and until when that is remembered.
     crashes: BTreeMap<PartitionKey, (Crashes, Duration)>,
     /// Requests for counts, and until when each waits.
@@ -136,23 +136,23 @@ impl Dispatcher {
         group: Arc<ConsumerGroup>,
         inputs: mpsc::Receiver<Input>,
     ) -> Self {
-        let mut state: Box<dyn Sharing> = match group.settings.order {
-            GroupOrder::Partition => Box::new(GroupState::default()),
+        let mut strategy: Box<dyn Strategy> = match group.settings.order {
+            GroupOrder::Partition => Box::new(PartitionedGroup::default()),
             _ => Box::new(WorkQueue::new(&group.settings)),
         };
-        state.set_settings(&group.settings);
+        strategy.set_settings(&group.settings);
         Self {
             groups,
             group,
             inputs,
-            state,
+            strategy,
             frames: BTreeMap::new(),
             throttles: BTreeMap::new(),
             moves: BTreeMap::new(),
             last_move: 0,
             moved: BTreeSet::new(),
             writes: JoinSet::new(),
-            loans: JoinSet::new(),
+            reads: JoinSet::new(),
             crashes: BTreeMap::new(),
             counting: Vec::new(),
             parked_lines: Sampler::new(PARKED_LINES_MAX),
@@ -169,8 +169,8 @@ impl Dispatcher {
         loop {
             let wall = Duration::from_micros(self.groups.shared.parts.clock.now_micros());
             let now = self.now();
-            self.state.set_clock(now, wall);
-            let (actions, wake) = self.state.poll(now);
+            self.strategy.set_clock(now, wall);
+            let (actions, wake) = self.strategy.poll(now);
             for action in actions {
                 self.act(action);
             }
@@ -178,7 +178,7 @@ impl Dispatcher {
                 .answer_counts(now)
                 .map_or(wake, |until| until.min(wake));
             self.crashes.retain(|_, (_, until)| now < *until);
-            if self.state.is_idle()
+            if self.strategy.is_idle()
                 && self.crashes.is_empty()
                 && self.writes.is_empty()
                 && self.groups.retire(self.group.id, &mut self.inputs)
@@ -188,7 +188,7 @@ impl Dispatcher {
             tokio::select! {
                 Some(input) = self.inputs.recv() => self.handle(input),
                 Some(written) = self.writes.join_next() => self.handle_written(written),
-                Some(lent) = self.loans.join_next() => self.handle_lent(lent),
+                Some(outcome) = self.reads.join_next() => self.handle_read(outcome),
                 Ok(()) = topology.changed() => {
                     topology.mark_unchanged();
                     if self.is_deleted() {
@@ -209,13 +209,13 @@ impl Dispatcher {
 
     /// Answers the requests for counts that need not wait any longer. Returns until when the next one waits.
     fn answer_counts(&mut self, now: Duration) -> Option<Duration> {
-        let is_counting = !self.counting.is_empty() && self.state.is_counting();
+        let is_counting = !self.counting.is_empty() && self.strategy.is_counting();
         for (_, answer) in self
             .counting
             .extract_if(.., |(until, _)| !is_counting || now >= *until)
         {
             // The request may have timed out.
-            let _left = answer.send(self.state.counts()).is_err();
+            let _left = answer.send(self.strategy.counts()).is_err();
         }
         self.counting.first().map(|(until, _)| *until)
     }
@@ -227,9 +227,9 @@ impl Dispatcher {
 
     /// Tells the members that the group was deleted.
     async fn end(mut self) {
-        self.state
+        self.strategy
             .end(ErrorCode::UNKNOWN_GROUP, "the consumer group was deleted");
-        let (actions, _) = self.state.poll(self.now());
+        let (actions, _) = self.strategy.poll(self.now());
         for action in actions {
             self.act(action);
         }
@@ -255,7 +255,7 @@ impl Dispatcher {
             return;
         };
         self.group = Arc::clone(group);
-        self.state.set_settings(&group.settings);
+        self.strategy.set_settings(&group.settings);
         let frame = self.settings().to_frame();
         for stream in self.frames.keys().copied().collect::<Vec<_>>() {
             self.send_frame(stream, frame.clone());
@@ -272,7 +272,7 @@ impl Dispatcher {
         let is_queue = self.group.settings.order != GroupOrder::Partition;
         for topic in topology.topics() {
             let is_readable = !(is_queue && topic.settings.is_compacted());
-            let consumed = is_readable && self.state.members().consume(topic.name.as_str());
+            let consumed = is_readable && self.strategy.members().consume(topic.name.as_str());
             for number in
                 (0..topic.partitions.len()).filter_map(|number| u32::try_from(number).ok())
             {
@@ -294,7 +294,7 @@ impl Dispatcher {
                     let since = since + parts.election_max * 2;
                     let in_use = ownership.owner.is_some() || (is_queue && cursor.is_some());
                     // The log may be getting an owner that has left already.
-                    let is_written = !self.writes.is_empty() && self.state.term(key).is_some();
+                    let is_written = !self.writes.is_empty() && self.strategy.term(key).is_some();
                     if consumed || in_use || is_written || self.moved.contains(&key) {
                         let high_watermark = *partition.high_watermark().borrow();
                         led.insert(
@@ -321,7 +321,7 @@ impl Dispatcher {
             cursor: &cursor,
             wall: Duration::from_micros(parts.clock.now_micros()),
         };
-        self.state
+        self.strategy
             .set_partitions(parts.clock.monotonic(), partitions);
     }
 
@@ -342,16 +342,16 @@ impl Dispatcher {
                 if answer.send(joined).is_err()
                     && let Ok(stream) = joined
                 {
-                    self.state.closed(now, stream, false);
+                    self.strategy.closed(now, stream, false);
                 }
             }
-            Input::Heard(stream) => self.state.heard(now, stream),
+            Input::Heartbeat(stream) => self.strategy.heartbeat(now, stream),
             Input::Limit(stream, throttle) => self.limit(stream, throttle),
             Input::WillNotReturn { stream, aborted } => {
-                self.state.members_mut().will_not_return(stream, aborted)
+                self.strategy.members_mut().will_not_return(stream, aborted)
             }
             Input::Announce(stream, running) => {
-                self.state.members_mut().announce(stream, &running);
+                self.strategy.members_mut().announce(stream, &running);
                 let (request, code) = (running.request, ErrorCode::OK);
                 self.send(stream, &Settled { request, code });
             }
@@ -364,26 +364,26 @@ impl Dispatcher {
                         *partition.high_watermark().borrow()
                     })
                 };
-                self.state.settle(now, stream, &settle, &high_watermark);
+                self.strategy.settle(now, stream, &settle, &high_watermark);
             }
-            Input::Queue(event) => self.state.take_event(now, event),
+            Input::Queue(event) => self.strategy.take_event(now, event),
             Input::Closed { stream, finished } => {
                 self.forget_stream(stream);
-                self.state.closed(now, stream, finished);
+                self.strategy.closed(now, stream, finished);
             }
             Input::Members(answer) => {
-                let members = self.state.members().all();
+                let members = self.strategy.members().all();
                 let members =
                     members.map(|member| (member.joining.clone(), member.stream.is_some()));
                 // The request may have timed out.
                 let _left = answer.send(members.collect()).is_err();
             }
-            Input::SettleLoans {
+            Input::SettleReceipts {
                 wanted,
                 unused,
                 stored,
             } => {
-                let found = self.settle_loans(now, &wanted, stored);
+                let found = self.settle_receipts(now, &wanted, stored);
                 // The request may have timed out.
                 let _left = unused.send(found).is_err();
             }
@@ -397,7 +397,7 @@ impl Dispatcher {
                 }
                 self.last_move += 1;
                 self.moves.insert(self.last_move, answer);
-                self.state.change(self.last_move, partition, change);
+                self.strategy.change(self.last_move, partition, change);
             }
         }
     }
@@ -409,7 +409,7 @@ impl Dispatcher {
         frames: mpsc::Sender<Bytes>,
     ) -> Result<StreamNumber, JoinRefusal> {
         let (member, client) = (joining.member, joining.client.clone());
-        let stream = self.state.join(now, joining)?;
+        let stream = self.strategy.join(now, joining)?;
         self.refresh();
         self.frames.insert(stream, frames);
         self.send(stream, &self.settings());
@@ -419,14 +419,14 @@ impl Dispatcher {
     }
 
     /// Returns the answers that change nothing, if that is known. `stored` gets the result then.
-    fn settle_loans(
+    fn settle_receipts(
         &mut self,
         now: Duration,
         wanted: &ReceiptAnswers,
         stored: oneshot::Sender<ErrorCode>,
     ) -> Option<UnusedAnswers> {
         self.last_move += 1;
-        let unused = self.state.settle_loans(now, self.last_move, wanted)?;
+        let unused = self.strategy.settle_receipts(now, self.last_move, wanted)?;
         self.moves.insert(self.last_move, stored);
         Some(unused)
     }
@@ -448,7 +448,7 @@ impl Dispatcher {
                 assignment,
                 code,
             } => self.send(stream, &Unassign { assignment, code }),
-            Action::Lend(loan) => self.lend(loan),
+            Action::Lease(lease) => self.read_lease(lease),
             Action::ReadKeys { partition, from } => self.read_keys(partition, from),
             Action::Await { partition, above } => self.wait_for_records(partition, above),
             Action::Answer {
@@ -466,7 +466,7 @@ impl Dispatcher {
                 request,
                 code,
             } => self.send(stream, &Settled { request, code }),
-            Action::LoansAnswered { stream, answered } => self.send(stream, &answered),
+            Action::ReceiptsAnswered { stream, answered } => self.send(stream, &answered),
             Action::Missed { stream, missed } => self.send(stream, &missed),
             Action::End {
                 stream,

@@ -8,19 +8,19 @@ use tokio::sync::mpsc;
 use crate::consumer_groups::log::delivery_times;
 use crate::consumer_groups::log::lease_reads;
 use crate::consumer_groups::runtime::dispatcher::Dispatcher;
-use crate::consumer_groups::strategy::events::Loan;
-use crate::consumer_groups::strategy::events::LoanResult;
+use crate::consumer_groups::strategy::events::Lease;
+use crate::consumer_groups::strategy::events::LeaseResult;
 use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::QueueEvent;
 use crate::consumer_groups::strategy::events::StreamNumber;
 use crate::quotas::Throttle;
 
 /// What a work queue has asked for.
-pub(super) enum Lent {
-    Read {
-        loan: Loan,
+pub(super) enum ReadOutcome {
+    Lease {
+        lease: Lease,
         term: u64,
-        result: LoanResult,
+        result: LeaseResult,
         frames: Vec<Bytes>,
     },
     /// Keys or times were read.
@@ -32,25 +32,29 @@ pub(super) enum Lent {
 }
 
 impl Dispatcher {
-    pub(super) fn handle_lent(&mut self, lent: Result<Lent, tokio::task::JoinError>) {
+    pub(super) fn handle_read(&mut self, outcome: Result<ReadOutcome, tokio::task::JoinError>) {
         let now = self.now();
-        match lent {
-            Ok(Lent::Read {
-                loan,
+        match outcome {
+            Ok(ReadOutcome::Lease {
+                lease,
                 term,
                 result,
                 frames,
             }) => {
-                if self.state.term(loan.partition) == Some(term) {
+                if self.strategy.term(lease.partition) == Some(term) {
                     for frame in frames {
-                        self.send_frame(loan.stream, frame);
+                        self.send_frame(lease.stream, frame);
                     }
                 }
-                let event = QueueEvent::Lent { loan, term, result };
-                self.state.take_event(now, event);
+                let event = QueueEvent::LeaseRead {
+                    lease,
+                    term,
+                    result,
+                };
+                self.strategy.take_event(now, event);
             }
-            Ok(Lent::Event(event)) => self.state.take_event(now, event),
-            Ok(Lent::Committed { partition, term }) => {
+            Ok(ReadOutcome::Event(event)) => self.strategy.take_event(now, event),
+            Ok(ReadOutcome::Committed { partition, term }) => {
                 let known = self.partition(partition);
                 let high_watermark = known.map(|known| *known.high_watermark().borrow());
                 if let Some(high_watermark) = high_watermark {
@@ -59,7 +63,7 @@ impl Dispatcher {
                         term,
                         high_watermark,
                     };
-                    self.state.take_event(now, event);
+                    self.strategy.take_event(now, event);
                 }
             }
             // A read panics only if the broker has a defect, which the panic reports.
@@ -82,32 +86,36 @@ impl Dispatcher {
 
     /// Reads the records of a loan in a task of its own, so that a slow disk or a quota delays no other member, and no other
     /// frame of this one.
-    pub(super) fn lend(&mut self, mut loan: Loan) {
-        let key = loan.partition;
-        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+    pub(super) fn read_lease(&mut self, mut lease: Lease) {
+        let key = lease.partition;
+        let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             // The partition has left this broker, and the member may get records of others.
-            let term = self.state.term(key).unwrap_or_default();
-            let result = LoanResult::Failed;
-            let event = QueueEvent::Lent { loan, term, result };
-            return self.state.take_event(self.now(), event);
+            let term = self.strategy.term(key).unwrap_or_default();
+            let result = LeaseResult::Failed;
+            let event = QueueEvent::LeaseRead {
+                lease,
+                term,
+                result,
+            };
+            return self.strategy.take_event(self.now(), event);
         };
         let mut throttle = self
             .throttles
-            .get_mut(&loan.stream)
+            .get_mut(&lease.stream)
             .and_then(Throttle::fork);
         if let Some(throttle) = &mut throttle {
-            loan.bytes_max = loan.bytes_max.min(throttle.page_bytes_max());
+            lease.bytes_max = lease.bytes_max.min(throttle.page_bytes_max());
         }
-        let stream = self.frames.get(&loan.stream).map(mpsc::Sender::downgrade);
-        self.loans.spawn(async move {
-            let (result, frames) = lease_reads::read(&partition, &loan).await;
-            if let (LoanResult::Sent { bytes, .. }, Some(throttle), Some(stream)) =
+        let stream = self.frames.get(&lease.stream).map(mpsc::Sender::downgrade);
+        self.reads.spawn(async move {
+            let (result, frames) = lease_reads::read(&partition, &lease).await;
+            if let (LeaseResult::Sent { bytes, .. }, Some(throttle), Some(stream)) =
                 (&result, throttle, stream)
             {
-                await_turn(throttle, &stream, *bytes).await;
+                await_quota(throttle, &stream, *bytes).await;
             }
-            Lent::Read {
-                loan,
+            ReadOutcome::Lease {
+                lease,
                 term,
                 result,
                 frames,
@@ -116,11 +124,11 @@ impl Dispatcher {
     }
 
     pub(super) fn read_keys(&mut self, key: PartitionKey, from: Offset) {
-        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+        let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             return;
         };
-        self.loans.spawn(async move {
-            Lent::Event(QueueEvent::Keys {
+        self.reads.spawn(async move {
+            ReadOutcome::Event(QueueEvent::Keys {
                 partition: key,
                 term,
                 from,
@@ -130,11 +138,11 @@ impl Dispatcher {
     }
 
     pub(super) fn read_times(&mut self, key: PartitionKey, from: Offset) {
-        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+        let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             return;
         };
-        self.loans.spawn(async move {
-            Lent::Event(QueueEvent::Times {
+        self.reads.spawn(async move {
+            ReadOutcome::Event(QueueEvent::Times {
                 partition: key,
                 term,
                 from,
@@ -144,14 +152,14 @@ impl Dispatcher {
     }
 
     pub(super) fn wait_for_records(&mut self, key: PartitionKey, above: Offset) {
-        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+        let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             return;
         };
         let mut high_watermark = partition.high_watermark();
-        self.loans.spawn(async move {
+        self.reads.spawn(async move {
             // Ends with an error when the partition is closed here.
             let _closed = high_watermark.wait_for(|end| *end > above).await.is_err();
-            Lent::Committed {
+            ReadOutcome::Committed {
                 partition: key,
                 term,
             }
@@ -160,7 +168,7 @@ impl Dispatcher {
 }
 
 /// Waits until the quota allows a loan, or the member's stream has ended.
-async fn await_turn(mut throttle: Throttle, stream: &mpsc::WeakSender<Bytes>, bytes: u64) {
+async fn await_quota(mut throttle: Throttle, stream: &mpsc::WeakSender<Bytes>, bytes: u64) {
     while let Some(delay) = throttle.poll(bytes) {
         let Some(frames) = stream.upgrade() else {
             return;

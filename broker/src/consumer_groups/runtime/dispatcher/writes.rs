@@ -22,7 +22,7 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 impl Dispatcher {
     pub(super) fn write(&mut self, key: PartitionKey, changes: Vec<CursorChange>) {
-        let Some((partition, term)) = self.partition(key).zip(self.state.term(key)) else {
+        let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
             return;
         };
         self.log_failures(&partition, &changes);
@@ -109,7 +109,7 @@ impl Dispatcher {
                 );
             }
             if self
-                .state
+                .strategy
                 .written(now, (partition, term), result, ownership)
             {
                 self.refresh();
