@@ -30,7 +30,11 @@ use crate::consumer_groups::strategy::events::Joining;
 use crate::consumer_groups::strategy::events::Led;
 use crate::consumer_groups::strategy::events::Ownership;
 use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::QueueEvent;
+use crate::consumer_groups::strategy::events::ReceiptAnswers;
 use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::events::UnusedAnswers;
+use crate::consumer_groups::strategy::events::WorkCounts;
 use crate::consumer_groups::strategy::members::MemberAssignment;
 use crate::consumer_groups::strategy::members::Members;
 use crate::consumer_groups::strategy::session_remainder::next_persist_time;
@@ -134,6 +138,33 @@ impl Strategy for PartitionedGroup {
                 code,
             });
         }
+    }
+
+    fn settle_receipts(
+        &mut self,
+        _: Duration,
+        _: u64,
+        _: &ReceiptAnswers,
+    ) -> Option<UnusedAnswers> {
+        // Only work queues issue receipts.
+        None
+    }
+
+    fn set_clock(&mut self, _now: Duration, _wall: Duration) {
+        // Sessions run on monotonic time, and the members time their own retries.
+    }
+
+    fn counts(&self) -> BTreeMap<PartitionKey, WorkCounts> {
+        // The broker does not know which records an owner is handling.
+        BTreeMap::new()
+    }
+
+    fn is_counting(&self) -> bool {
+        false
+    }
+
+    fn take_event(&mut self, _now: Duration, _event: QueueEvent) {
+        // Owners read through subscriptions, so demand and claims have no effect.
     }
 
     fn change(&mut self, request: u64, key: PartitionKey, change: CursorChange) {

@@ -69,31 +69,25 @@ pub(crate) trait Strategy: Send {
     /// does not know yet whether the receipts hold.
     fn settle_receipts(
         &mut self,
-        _now: Duration,
-        _request: u64,
-        _wanted: &ReceiptAnswers,
-    ) -> Option<UnusedAnswers> {
-        None
-    }
+        now: Duration,
+        request: u64,
+        wanted: &ReceiptAnswers,
+    ) -> Option<UnusedAnswers>;
 
     /// The settings of the group were changed. The order stays.
     fn set_settings(&mut self, settings: &GroupSettings);
 
     /// At the monotonic time `now`, the Unix time is `wall`.
-    fn set_clock(&mut self, _now: Duration, _wall: Duration) {}
+    fn set_clock(&mut self, now: Duration, wall: Duration);
 
     /// The counts of a work queue's partitions.
-    fn counts(&self) -> BTreeMap<PartitionKey, WorkCounts> {
-        BTreeMap::new()
-    }
+    fn counts(&self) -> BTreeMap<PartitionKey, WorkCounts>;
 
     /// Whether the counts will change because records are still being read for their delivery times.
-    fn is_counting(&self) -> bool {
-        false
-    }
+    fn is_counting(&self) -> bool;
 
     /// Takes an event that only a work queue has.
-    fn take_event(&mut self, _now: Duration, _event: QueueEvent) {}
+    fn take_event(&mut self, now: Duration, event: QueueEvent);
 
     /// Changes the position of the group in a partition. The answer has stream number 0.
     fn change(&mut self, request: u64, key: PartitionKey, change: CursorChange);
