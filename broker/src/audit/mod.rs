@@ -1,4 +1,5 @@
-//! The audit log: changes and refusals with their principals. The process around the broker writes it.
+//! The audit log: changes and refusals with their principals. The embedding program writes the
+//! file.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -8,14 +9,14 @@ use quorate_protocol::Access;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Permission;
 
-/// What a principal does, in the words of the audit log and the cluster's history.
+/// An action as the audit log and the cluster's history describe it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AuditedAction {
     /// Such as `topic.delete`.
     pub name: String,
     /// The topic, consumer group, broker or principal; empty: the cluster.
     pub on: String,
-    /// Details for people.
+    /// Human-readable details.
     pub detail: String,
 }
 
@@ -46,15 +47,15 @@ pub struct AuditEvent {
     pub from: Option<SocketAddr>,
     /// The name of its program.
     pub via: String,
-    /// What it wanted, such as `topic.delete`.
+    /// The requested action, such as `topic.delete`.
     pub action: String,
     /// The topic, broker or principal; empty: the cluster.
     pub on: String,
-    /// Details for people.
+    /// Human-readable details.
     pub detail: String,
     /// `OK`, or why it was refused or failed.
     pub code: ErrorCode,
-    /// The reason for people; empty if it succeeded.
+    /// The human-readable reason; empty on success.
     pub reason: String,
     /// Identifies the connection in the logs of broker and client.
     pub session: String,
@@ -71,7 +72,7 @@ pub trait AuditLog: fmt::Debug + Send + Sync {
     fn has_failed(&self) -> bool;
 }
 
-/// What is written, and where.
+/// The audit settings of a broker.
 #[derive(Debug, Clone, Default)]
 pub struct Audit {
     /// `None`: there is no audit log.

@@ -15,11 +15,12 @@ use crate::auth::identity::Principal;
 use crate::auth::identity::Role;
 use crate::auth::permission::permits;
 
-/// The most rules of a cluster.
+/// Maximum rules in a cluster.
 pub const ACCESS_RULES_MAX: usize = 1_000;
-/// Stands for any characters at the end of a name.
+/// The wildcard, allowed at the end of a name.
 const ANY: char = '*';
-/// How `on` begins in a rule about the names of consumer groups. No topic has such a name. Needs feature level 3.
+/// The prefix of `on` in a rule about consumer group names. No topic name has it. Needs feature
+/// level 3.
 pub(crate) const GROUP_PREFIX: &str = "group:";
 
 /// One rule.
@@ -29,11 +30,13 @@ pub struct AccessRule {
     pub id: u32,
     /// Whether the rule denies.
     pub denies: bool,
-    /// The principals: `client/billing`, a beginning such as `client/team-a/*`, or `*` for all clients and administrators.
+    /// The principals: `client/billing`, a prefix such as `client/team-a/*`, or `*` for all clients
+    /// and administrators.
     pub principals: String,
-    /// What it is about.
+    /// The actions that it allows or denies.
     pub actions: Actions,
-    /// The topics: a name, a beginning such as `orders.*`, or `*`. After `group:`, the names of consumer groups.
+    /// The topics: a name, a prefix such as `orders.*`, or `*`. After `group:`, the names of
+    /// consumer groups.
     pub on: String,
     /// A note of the administrator.
     pub note: String,
@@ -42,7 +45,7 @@ pub struct AccessRule {
 /// All rules of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessRules {
-    /// How often the rules have changed.
+    /// Increases with each change of the rules.
     pub version: u64,
     /// The newest number that was given to a rule.
     pub last_id: u32,
@@ -97,7 +100,7 @@ impl AccessRules {
     /// Checks whether a principal may use a permission.
     ///
     /// # Errors
-    /// It may not, with the reason.
+    /// Access is denied, with the reason.
     pub fn decide(&self, principal: &Principal, access: Access<'_>) -> Result<(), AccessDenied> {
         if access.permission == Permission::DescribeGroup && self.monitors(principal) {
             return Ok(());
@@ -116,11 +119,12 @@ impl AccessRules {
             .is_ok()
     }
 
-    /// Checks whether a principal has a permission. `topic` is a name, or a pattern in which `*` stands for any
-    /// characters: then all topics that it matches must be allowed. `None`: some topic, or the cluster.
+    /// Checks whether a principal has a permission. `topic` is a name, or a pattern in which `*`
+    /// stands for any characters: then all topics that it matches must be allowed. `None`: some
+    /// topic, or the cluster.
     ///
     /// # Errors
-    /// It has not, with the reason.
+    /// Access is denied, with the reason.
     pub fn check(
         &self,
         principal: &Principal,

@@ -1,5 +1,5 @@
-//! The access decision of a broker, for clients over QUIC and for callers of its HTTP gateway: revocations, rules, the record of used
-//! access, the metric of refusals, and the audit log.
+//! Makes every access decision of a broker, for QUIC clients and for callers of its HTTP gateway.
+//! Checks revocations and rules, records used access, counts refusals, and writes the audit log.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -103,7 +103,8 @@ impl Authorizer {
         }
     }
 
-    /// The access rules at this moment. Asking them leaves no trace, which suits filters of what a principal sees.
+    /// The current access rules. Checks against them are neither counted nor audited, which suits
+    /// filtering what a principal sees.
     #[must_use]
     pub fn rules(&self) -> Arc<AccessRules> {
         self.policy.rules()
@@ -117,12 +118,13 @@ impl Authorizer {
     /// Refuses credentials that were revoked.
     ///
     /// # Errors
-    /// They were, with the reason.
+    /// The credentials were revoked, with the reason.
     pub fn check_revocation(&self, credential: Credential<'_>) -> Result<(), Revoked> {
         self.policy.revocations().check(credential)
     }
 
-    /// The same for a new connection or HTTP request, whose refusal is counted and audited.
+    /// Checks the credentials of a new connection or HTTP request. A refusal is counted and
+    /// audited.
     ///
     /// # Errors
     /// The credentials were revoked, with the reason.
@@ -145,7 +147,7 @@ impl Authorizer {
         self.policy.feature_level() >= TEAMS_LEVEL
     }
 
-    /// Decides on an access, and leaves no trace.
+    /// Decides on an access, without counting or auditing it.
     ///
     /// # Errors
     /// The principal may not do this, with the reason.
@@ -184,7 +186,8 @@ impl Authorizer {
         })
     }
 
-    /// The same for a stream of records. With `logging.audit = "access"`, the audit log also gets those that are allowed.
+    /// Like [`authorize`](Self::authorize), for a stream of records. With
+    /// `logging.audit = "access"`, the audit log also gets those that are allowed.
     ///
     /// # Errors
     /// The requester may not do this, with the reason.

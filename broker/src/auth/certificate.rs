@@ -81,8 +81,8 @@ impl Certificate {
         self.not_after
     }
 
-    /// When the certificate was issued, in whole seconds since the Unix epoch. CAs that are not Quorate's are taken to
-    /// issue certificates that are valid at once.
+    /// When the certificate was issued, in whole seconds since the Unix epoch. For CAs other than
+    /// Quorate's, this is assumed to be the start of its validity.
     #[must_use]
     pub const fn issued(&self) -> Duration {
         self.issued

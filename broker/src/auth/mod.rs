@@ -1,5 +1,6 @@
-//! Authentication and authorization: the principal in a certificate, and the one place that decides what it may do. Renews
-//! certificates. No other module of the broker parses them.
+//! Authentication and authorization: extracts the principal from a certificate, and is the one
+//! place that decides what it may do. Also renews certificates. No other module of the broker
+//! parses them.
 
 mod access_rules;
 mod actions;

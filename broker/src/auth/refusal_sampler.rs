@@ -1,4 +1,5 @@
-//! Limits how many refusals the audit log gets, so that one client neither fills the disk nor hides the refusals of others.
+//! Rate-limits refusals in the audit log, so that one client neither fills the disk nor hides the
+//! refusals of others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,9 +7,9 @@ use std::time::Duration;
 use crate::audit::AuditedAction;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Different refusals of one principal in a second.
+/// Maximum distinct refusals per principal and second.
 const OF_PRINCIPAL_MAX: usize = 10;
-/// Refusals of all principals in a second.
+/// Maximum refusals per second, over all principals.
 const ALL_MAX: usize = 100;
 
 /// Chooses the refusals that are written. No clock: time is an argument.

@@ -1,4 +1,5 @@
-//! The principals whose certificates, HTTP tokens and logins are refused, although they have not expired.
+//! Revocations: the principals whose certificates, HTTP tokens and logins are refused before they
+//! expire.
 
 use std::time::Duration;
 
@@ -13,23 +14,23 @@ pub struct Revocation {
     pub serial: String,
     /// Credentials issued up to this time are refused, in microseconds since the Unix epoch.
     pub issued_until_us: u64,
-    /// Later ones are refused too.
+    /// Whether credentials issued later are refused too.
     pub banned: bool,
 }
 
 /// All revocations of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Revocations {
-    /// How often they have changed.
+    /// Increases with each change.
     pub version: u64,
     /// Ordered by principal and serial number; each pair once.
     pub list: Vec<Revocation>,
 }
 
-/// What a principal has shown.
+/// The credential that a principal has presented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Credential<'a> {
-    /// Whose it is.
+    /// The principal that it identifies.
     pub principal: &'a Principal,
     /// When it was issued, in whole seconds since the Unix epoch; `None`: unknown, perhaps long ago.
     pub issued: Option<Duration>,

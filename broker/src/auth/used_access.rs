@@ -1,4 +1,4 @@
-//! Remembers what clients have done with topics, so that an administrator can write rules that allow it.
+//! Records which access clients have used, so that an administrator can write rules that allow it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,17 +11,17 @@ use crate::auth::actions::action_of;
 use crate::auth::identity::Principal;
 use crate::auth::identity::Role;
 
-/// The most entries. Further ones are not remembered.
+/// Maximum entries. Further ones are not recorded.
 const ENTRIES_MAX: usize = 65_536;
-/// Stands for any characters in the name of a topic.
+/// The wildcard in a topic name.
 const ANY: char = '*';
 
-/// Something that a client has done.
+/// One access that a client has used.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Use {
     /// Role and name, such as `client/billing`.
     pub principal: String,
-    /// The topic, or a beginning and `*`.
+    /// The topic, or a prefix and `*`.
     pub on: String,
     /// The action of a rule that allows it.
     pub action: Cow<'static, str>,
@@ -77,7 +77,7 @@ impl AccessRecorder {
         }
     }
 
-    /// The uses behind `after`, at most `most` of them, in their order.
+    /// Up to `most` uses that follow `after`, in order.
     pub fn behind(&self, after: Option<&Use>, most: usize) -> Vec<Use> {
         let used = self.0.lock();
         let is_behind = |one: &Use| after.is_none_or(|after| one > after);

@@ -1,4 +1,4 @@
-//! Reads this broker's certificate files at the start, and again while it runs, so that renewed certificates need no
+//! Reloads this broker's certificate files while it runs, so that renewed certificates need no
 //! restart.
 
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) struct CertificateFiles {
 }
 
 impl CertificateFiles {
-    /// The task that renews this broker's certificate. `random` is any number.
+    /// The task that renews this broker's certificate. `random` seeds the jitter.
     pub(crate) fn renewal(
         &self,
         clock: Arc<dyn Clock>,
@@ -44,7 +44,7 @@ impl CertificateFiles {
         }
     }
 
-    /// Looks at the files again and again until the broker stops; at once when `reload` is notified.
+    /// Polls the files until the broker stops, and checks them at once when `reload` is notified.
     pub(crate) async fn watch(
         self,
         local_status: Arc<watch::Sender<LocalStatus>>,

@@ -1,4 +1,5 @@
-//! Renews this broker's own certificate with the CAs in `authority.dir`: at the start, and while it runs.
+//! Renews this broker's own certificate with the CAs in `authority.dir`, at startup and while it
+//! runs.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -20,26 +21,26 @@ use crate::config::FileError;
 use crate::config::TlsFiles;
 use crate::transport::BrokerTls;
 
-/// The longest wait before the clock is read again, which may have been set.
+/// Maximum sleep before the wall clock is read again, in case it was set.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
-/// The longest wait after a renewal or a failure.
+/// Maximum wait after a renewal or a failed attempt.
 const RETRY_MAX: Duration = Duration::from_secs(3600);
-/// The share of its lifetime, in percent, after which a certificate is renewed: at least this, and up to
-/// `SPREAD_PERCENT` more, so that the brokers of a cluster do not all renew at the same time. Of 30 days, more than
-/// the 7 must be left at which `cluster status` and the alerts warn.
+/// The percentage of its lifetime after which a certificate is renewed, plus a jitter of up to
+/// `SPREAD_PERCENT` so that brokers do not all renew at once. A 30-day certificate must be renewed
+/// with more than 7 days left, when `cluster status` and the alerts begin to warn.
 const RENEWED_AFTER_PERCENT: u32 = 57;
 const SPREAD_PERCENT: u32 = 16;
 
 /// Why a certificate is not renewed.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewalError {
-    /// The CAs do not issue it.
+    /// The CAs refuse or fail to issue it.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
     /// A certificate or key cannot be read.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The present certificate cannot be read.
+    /// The current certificate cannot be read.
     #[error("`tls.cert_file` {}: {reason}", path.display())]
     Certificate {
         /// The file.
@@ -52,14 +53,14 @@ pub enum RenewalError {
     Write {
         /// The file.
         path: PathBuf,
-        /// The error of the system.
+        /// The I/O error.
         source: io::Error,
     },
 }
 
-/// Opens the CAs in `authority.dir`. With them, issues this broker's certificate if there is none, and renews it
-/// if it has expired or lacks a host of this broker. So a cluster that was switched off for a long time can start again, and
-/// a broker can change its address. `now` is the Unix time.
+/// Opens the CAs in `authority.dir`. With them, issues this broker's certificate if there is none,
+/// and renews it if it has expired or lacks a host of this broker. This lets a cluster start after
+/// a long downtime, and a broker change its address. `now` is the Unix time.
 ///
 /// # Errors
 /// The CAs or the files cannot be used.
@@ -79,13 +80,14 @@ pub fn prepare_certificate(
         tracing::info!(file = %tls.cert_file.display(), "issued the certificate of this broker");
         return Ok(Some(Arc::new(authority)));
     }
-    // `BrokerTls` says what is wrong with a certificate that cannot be read.
+    // `BrokerTls` reports an unreadable certificate later.
     let expired = present(tls).is_ok_and(|(_, certificate)| certificate.not_after() <= now);
     let added = Vec::from_iter(host_without_certificate(config));
     match (expired, added.is_empty()) {
         (true, _) => renew(&authority, tls, &added, now)?,
         (false, true) => {}
-        // The certificate may be of another CA, and clients may reach the broker under the names that it has.
+        // Not fatal: the certificate may be from another CA, and clients may reach the broker under
+        // its existing names.
         (false, false) => {
             if let Err(error) = renew(&authority, tls, &added, now) {
                 tracing::warn!(%error, host = added.concat(), "cannot add the host of this broker to its certificate");
@@ -166,9 +168,9 @@ pub(crate) struct CertificateRenewal {
     pub(crate) files: TlsFiles,
     pub(crate) tls: Arc<BrokerTls>,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Asks for a look at the certificate files.
+    /// Triggers a reload of the certificate files.
     pub(crate) reload: Arc<Notify>,
-    /// A random number.
+    /// Seeds the jitter of the renewal time.
     pub(crate) random: u64,
 }
 
@@ -189,7 +191,7 @@ impl CertificateRenewal {
                         tracing::error!(%error, "cannot renew the certificate of this broker; will retry");
                     }
                 }
-                // The new certificate is in use after the next look at the files.
+                // The new certificate takes effect at the next reload of the files.
                 (length(&validity) / 50).min(RETRY_MAX)
             } else {
                 left.min(CLOCK_CHECK)
@@ -206,7 +208,7 @@ fn length(validity: &RangeInclusive<Duration>) -> Duration {
     validity.end().saturating_sub(*validity.start())
 }
 
-/// When a certificate is renewed, since the Unix epoch.
+/// The Unix time at which a certificate is due for renewal.
 fn due(validity: &RangeInclusive<Duration>, random: u64) -> Duration {
     let extra = u32::try_from(random % u64::from(SPREAD_PERCENT + 1)).unwrap_or_default();
     *validity.start() + length(validity) / 100 * (RENEWED_AFTER_PERCENT + extra)

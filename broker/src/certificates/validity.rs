@@ -1,7 +1,7 @@
-//! Watches whether this broker's own certificate is valid.
+//! Watches the validity of this broker's own certificate.
 //!
-//! Clients refuse a broker with an invalid certificate, also one that still has its connections to the
-//! other brokers. It therefore gives up its leaderships, like one with a full disk.
+//! Clients refuse a broker with an invalid certificate, even if its connections to other brokers
+//! are still up. It therefore gives up its leaderships, as it does when its disk is full.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -20,8 +20,7 @@ use crate::transport::BrokerTls;
 
 /// Time between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Checks in a row that must agree on a change, so that a clock that jumps for a moment moves no
-/// leadership.
+/// Consecutive checks that must agree on a change, so that a brief clock jump moves no leadership.
 const CHECKS_TO_CHANGE: u32 = 3;
 
 /// The task that checks the certificate.
@@ -102,7 +101,7 @@ fn log_change(state: CertificateState) {
 struct ValidityCheck {
     validity: RangeInclusive<Duration>,
     state: CertificateState,
-    /// Consecutive checks with another result than `state`.
+    /// Consecutive checks whose result differs from `state`.
     contrary: u32,
 }
 
@@ -115,9 +114,9 @@ impl ValidityCheck {
         }
     }
 
-    /// Returns the new state if it has changed. `times`: the time of records, by which the others judge
-    /// this broker, and that of the machine, by which this broker judges the others. A certificate is
-    /// useless if it is invalid at either.
+    /// Returns the new state if it has changed. `times`: the cluster time, by which peers verify
+    /// this broker, and the machine's time, by which it verifies them. The certificate must be
+    /// valid at both.
     fn update(&mut self, times: [Duration; 2]) -> Option<CertificateState> {
         let [earliest, latest] = [times.iter().min()?, times.iter().max()?];
         let now = if latest > self.validity.end() {
@@ -144,7 +143,7 @@ impl ValidityCheck {
 mod tests {
     use super::*;
 
-    /// The changes that these times of records and of the machine cause, one check after the other.
+    /// The state changes that a series of checks at these cluster and machine times causes.
     fn changes(times: &[[u64; 2]]) -> Vec<(usize, CertificateState)> {
         let mut check = ValidityCheck::new(Duration::from_secs(100)..=Duration::from_secs(200));
         let checks = times.iter().enumerate();

@@ -1,4 +1,5 @@
-//! The clock that dates records: the machine's clock, corrected if it is wrong.
+//! The cluster time, which timestamps records: the machine's clock, corrected if it is wrong.
+//! Log messages call it the "time of records".
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -82,7 +83,7 @@ impl Clock for CheckedClock {
     }
 }
 
-/// Waits until the clock may date records.
+/// Waits until the clock may timestamp records.
 pub(crate) async fn settled(clock: &Arc<dyn Clock>) {
     while !clock.is_settled() {
         tokio::time::sleep(SETTLING).await;

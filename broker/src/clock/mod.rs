@@ -60,8 +60,8 @@ pub trait Clock: Debug + Send + Sync {
         0
     }
 
-    /// Whether the clock may date records. `false` only after a start, until the clock of another
-    /// broker is known.
+    /// Whether the clock may timestamp records. `false` only after a start, until the clock of
+    /// another broker is known.
     fn is_settled(&self) -> bool {
         true
     }

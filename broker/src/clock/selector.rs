@@ -1,9 +1,9 @@
 //! Selects the accepted time when clocks differ. All readings are arguments.
 //!
-//! The accepted time advances with the monotonic clock. It follows the middle of the brokers' clocks
-//! that agree, so all brokers date records alike even if their clocks differ by some hundred
-//! milliseconds. It follows at most at the rate [`SLEW`], and jumps only after a majority has shown
-//! another time for [`CONFIRMATION`]. The only broker of a cluster is its own majority.
+//! The accepted time advances with the monotonic clock. It follows the middle of the brokers'
+//! clocks that agree, so all brokers timestamp records alike even if their clocks differ by some
+//! hundred milliseconds. It follows at most at the rate [`SLEW`], and jumps only after a majority
+//! has shown another time for [`CONFIRMATION`]. The only broker of a cluster is its own majority.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(crate) const AGREEMENT_MICROS: u64 = 1_000_000;
 /// How long a majority must show another time before it is accepted.
 pub(crate) const CONFIRMATION: Duration = Duration::from_secs(30);
-/// The accepted time follows small differences by at most one part in so many of the time that passes.
+/// The accepted time is slewed by at most the elapsed time divided by this.
 const SLEW: u32 = 20;
 /// 2020-01-01. A clock that shows an earlier time was not set after its machine booted.
 const SET_SINCE_MICROS: u64 = 1_577_836_800_000_000;
@@ -48,8 +48,8 @@ impl Readings<'_> {
         Some(lower.midpoint(upper))
     }
 
-    /// The earliest time of all clocks that were set. Starting too early corrects itself; records
-    /// that are dated ahead stay so.
+    /// The earliest time of all clocks that were set. Starting too early corrects itself, but
+    /// timestamps in the future stay in the log.
     fn earliest(&self) -> u64 {
         let all = self.others.iter().copied().chain([self.own]);
         let set = all.filter(|time| *time >= SET_SINCE_MICROS);
@@ -102,7 +102,7 @@ impl TimeSelector {
         self.origin
     }
 
-    /// Whether the accepted time may date records.
+    /// Whether the accepted time may timestamp records.
     pub(super) const fn is_settled(&self) -> bool {
         self.settled
     }

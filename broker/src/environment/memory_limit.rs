@@ -1,13 +1,13 @@
-//! The limit of memory that the control group of this process has, as in a container.
+//! Reads the cgroup memory limit of this process, which containers set.
 
 use std::fs;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// The groups of this process, one line `NUMBER:CONTROLLERS:PATH` per hierarchy.
+/// Lists the cgroups of this process, one line `NUMBER:CONTROLLERS:PATH` per hierarchy.
 const OWN_GROUPS: &str = "/proc/self/cgroup";
 
-/// The lowest limit, in bytes, of the process's own group and those above it. `None`: there is none.
+/// The lowest limit of this process's cgroup and its ancestors, in bytes; `None` if there is none.
 pub(crate) fn lowest() -> Option<u64> {
     let groups = fs::read_to_string(OWN_GROUPS).ok()?;
     lowest_of(&groups, |file| fs::read_to_string(file).ok())
@@ -15,13 +15,14 @@ pub(crate) fn lowest() -> Option<u64> {
 
 fn lowest_of(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let files = groups.lines().filter_map(limit_files).flatten();
-    // A group without a limit has the text `max` (version 2) or a number above any machine's memory.
+    // A cgroup without a limit has the text `max` (version 2) or a number above any machine's
+    // memory.
     let limits = files.filter_map(|file| read(&file)?.trim().parse().ok());
     limits.min()
 }
 
-/// The files with the limits of a group and those above it. A container may see only its own group, at
-/// the top, although the path names it as the host does; files that do not exist are no limits.
+/// The limit files of a cgroup and its ancestors. A container may see only its own cgroup, mounted
+/// at the root, although the path is the host's; missing files impose no limit.
 fn limit_files(line: &str) -> Option<Vec<PathBuf>> {
     let (_, group) = line.split_once(':')?;
     let (controllers, path) = group.split_once(':')?;

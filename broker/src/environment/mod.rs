@@ -1,7 +1,6 @@
-//! What a broker gets from the outside world: sockets, disk, cryptography, time, random bits,
-//! memory.
+//! The broker's access to the outside world: sockets, disk, cryptography, time, randomness, memory.
 //!
-//! No module opens any of these itself, so that tests can replace them.
+//! No other module opens any of these itself, so that tests and the simulator can replace them.
 
 mod memory_limit;
 
@@ -30,7 +29,7 @@ use crate::transport::Socket;
 /// Binds a UDP socket.
 pub type Sockets = Arc<dyn Fn(SocketAddr) -> io::Result<Socket> + Send + Sync>;
 
-/// The outside world of a broker.
+/// The resources that a broker runs on.
 #[derive(Clone)]
 pub struct Environment {
     /// Opens its sockets.
@@ -45,14 +44,14 @@ pub struct Environment {
     pub entropy: Entropy,
     /// The memory that this process may use.
     pub memory: ByteSize,
-    /// The newest feature level that it supports. With a lower one than that of this version, a broker
-    /// stays able to run in a cluster of earlier versions only.
+    /// The newest feature level to support. A level below this version's makes the broker behave
+    /// like an earlier version.
     pub newest_level: u16,
     /// Receives the trace spans of batches. `None`: no batch is traced.
     pub spans: Option<Arc<dyn SpanSink>>,
     /// Writes the audit log. `None`: there is none.
     pub audit: Option<Arc<dyn AuditLog>>,
-    /// Reads the configuration again while the broker runs. `None`: it keeps the one of its start.
+    /// Reloads the configuration while the broker runs. `None`: the broker keeps its initial one.
     pub configuration: Option<Arc<dyn ConfigSource>>,
 }
 

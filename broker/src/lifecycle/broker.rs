@@ -50,7 +50,7 @@ pub struct Broker {
     pub(crate) tracker: TaskTracker,
     /// The tasks of both QUIC endpoints.
     pub(crate) transport: TaskTracker,
-    /// Ends these tasks, so that both sockets are free.
+    /// Cancels these tasks, which frees both sockets.
     pub(crate) cancel_transport: CancellationToken,
     pub(crate) stop: CancellationToken,
     pub(crate) exit: Receiver<Option<Exit>>,
@@ -83,23 +83,26 @@ impl Broker {
         self.monitor.clone()
     }
 
-    /// Sets what writes the reports of this broker for debug bundles. Only the first call counts.
+    /// Sets the source of this broker's reports for debug bundles. Only the first call has an
+    /// effect.
     pub fn set_diagnostics(&self, diagnostics: impl Diagnostics + 'static) {
         self.service.set_diagnostics(Box::new(diagnostics));
     }
 
-    /// A function that returns the configuration in use, with what reloads have changed; `None` after the shutdown.
+    /// A function that returns the current configuration, including reloaded settings; `None` after
+    /// the shutdown.
     pub fn configuration(&self) -> impl Fn() -> Option<Config> + Send + Sync + use<> {
         let reloader = Arc::downgrade(&self.reloader);
         move || Some(reloader.upgrade()?.config.lock().clone())
     }
 
-    /// Sets the TCP port of the HTTP gateway beside this broker, which login links name. Only the first call counts.
+    /// Sets the TCP port of this broker's HTTP gateway, for use in login links. Only the first call
+    /// has an effect.
     pub fn set_gateway_port(&self, port: u16) {
         self.service.set_gateway_port(port);
     }
 
-    /// A function that raises or clears the alarm about the gateway's file of tokens.
+    /// A function that raises or clears the alarm about the gateway's token file.
     pub fn token_file_alarm(&self) -> impl Fn(bool) + Send + Sync + use<> {
         let local_status = Arc::clone(&self.local_status);
         move |refused| {
@@ -109,8 +112,8 @@ impl Broker {
         }
     }
 
-    /// Reads the certificate files now, not only every ten seconds. The log and the cluster's status say what came
-    /// of it.
+    /// Reloads the certificate files now instead of at the next ten-second check. The log and the
+    /// cluster status show the result.
     pub fn reload_certificates(&self) {
         self.reload.notify_one();
     }
@@ -169,7 +172,7 @@ impl Broker {
         }
         self.groups.partitions.shutdown().await;
         self.groups.metadata.shutdown().await;
-        // The monitor holds components that must end now.
+        // The monitor holds components that must be dropped now.
         self.monitor.close();
         let Self {
             reloader,
@@ -215,7 +218,7 @@ async fn end_transport(tasks: &TaskTracker, cancel: &CancellationToken) {
     }
 }
 
-/// Records that everything was written, so that the data directory may be copied.
+/// Records a clean shutdown, so that the data directory may be copied.
 async fn end_start(data: Arc<DataDir>, storage: Arc<dyn Storage>) {
     let (sender, receiver) = oneshot::channel();
     let volume = Arc::clone(&storage);

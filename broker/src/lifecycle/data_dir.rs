@@ -1,6 +1,7 @@
 //! Opens or creates the data directory, and determines the cluster's first members.
 //!
-//! An existing directory decides. The configuration and the membership file count only for a new one.
+//! An existing directory is authoritative. The configuration and the membership file apply only to
+//! a new one.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -41,17 +42,17 @@ pub enum InitMode {
 /// What the data directory says about the cluster.
 pub(crate) struct StartingPoint {
     pub(crate) origin: Option<ClusterOrigin>,
-    /// Without an origin: the brokers to ask, and what this one may do.
+    /// Without an origin: the brokers to contact, and whether this one may bootstrap.
     pub(crate) seeds: Vec<PeerSeed>,
     pub(crate) first_start: FirstStart,
-    /// No group was ever completely created in the directory.
+    /// Whether no Raft group was ever completely created in the directory.
     pub(crate) fresh: bool,
     /// The cluster's feature level when the directory was last used, and the newest supported one.
     pub(crate) feature_levels: RangeInclusive<u16>,
 }
 
-/// Opens or creates the data directory. Also returns whether no group was ever completely created in
-/// it.
+/// Opens or creates the data directory. Also returns whether it is fresh: no Raft group was ever
+/// completely created in it.
 pub(crate) fn open_data(
     config: &Config,
     mode: InitMode,
@@ -76,15 +77,14 @@ pub(crate) fn open_data(
         check_never_member(config, environment)?;
         return Err(StartError::NotInitialised(root.clone()));
     }
-    // A broker without peers would only find later that it cannot join, and leave a directory that looks used.
+    // Fail early: a broker without peers cannot join, and would leave a directory that looks used.
     if !knows_peers(config, environment)? {
         check_never_member(config, environment)?;
     }
     Ok((create_data(config, environment)?, true))
 }
 
-/// Whether no group was completely created. A first start that was interrupted may then be
-/// repeated.
+/// Whether no Raft group was completely created. An interrupted first start may then be repeated.
 fn has_no_group(storage: &Arc<dyn Storage>, root: &Path) -> io::Result<bool> {
     let groups = root.join("g");
     if !storage.exists(&groups)? {
@@ -220,7 +220,7 @@ pub fn format(config: &Config, environment: &Environment) -> Result<(), StartErr
     create_origin(config, environment).map(drop)
 }
 
-/// A random id for one start. 0 stands for no id.
+/// A random id for this start of the broker. 0 is reserved for no id.
 fn start_id(environment: &Environment) -> u64 {
     environment.random_u64().max(1)
 }

@@ -1,4 +1,4 @@
-//! Why a broker does not start.
+//! The errors of starting a broker.
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ pub enum StartError {
         /// The broker.
         id: BrokerId,
     },
-    /// The data directory is of another cluster of the same name.
+    /// The data directory belongs to another cluster with the same name.
     #[error("the data directory belongs to the cluster with the id {found}, but {} names the id {expected}", file.display())]
     OtherCluster {
         /// The file with the members of the cluster.
@@ -42,7 +42,7 @@ pub enum StartError {
         /// The id in the metadata.
         found: ClusterId,
     },
-    /// A broker with an empty data directory cannot read which cluster it belongs to.
+    /// The data directory is empty, and the membership file cannot be read.
     #[error("cannot read the members of this broker's cluster in {}: {source}", path.display())]
     MembershipFile {
         /// The file.
@@ -67,10 +67,10 @@ pub enum StartError {
     Io {
         /// The path that was accessed.
         path: PathBuf,
-        /// The error of the system.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The data directory is of a later version.
+    /// The data directory was written by a later version.
     #[error(
         "{} has feature level {level}, but this version supports at most {newest}: install the version that \
          the other brokers run", dir.display()
@@ -99,7 +99,7 @@ pub enum StartError {
         listener: &'static str,
         /// The configured address.
         address: SocketAddr,
-        /// The error of the system.
+        /// The I/O error.
         source: io::Error,
     },
     /// The listener for clients cannot be started.
@@ -116,7 +116,7 @@ pub enum StartError {
     Storage {
         /// The path of the failed operation.
         path: PathBuf,
-        /// The error of the system.
+        /// The I/O error.
         error: String,
     },
     /// The metadata cannot be started.

@@ -1,7 +1,7 @@
-//! The file in `node.state_dir` with the id and the members of this broker's cluster.
+//! The membership file in `node.state_dir`, with the id and the brokers of this broker's cluster.
 //!
-//! It outlives the data directory. A broker that has it never bootstraps a cluster, and knows its peers without
-//! `[[peers]]`. The metadata decides everything else.
+//! It survives the loss of the data directory. A broker that has it never bootstraps a cluster, and
+//! knows its peers without `[[peers]]`. For everything else the metadata is authoritative.
 
 use std::io;
 use std::path::PathBuf;
@@ -68,9 +68,11 @@ impl MembershipFile {
         })
     }
 
-    /// Brings the file up to date before the broker accepts clients. Returns the task that keeps it so.
+    /// Updates the file before the broker accepts clients. Returns the task that keeps it up to
+    /// date.
     ///
-    /// `used`: the data directory was not empty at this start, so it may be of another cluster than the file.
+    /// `used`: the data directory was not empty at startup, so it may belong to another cluster
+    /// than the file.
     pub(crate) async fn update(
         self,
         mut topology: watch::Receiver<Arc<Topology>>,

@@ -1,4 +1,4 @@
-//! Logs what a broker has found in its data directory.
+//! Logs a summary of what a broker has recovered from its data directory.
 
 use std::time::Duration;
 

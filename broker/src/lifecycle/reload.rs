@@ -1,4 +1,4 @@
-//! Reads the configuration again while the broker runs.
+//! Reloads the configuration while the broker runs.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::transport::Listener;
 
 /// Applies changed settings to the parts of a running broker.
 pub(crate) struct Reloader {
-    /// `None`: the program around the broker does not read a configuration again.
+    /// `None` if the embedding program does not support reloading.
     pub(crate) source: Option<Arc<dyn ConfigSource>>,
     pub(crate) config: Mutex<Config>,
     pub(crate) service: Arc<Service>,
     pub(crate) listener: Arc<Listener>,
     pub(crate) metadata: Metadata,
-    /// Asks for a look at the certificate files.
+    /// Triggers a reload of the certificate files.
     pub(crate) certificates: Arc<Notify>,
 }
 

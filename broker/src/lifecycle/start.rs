@@ -1,4 +1,5 @@
-//! Starts the parts of a broker in order: data directory, groups, metadata, sessions, listener.
+//! Starts the components of a broker in order: data directory, Raft groups, metadata, sessions,
+//! listener.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -74,7 +75,7 @@ use crate::transport::Socket;
 /// The configuration keys of the listeners' addresses.
 const CLIENTS: &str = "listeners.client";
 const PEERS: &str = "listeners.peer";
-/// The share of the memory that topics in memory may take.
+/// In-memory topics may use the broker's memory divided by this.
 const MEMORY_TOPICS_SHARE: u64 = 2;
 /// Time between two runs of retention.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(5);
@@ -183,16 +184,16 @@ struct LowerLayers {
     metadata: Metadata,
 }
 
-/// What several parts need while they are started.
+/// State that several components need during startup.
 struct Startup {
     config: Config,
     tls: Arc<BrokerTls>,
     authority: Option<Arc<CertificateAuthority>>,
-    /// Asks for a look at the certificate files.
+    /// Triggers a reload of the certificate files.
     reload: Arc<Notify>,
     environment: Environment,
     disk: Disk,
-    /// The time of records, and of everything that is compared with it.
+    /// The cluster time, which timestamps records and everything that is compared with them.
     clock: Arc<CheckedClock>,
     data: Arc<DataDir>,
     local_status: Arc<watch::Sender<LocalStatus>>,
@@ -281,7 +282,7 @@ impl Startup {
         }
     }
 
-    /// Creates what reads the configuration again on request.
+    /// Creates the reloader, and registers it with the metadata.
     fn reloader(
         &self,
         service: &Arc<Service>,
@@ -328,7 +329,7 @@ impl Startup {
         monitor
     }
 
-    /// Watches whether the certificate is valid, renews it, and watches whether its files change.
+    /// Starts the tasks that validate, renew and reload the certificate.
     fn watch_certificates(&self, files: CertificateFiles) {
         let (clock, status) = (Arc::clone(&self.clock), Arc::clone(&self.local_status));
         let (tls, metrics) = (Arc::clone(&self.tls), Arc::clone(&self.metrics));
@@ -402,7 +403,7 @@ impl Startup {
         self.clock.clone()
     }
 
-    /// The time of records.
+    /// A source of the cluster time.
     fn now(&self) -> Arc<dyn Fn() -> HybridTime + Send + Sync> {
         let clock = Arc::clone(&self.clock);
         Arc::new(move || HybridTime::from_parts(clock.now_micros(), 0))

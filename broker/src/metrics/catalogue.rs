@@ -226,8 +226,8 @@ impl Metrics {
         self.groups.open(group, topic)
     }
 
-    /// Replaces the figures of all consumer groups, by group and topic. `exists` says which pairs keep
-    /// their counters.
+    /// Replaces the gauges of all consumer groups, by group and topic. `exists` says which pairs
+    /// keep their counters.
     pub fn set_groups<'a>(
         &self,
         gauges: impl IntoIterator<Item = ((&'a str, &'a str), GroupGauges)>,
@@ -236,7 +236,7 @@ impl Metrics {
         self.groups.replace(gauges, exists);
     }
 
-    /// The figures that other brokers request to show the whole cluster.
+    /// The metrics that other brokers request to show the whole cluster.
     #[must_use]
     pub fn figures(&self) -> PeerFigures {
         PeerFigures {

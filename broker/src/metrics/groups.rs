@@ -14,14 +14,14 @@ use prometheus_client::metrics::MetricType;
 use crate::metrics::histogram::float;
 use crate::metrics::number::Counter;
 
-/// Groups with their own label.
+/// Maximum groups with their own label.
 const NAMED_MAX: usize = 1_000;
-/// Pairs of a group and a topic with their own labels.
+/// Maximum pairs of a group and a topic with their own labels.
 const PAIRS_MAX: usize = 10_000;
 /// The shared label of all others.
 const OTHER: &str = "other";
 
-/// What a consumer group has left in the partitions of one topic that this broker leads.
+/// The gauges of a consumer group, over the partitions of one topic that this broker leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupGauges {
     /// Committed records that the group has not settled.
@@ -36,9 +36,9 @@ pub struct GroupGauges {
     pub is_queue: bool,
     /// The part of `lag_records` that waits for a member.
     pub waiting: u64,
-    /// The part that members have.
+    /// The part that is leased.
     pub running: u64,
-    /// The part whose time has not come.
+    /// The part that is not due yet.
     pub delayed: u64,
 }
 
@@ -69,7 +69,7 @@ pub struct GroupMeter {
     pub missed: Counter,
 }
 
-/// The exported numbers of one pair of labels.
+/// The series of one pair of labels.
 #[derive(Debug, Default)]
 struct GroupSeries {
     meter: GroupMeter,
@@ -84,7 +84,7 @@ type SeriesByGroup = BTreeMap<String, BTreeMap<String, GroupSeries>>;
 #[derive(Debug, Default)]
 pub(crate) struct GroupMeters(Mutex<SeriesByGroup>);
 
-/// The numbers of a group and topic; those with shared labels if there are too many.
+/// The series of a group and topic; the shared ones if there are too many labels.
 fn series<'a>(all: &'a mut SeriesByGroup, group: &str, topic: &str) -> &'a mut GroupSeries {
     let known = all.get(group).map(|topics| topics.contains_key(topic));
     let pairs = || all.values().map(BTreeMap::len).sum::<usize>();
@@ -108,7 +108,7 @@ impl GroupMeters {
         series(&mut self.0.lock(), group, topic).meter.clone()
     }
 
-    /// Replaces the figures of all groups, and forgets the groups and topics that do not exist any more.
+    /// Replaces the gauges of all groups, and forgets deleted groups and topics.
     pub(crate) fn replace<'a>(
         &self,
         gauges: impl IntoIterator<Item = ((&'a str, &'a str), GroupGauges)>,

@@ -1,4 +1,4 @@
-//! Metrics with labels: one number per set of label values.
+//! Metric families: one series per set of label values.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,19 +10,19 @@ use prometheus_client::encoding::EncodeMetric;
 use prometheus_client::encoding::MetricEncoder;
 use prometheus_client::metrics::MetricType;
 
-/// Label names with their values. All numbers of one metric have the same label names.
+/// Label names with their values. All series of one metric have the same label names.
 type Labels = Vec<(&'static str, String)>;
 
-/// A metric with labels; each set of label values has a number of its own.
+/// A metric with labels; each set of label values has its own series.
 ///
-/// Finding a number takes a lock, so hot paths should keep the number.
+/// Looking up a series takes a lock, so hot paths should keep the handle.
 #[derive(Clone, Debug, Default)]
 pub struct Labelled<M> {
     numbers: Arc<RwLock<BTreeMap<Labels, M>>>,
 }
 
 impl<M: Clone + Default> Labelled<M> {
-    /// The number with these labels, which is created at the first call.
+    /// The series with these labels, which is created at the first call.
     #[must_use]
     pub fn with(&self, labels: &[(&'static str, &str)]) -> M {
         let labels = owned(labels);
@@ -32,20 +32,20 @@ impl<M: Clone + Default> Labelled<M> {
         self.numbers.write().entry(labels).or_default().clone()
     }
 
-    /// The number of a metric with one label.
+    /// The series of a metric with one label.
     #[must_use]
     pub fn of(&self, label: &'static str, value: &str) -> M {
         self.with(&[(label, value)])
     }
 
-    /// Removes the numbers that have this value of a label.
+    /// Removes the series that have this value of a label.
     pub fn remove(&self, label: &'static str, value: &str) {
         let has_value = |(name, own): &(&str, String)| *name == label && own == value;
         let mut numbers = self.numbers.write();
         numbers.retain(|labels, _| !labels.iter().any(has_value));
     }
 
-    /// Removes all numbers.
+    /// Removes all series.
     pub fn clear(&self) {
         self.numbers.write().clear();
     }

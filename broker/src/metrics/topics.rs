@@ -13,7 +13,7 @@ use prometheus_client::metrics::MetricType;
 
 use crate::metrics::number::Counter;
 
-/// Topics with their own label.
+/// Maximum topics with their own label.
 const NAMED_MAX: usize = 1_000;
 /// The shared label of all other topics.
 const OTHER: &str = "other";

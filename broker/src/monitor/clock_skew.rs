@@ -1,4 +1,4 @@
-//! Compares this broker's clock with the clocks of the others, and logs when it is wrong.
+//! Compares this broker's clock with those of its peers, and logs clock skew.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::peers::Reach;
 
 /// Time between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The same, while a new connection has not returned its first clock probe.
+/// Time between two comparisons while a new connection has not returned its first clock probe.
 const ANSWER_INTERVAL: Duration = Duration::from_millis(10);
 /// The largest error of a probe that counts as precise.
 const ERROR_MICROS_MAX: u64 = AGREEMENT_MICROS / 2;
 
-/// The task that keeps the time of records right.
+/// The task that keeps the cluster time, which timestamps records, in line with the peers.
 pub(crate) struct ClockWatch {
     own_id: BrokerId,
     clock: Arc<CheckedClock>,
@@ -77,7 +77,8 @@ impl ClockWatch {
             others = origins(u64::MAX);
         }
         let before = self.clock.machine_ahead_micros();
-        // The only broker that has ever run must not wait for the clocks of those that were added to its cluster.
+        // A broker that has always run alone must not wait for the clocks of added brokers that
+        // never started.
         let alone = states
             .iter()
             .all(|(id, peer)| peer.state != Reach::Up && self.peers.is_unstarted(*id));

@@ -1,4 +1,4 @@
-//! The questions about access that version 0.2 put to a [`Monitor`]. The authorizer answers them.
+//! The access checks that [`Monitor`] offered in version 0.2. They delegate to the authorizer.
 
 use std::sync::Arc;
 

@@ -173,7 +173,7 @@ impl TopicTotals {
     }
 }
 
-/// How far the clock of another broker is ahead of the time of records.
+/// How far the clock of another broker is ahead of the cluster time.
 fn clock_offset_seconds(peer: &PeerState, clock: &dyn Clock) -> f64 {
     let ahead = offset_of(peer.clock_origin_us, clock);
     let seconds = Duration::from_micros(ahead.unsigned_abs()).as_secs_f64();

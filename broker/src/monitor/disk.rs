@@ -21,12 +21,12 @@ use crate::metrics::Metrics;
 use crate::metrics::float;
 use crate::session::Service;
 
-/// The longest time between two checks of the free space, and the same while there is little.
+/// Maximum time between two checks of the free space, normally and while space is low.
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
 const LOW_DISK_INTERVAL: Duration = Duration::from_secs(1);
-/// Fewer written bytes than this cause no check of their own.
+/// Minimum bytes written before an early check is triggered.
 const UNCHECKED_BYTES_MIN: u64 = 1 << 20;
-/// The file with the disk's reserve.
+/// The file that reserves emergency space on the disk.
 const RESERVE_FILE: &str = "reserve";
 /// Free space must exceed a threshold by this much before the alarm ends.
 const DISK_HYSTERESIS_PERCENT: u8 = 2;
@@ -35,7 +35,7 @@ const DISK_HYSTERESIS_PERCENT: u8 = 2;
 #[derive(Clone)]
 pub(crate) struct Disk {
     pub(crate) storage: ReservedStorage,
-    /// So much was written that the free space should be checked.
+    /// Notified when enough was written that the free space should be checked.
     check_due: Arc<Notify>,
 }
 
@@ -173,7 +173,7 @@ impl DiskState {
     }
 }
 
-/// Decides on the alarms for free space. An alarm ends only well above its threshold.
+/// The state of the disk space alarm, with hysteresis.
 #[derive(Debug)]
 struct DiskAlarm {
     warn: u8,

@@ -25,9 +25,9 @@ const AUDIT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub enum Exit {
     /// A flush failed: the data on this volume cannot be trusted before a new start.
     StoragePoisoned,
-    /// A QUIC endpoint ended.
+    /// A QUIC endpoint failed.
     EndpointDied,
-    /// Group 0 ended because of a panic or lost state.
+    /// The metadata group halted because of a panic or lost state.
     MetadataHalted,
     /// The broker was removed from its cluster.
     Removed,
@@ -61,7 +61,7 @@ impl FailureWatch {
         }
     }
 
-    /// Reports the end of the endpoint for other brokers.
+    /// Reports a failure of the endpoint for other brokers.
     pub(crate) async fn watch_peers(self, peers: Peers) {
         let failed = self.stop.run_until_cancelled(peers.failed()).await;
         if failed.is_some() && !self.stop.is_cancelled() {
@@ -70,7 +70,8 @@ impl FailureWatch {
         }
     }
 
-    /// Reports a failed disk, the end of group 0, and the removal of this broker.
+    /// Reports a failed disk, a halt of the metadata group, the removal of this broker, or a
+    /// restart request.
     pub(crate) async fn watch_state(self, groups: RaftGroups, metadata: Metadata) {
         let poison = tokio::select! {
             biased;

@@ -1,7 +1,7 @@
-//! Metrics and health of a broker.
+//! Health and metrics of a broker, and the tasks that watch its disk, its clock and fatal failures.
 //!
-//! A monitor outlives its broker: after the shutdown it returns the last metrics and reports the
-//! broker as not ready.
+//! A [`Monitor`] outlives its broker: after the shutdown it returns the last metrics and reports
+//! the broker as not ready.
 
 pub(crate) mod clock_skew;
 mod compatibility;
@@ -39,7 +39,7 @@ use crate::quotas::Quotas;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A broker without a heartbeat for this long needs a restart.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
-/// Entries of group 0 that a ready broker may still have to apply.
+/// Maximum unapplied entries of the metadata log on a ready broker.
 const UNAPPLIED_MAX: u64 = 1_000;
 /// The health of a broker, for supervisors and load balancers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ struct MonitorState {
     last_heartbeat: AtomicU64,
     /// All replicas have been in sync since the start.
     was_in_sync: AtomicBool,
-    /// `None` after the shutdown: the parts could not end otherwise.
+    /// `None` after the shutdown, so that the components can be dropped.
     components: Mutex<Option<Components>>,
 }
 
@@ -99,13 +99,13 @@ impl Monitor {
         }))
     }
 
-    /// Decides what the callers of the gateway may do.
+    /// The authorizer for callers of the gateway.
     #[must_use]
     pub fn authorizer(&self) -> &Arc<Authorizer> {
         &self.0.authorizer
     }
 
-    /// What the callers of the gateway count against.
+    /// The quotas that apply to callers of the gateway.
     #[must_use]
     pub fn quotas(&self) -> &Arc<Quotas> {
         &self.0.quotas
@@ -224,12 +224,13 @@ impl Monitor {
         self.0.clock.monotonic().saturating_sub(last_heartbeat)
     }
 
-    /// Releases the parts of the broker after the shutdown.
+    /// Releases the components after the shutdown.
     pub(crate) fn close(&self) {
         *self.0.components.lock() = None;
     }
 
-    /// Records a heartbeat each time the runtime and both groups of shards have responded.
+    /// Records a heartbeat each time the runtime and the shards of metadata and partitions have
+    /// responded.
     pub(crate) async fn send_heartbeats(self, groups: RaftGroups, stop: CancellationToken) {
         let heartbeats = async {
             loop {

@@ -9,14 +9,15 @@ use crate::partition::PartitionMachine;
 use crate::replication::Poison;
 use crate::replication::Replication;
 
-/// Group 0 and the partitions. They are driven separately, so that neither delays the other.
+/// The metadata group and the partitions. They are driven separately, so that neither delays the
+/// other.
 #[derive(Clone, Debug)]
 pub(crate) struct RaftGroups {
     pub(crate) metadata: Replication<MetadataMachine>,
     pub(crate) partitions: Replication<PartitionMachine>,
 }
 
-/// Resolves when a disk has failed. Never resolves if the groups shut down in order.
+/// Resolves when a disk has failed. Never resolves after a clean shutdown.
 pub(crate) async fn storage_failed(groups: &RaftGroups) -> Poison {
     let mut disks = (groups.metadata.poisoned(), groups.partitions.poisoned());
     tokio::select! {
@@ -26,7 +27,7 @@ pub(crate) async fn storage_failed(groups: &RaftGroups) -> Poison {
     }
 }
 
-/// Resolves when the volume has failed. Never resolves if the groups shut down in order.
+/// Resolves when the volume has failed. Never resolves after a clean shutdown.
 async fn poisoned(watched: &mut watch::Receiver<Option<Poison>>) -> Poison {
     let failed = watched.wait_for(Option::is_some).await;
     match failed.ok().and_then(|poison| poison.clone()) {

@@ -80,7 +80,7 @@ impl Session {
             return Ok(());
         };
         let open = StreamOpen::decode_frame(&frame.header, &frame.body)?;
-        // The stream would keep this memory until it ends.
+        // Otherwise the stream would keep this memory until it ends.
         drop(frame);
         if self.is_ending() {
             return Err(self.expiry_reason().into());

@@ -317,7 +317,7 @@ impl BrokerRun {
         Ok(())
     }
 
-    /// Ends the broker like `kill -9`, without closing anything.
+    /// Kills the broker like `kill -9`, without closing anything.
     pub(crate) fn kill(self) {
         self.finish(End::Kill);
     }

@@ -11,7 +11,8 @@ use crate::brokers::Brokers;
 use crate::brokers::status_when;
 use crate::data_dir::copy;
 
-/// Starts a broker on a copy of its directory, as `--accept-copy` does. Returns why it does not get ready, if it ends.
+/// Starts a broker on a copy of its directory, as `--accept-copy` does. Returns the error if it
+/// exits before it is ready.
 async fn start_on_copy(brokers: &Brokers, id: u16, copied: &Path) -> Result<(), String> {
     let dir = brokers.data_dir(id);
     fs::remove_dir_all(&dir).unwrap();

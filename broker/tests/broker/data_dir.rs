@@ -1,5 +1,5 @@
-//! How a broker starts if a file of its data directory is missing, empty, old, or of another broker:
-//! the table in `docs/internals/storage.md`, row by row.
+//! How a broker starts if a file of its data directory is missing, empty, stale, or from another
+//! broker: the table in `docs/internals/storage.md`, row by row.
 
 use std::fs;
 use std::path::Path;
@@ -282,7 +282,7 @@ fn replacement(
             Ok(name) if name.extension().unwrap() == "ckpt" => {
                 read(dir.root.join(nth(&dir.root, &dir.other, ".ckpt", 0)))
             }
-            // The other partition has no index, so a segment stands in for one.
+            // The other partition has no index, so a segment is used instead.
             Ok(_) => read(dir.root.join(nth(&dir.root, &dir.other, ".seg", 0))),
             Err(_) if file.starts_with(&dir.metadata) => {
                 read(dir.root.join(nth(&dir.root, &dir.other, ".seg", 0)))

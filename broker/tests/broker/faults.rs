@@ -104,7 +104,7 @@ async fn failed_flush_acks_nothing_and_ends_the_broker() {
     assert_eq!(nack.unproposed_sequence.get(), 2, "it may be in the log");
 }
 
-/// Each flush of a start fails once. The broker must end every time, so that a supervisor can
+/// Each flush during startup fails once. The broker must exit every time, so that a supervisor can
 /// restart it.
 #[test]
 fn failed_flush_ends_a_broker_that_is_still_starting() {

@@ -1,4 +1,4 @@
-//! The administration of consumer groups: no answer leaves out anything without saying so.
+//! Administration of consumer groups: no reply is truncated silently.
 
 use std::time::Duration;
 
@@ -229,7 +229,7 @@ async fn dead_letters_of_a_group_are_moved_back_once() {
     );
     assert!(stored(&client, 0).await.is_empty());
 
-    // A copy that fails again is a new letter.
+    // A copy that fails again is a new dead letter.
     reject(member(&client, "partition"), 1).await;
     assert_eq!(within(letters()).await.unwrap(), 1);
 

@@ -51,7 +51,7 @@ impl KillableBroker {
         (Self { kill, thread }, within(address).await.unwrap())
     }
 
-    /// Ends the broker without closing or flushing anything.
+    /// Kills the broker without closing or flushing anything.
     fn kill(self) {
         self.kill.send(()).unwrap();
         self.thread.join().unwrap();

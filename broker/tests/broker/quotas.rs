@@ -28,7 +28,7 @@ use crate::world::within;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const KIB: u64 = 1_024;
 const TEAM: &str = "client/team-a/*";
-/// What a quota has saved when it is set.
+/// The burst that a new quota allows.
 const BURST: Duration = Duration::from_millis(250);
 
 struct Limited {

@@ -1,4 +1,4 @@
-//! Deleted and released records leave the disks, and an alarm says what keeps them.
+//! Deleted and released records are removed from the disks, and an alarm names what blocks that.
 
 use std::fs;
 use std::path::Path;
@@ -124,7 +124,7 @@ async fn parked_record_that_keeps_a_queue_raises_an_alarm() {
     assert!(text.contains("group drop workers jobs/0@3"), "{text}");
     assert!(text.contains("group redrive workers"), "{text}");
     assert_eq!(stored(&client, 0).await, JOBS + 1);
-    // A parked record that is not stored any more keeps nothing.
+    // A parked record that is no longer stored blocks nothing.
     let delete = client.admin().delete_records("jobs", Start::Offset(4));
     within(delete).await.unwrap();
     released(&client, 0).await;
@@ -157,7 +157,7 @@ async fn check_new_partition(level: u16, replicas: u32) {
     let admin = client.admin();
     let create = admin.create_topic("jobs").replicas(replicas);
     within(create).await.unwrap();
-    // A group of another topic keeps nothing.
+    // A group of another topic blocks nothing.
     within(admin.create_topic("mails").replicas(3))
         .await
         .unwrap();

@@ -1,4 +1,5 @@
-//! Two teams on one cluster: a setting of a consumer group gives no right, and each team manages its own groups.
+//! Two teams on one cluster: a consumer group setting grants no permission, and each team manages
+//! its own groups.
 
 use quorate::Client;
 use quorate::ErrorCode;

@@ -131,7 +131,7 @@ async fn jobs_of_a_lost_worker_go_to_another() {
     let mut group = join(&lost).await;
     let record = next(&mut group).await;
     let offset = record.offset;
-    // The connections end without a word about the record.
+    // The connections are lost before the record is answered.
     within(lost.close(Duration::ZERO)).await.unwrap();
     let mut group = join(&client).await;
     let mut seen = BTreeSet::new();

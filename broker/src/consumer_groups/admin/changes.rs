@@ -1,4 +1,4 @@
-//! Deletes consumer groups, and moves their positions in the partitions that this broker leads.
+//! Deletes consumer groups, and resets their positions in the partitions that this broker leads.
 
 use std::sync::Arc;
 
@@ -22,14 +22,15 @@ use crate::metadata::Metadata;
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
 
-/// Moved positions in one reply. A topic has fewer partitions.
+/// Maximum positions in one reply. No topic has this many partitions.
 const POSITIONS_MAX: usize = 4_096;
 
 impl ConsumerGroups {
-    /// Deletes a group through `metadata`, or lets it continue at another position.
+    /// Deletes a group through `metadata`, or resets or redrives it.
     ///
     /// # Errors
-    /// There is no such group or topic, or a position could not be changed. Others may have been changed.
+    /// There is no such group or topic, or a position could not be changed. Others may have been
+    /// changed.
     pub(crate) async fn change(
         &self,
         wanted: &ChangeGroup,
@@ -76,7 +77,8 @@ impl ConsumerGroups {
             );
             return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
         }
-        // A start that one partition refuses moves none.
+        // Resolve the start in all partitions first, so that one refusal leaves every position
+        // unchanged.
         let mut starts = Vec::new();
         for (_, partition) in &led {
             let spec = partition.spec();

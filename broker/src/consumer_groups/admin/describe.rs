@@ -1,4 +1,4 @@
-//! Lists and describes consumer groups, as far as this broker leads the partitions.
+//! Lists and describes consumer groups, for the partitions that this broker leads.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ use crate::consumer_groups::runtime::service::GroupError;
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
 
-/// Groups, members, partitions or records in one reply.
+/// Maximum groups, members, partitions or records in one reply.
 pub(super) const PAGE: usize = 1_024;
 /// A page of groups or members ends once it has about this many bytes, which is well within a frame.
 const PAGE_BYTES: usize = 512 << 10;
@@ -200,7 +200,8 @@ impl ConsumerGroups {
         Ok(GroupMembers { members, more })
     }
 
-    /// The partitions of a topic that this broker leads, or those of all if the name is empty, ordered by topic and number.
+    /// The partitions of a topic that this broker leads, ordered by topic and number. An empty name
+    /// means all topics.
     pub(super) fn led_in(&self, topic: &str) -> Vec<Partition> {
         let mut led = self.shared.parts.partitions.led();
         led.retain(|partition| topic.is_empty() || place(partition).0 == topic);
@@ -208,7 +209,7 @@ impl ConsumerGroups {
         led
     }
 
-    /// The same in the topics that a principal sees.
+    /// Like [`Self::led_in`], restricted to the topics that the viewer may see.
     pub(super) fn led_for(&self, viewer: &Viewer<'_>, topic: &str) -> Vec<Partition> {
         let mut led = self.led_in(topic);
         led.retain(|partition| viewer.sees_topic(place(partition).0));
@@ -256,7 +257,7 @@ fn bytes<const N: usize>(name: &Text<N>, topics: &[Text<128>]) -> usize {
     32 + name.as_str().len() + topics.sum::<usize>()
 }
 
-/// Keeps the items that fill one page. Returns whether there were more.
+/// Truncates the items to one page. Returns whether any were removed.
 fn keep_page<T>(items: &mut Vec<T>, bytes: impl Fn(&T) -> usize) -> bool {
     let (all, mut sum) = (items.len(), 0);
     let fitting = items.iter().take(PAGE).take_while(|item| {

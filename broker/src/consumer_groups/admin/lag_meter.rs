@@ -1,7 +1,8 @@
-//! Measures for the metrics how far consumer groups are behind, also those without members.
+//! Periodically measures the lag of all consumer groups for the metrics, including groups without
+//! members.
 //!
-//! A scrape only reads the result. Each measurement takes one look at every partition that this broker leads,
-//! and reads a bounded number of records for their time.
+//! A scrape only reads the result. Each measurement visits every partition that this broker leads
+//! once, and reads the append time of a bounded number of records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,9 +28,9 @@ use crate::partition::Partition;
 
 /// Time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Records that one measurement reads for their time.
+/// Maximum records whose append time one measurement reads.
 const READS_MAX: usize = 250;
-/// How long reading one of them may take.
+/// Timeout of one such read.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The first record that a group has not settled and that is not delayed, and when it was appended, in microseconds since the Unix epoch.
@@ -48,13 +49,14 @@ struct LagMeter {
 #[derive(Default)]
 struct TimeReads {
     count: usize,
-    /// Positions whose record was not read, and for how many of them no earlier time is known.
+    /// Positions whose record was not read, and how many of those have no cached time either.
     skipped: usize,
     unknown: usize,
 }
 
 impl TimeReads {
-    /// The record at `first` with its time. If the reads are used up, the `known` one: it is older, so its time is an upper bound.
+    /// The record at `first` with its append time. Once the read budget is spent, returns `known`,
+    /// which is older and so gives an upper bound of the lag.
     async fn oldest(
         &mut self,
         partition: &Partition,
@@ -70,7 +72,7 @@ impl TimeReads {
             tokio::task::yield_now().await;
             match tokio::time::timeout(READ_TIME_MAX, appended(partition, first)).await {
                 Ok(appended) => return appended.map(|appended| (first, appended)),
-                // The disk is slow: the next measurement goes on.
+                // The disk is slow: leave the remaining reads to the next measurement.
                 Err(_) => self.count = READS_MAX,
             }
         }
@@ -95,7 +97,7 @@ impl LagMeter {
         let (mut reads, mut unread) = (TimeReads::default(), None);
         let (before, from) = led.split_at(self.first.min(led.len()));
         for (number, partition) in from.iter().chain(before).enumerate() {
-            // Other tasks of the broker must not wait for all partitions.
+            // Yield, so that a broker with many partitions does not stall its other tasks.
             tokio::task::yield_now().await;
             let spec = partition.spec();
             for (id, position) in positions(partition) {
@@ -128,7 +130,7 @@ impl LagMeter {
                     delayed: open.delayed,
                 });
             }
-            // A partition with more groups than reads must not keep the others from their turn.
+            // A partition with more groups than the read budget must not starve the others.
             unread = unread.or_else(|| (reads.skipped > 0).then_some(number.max(1)));
         }
         self.oldest = oldest;
@@ -152,7 +154,7 @@ impl LagMeter {
 }
 
 impl ConsumerGroups {
-    /// Measures the lag of all groups again and again. Never returns.
+    /// Measures the lag of all groups periodically. Never returns.
     pub(in crate::consumer_groups) async fn measure_lag(self) {
         let mut meter = LagMeter {
             groups: self,

@@ -82,7 +82,7 @@ impl ConsumerGroups {
             };
             let offsets = cursor.aside_ranges();
             let offsets = offsets.flat_map(|(from, to)| from.get().max(first)..to.get());
-            // One more than a page shows whether there are more.
+            // Take one more than a page, to find out whether there are more.
             for offset in offsets.map(Offset::new).take(PAGE + 1 - records.len()) {
                 let failure = cursor.park_reason(offset);
                 records.push(ParkedRecord {
@@ -112,7 +112,7 @@ impl ConsumerGroups {
             if wanted.dry_run {
                 continue;
             }
-            // Members would get a gap for these.
+            // Settle parked records that were removed; reopening them would send members a gap.
             for removed in removed_ranges(&partition, group).chunks(PAGE) {
                 self.settle(group, &partition, removed).await?;
             }
@@ -128,10 +128,11 @@ impl ConsumerGroups {
         })
     }
 
-    /// Counts parked records as done.
+    /// Drops parked records by settling them.
     ///
     /// # Errors
-    /// There is no such group, this broker does not lead the partition, or one of the records is not parked.
+    /// There is no such group, this broker does not lead the partition, or one of the records is
+    /// not parked.
     pub(crate) async fn drop_parked(
         &self,
         wanted: &DropParked,
@@ -160,7 +161,7 @@ impl ConsumerGroups {
         })
     }
 
-    /// Counts ascending ranges of records as done.
+    /// Settles ranges of records, which must be in offset order.
     async fn settle(
         &self,
         group: &Arc<ConsumerGroup>,

@@ -1,4 +1,5 @@
-//! Tells a client which partitions this broker answers for, so that it can find those that no broker answers for.
+//! Reports which partitions this broker leads, so that a client can detect those that no broker has
+//! covered.
 
 use quorate_protocol::Bounded;
 use quorate_protocol::GroupSurvey;

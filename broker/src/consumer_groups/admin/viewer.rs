@@ -1,4 +1,5 @@
-//! What a principal sees of consumer groups: everything with `monitor`, otherwise what they do in the topics that it may consume.
+//! Limits what a principal sees of consumer groups: everything with `monitor`, otherwise only their
+//! activity in the topics that it may consume.
 
 use std::sync::Arc;
 
@@ -47,7 +48,8 @@ impl<'a> Viewer<'a> {
                 .is_ok()
     }
 
-    /// Whether the group is its own also without a position in its topics: it may consume whatever the group's creator may.
+    /// Whether the viewer may consume everything that the group's creator may. The group then
+    /// counts as its own, even without a position in its topics.
     pub(crate) fn shares_author(&self, group: &ConsumerGroup) -> bool {
         let author = group
             .authors
@@ -65,10 +67,10 @@ impl<'a> Viewer<'a> {
 }
 
 impl ConsumerGroups {
-    /// Whether a group has a position in one of the topics for which `is_meant` holds, on any broker.
+    /// Whether a group has a position, on any broker, in a topic for which `is_meant` holds.
     ///
     /// # Errors
-    /// It has none in their partitions with a leader, and there are others.
+    /// No position was found, but some of the partitions have no leader to ask.
     pub(crate) async fn consumes_any(
         &self,
         group: &ConsumerGroup,

@@ -1,4 +1,4 @@
-//! How many open records of a work queue are running or delayed. The others wait for a member.
+//! Splits the lag of a work queue into waiting, running and delayed records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,8 +52,9 @@ pub(super) fn is_queue(group: &ConsumerGroup) -> bool {
 }
 
 impl ConsumerGroups {
-    /// The counts of the partitions that this broker leads; none unless the group is a work queue. For a group without members this
-    /// waits up to a second for its records to be read, and its dispatcher then runs until none is open.
+    /// The counts of the partitions that this broker leads; empty unless the group is a work queue.
+    /// For a group without members this waits up to a second for its records to be read, and its
+    /// dispatcher then runs until all are settled.
     pub(super) async fn work_counts(
         &self,
         group: &Arc<ConsumerGroup>,

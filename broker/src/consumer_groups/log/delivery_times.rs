@@ -1,4 +1,4 @@
-//! Reads records of a work queue before they are leased, to find those that are to be delivered later.
+//! Reads the delivery times of work queue records before they are leased.
 
 use quorate_protocol::DELIVER_AT_HEADER;
 use quorate_protocol::Offset;
@@ -37,7 +37,8 @@ pub(crate) async fn read_times(partition: &Partition, from: Offset) -> TimesRead
     TimesRead::Times { to, times }
 }
 
-/// Adds the records from `from` on that have a time. A damaged record has none: its member reports it.
+/// Adds the records from `from` on that have a delivery time. A damaged record has none; the member
+/// that gets it reports the damage.
 fn add_times(times: &mut Vec<(Offset, u64)>, from: Offset, batch: &RecordBatch) {
     let Ok(plain) = batch.decompressed() else {
         return;

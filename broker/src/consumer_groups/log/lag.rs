@@ -1,4 +1,4 @@
-//! What consumer groups have left of the records that a partition stores.
+//! Computes the lag of consumer groups, counting only records that the partition still stores.
 
 use quorate_protocol::ConsumerGroupId;
 use quorate_protocol::Offset;
@@ -6,7 +6,7 @@ use quorate_protocol::Offset;
 use crate::partition::Partition;
 use crate::partition::cursors::GroupCursor;
 
-/// What a group has left in a partition.
+/// A group's position and lag in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct GroupPosition {
     /// The first stored record that is not settled.
@@ -15,7 +15,7 @@ pub(crate) struct GroupPosition {
     pub(crate) lag: u64,
     /// Records that were parked and are stored.
     pub(crate) parked: u64,
-    /// Records that are not settled, and not stored any more.
+    /// Records that were removed before the group settled them.
     pub(crate) missed: u64,
 }
 
@@ -46,7 +46,7 @@ impl GroupPosition {
     }
 }
 
-/// The first stored offset of a partition, and the first that is not committed.
+/// The log start and the high watermark of a partition.
 pub(crate) fn range(partition: &Partition) -> (Offset, Offset) {
     // The end is read last: since it never decreases, it is not below the start.
     let log_start = *partition.log_start().borrow();

@@ -1,4 +1,5 @@
-//! Reads the records that a work queue lends, and makes the frames that carry them.
+//! Reads the records of a lease and encodes the frames that deliver them. Also reads keys for key
+//! order.
 
 use std::hash::DefaultHasher;
 use std::hash::Hash;
@@ -23,18 +24,18 @@ use crate::consumer_groups::strategy::events::LeaseResult;
 use crate::partition::Partition;
 use crate::partition::PartitionReadError;
 
-/// How many bytes one loan has, if its first record is not larger.
+/// Maximum bytes in one lease, unless its first record is larger.
 const LEASE_BYTES_MAX: u64 = 1 << 20;
-/// How many bytes of the log are read at first for a loan. Each further read has twice as many.
+/// Size of the first log read for a lease. Each further read doubles it.
 const READ_BYTES: usize = 64 << 10;
-/// How many times the log is read for one loan.
+/// Maximum log reads for one lease.
 const READS_MAX: usize = 8;
-/// Batches whose records are longer than this without compression are not divided.
+/// Batches that decompress to more than this are sent whole.
 const DECOMPRESSED_MAX: usize = 4 << 20;
 /// How many bytes of records are read at once for their keys.
 const KEYS_BYTES: usize = 256 << 10;
 
-/// Reads the records of a loan. Returns the frames for the member, in pieces.
+/// Reads the records of a lease. Returns the frames for the member, as chunks.
 pub(crate) async fn read(partition: &Partition, lease: &Lease) -> (LeaseResult, Vec<Bytes>) {
     let bytes_max = usize::try_from(lease.bytes_max.min(LEASE_BYTES_MAX)).unwrap_or(usize::MAX);
     let wanted: Vec<_> = lease.records.iter().collect();
@@ -53,7 +54,7 @@ pub(crate) async fn read(partition: &Partition, lease: &Lease) -> (LeaseResult, 
         let bytes = (READ_BYTES << number).min(bytes_max - leased.bytes);
         match partition.read(next, bytes).await {
             Ok(batches) if leased.add(next, &batches, &wanted) => {}
-            // What was read already is sent, and the rest with a later loan.
+            // Send what was read; the rest goes into a later lease.
             _ if !leased.batches.is_empty() => break,
             Ok(_) => {
                 report_missing(partition, next);
@@ -65,7 +66,7 @@ pub(crate) async fn read(partition: &Partition, lease: &Lease) -> (LeaseResult, 
     frames(lease, &leased)
 }
 
-/// What a failed read means for the work queue.
+/// Logs a failed read, and maps it to a result for the work queue.
 pub(crate) fn refused(
     partition: &Partition,
     from: Offset,
@@ -89,7 +90,7 @@ pub(crate) fn report_missing(partition: &Partition, from: Offset) {
     tracing::warn!(partition, %from, "the records for a work queue are missing in the log; will retry");
 }
 
-/// What was read for a loan.
+/// The batches read for a lease.
 struct LeasedBatches {
     /// Everything wanted before this offset was read.
     to: Offset,
@@ -98,8 +99,8 @@ struct LeasedBatches {
 }
 
 impl LeasedBatches {
-    /// Adds what is wanted of these batches, which were read from `from` on. Returns whether there was
-    /// something.
+    /// Adds the wanted records of these batches, which were read from `from` on. Returns whether
+    /// there were any.
     fn add(&mut self, from: Offset, batches: &[RecordBatch], wanted: &[(Offset, Offset)]) -> bool {
         let before = self.batches.len();
         for batch in batches {
@@ -121,8 +122,8 @@ impl LeasedBatches {
     }
 }
 
-/// The wanted records of a batch. Compressed records are decompressed, unless all of them are wanted or they
-/// are so long that doing it for each loan would take too much time.
+/// Slices the wanted records out of a batch. A compressed batch is decompressed, unless all of it
+/// is wanted or it is too large to decompress for every lease.
 fn parts(batch: &RecordBatch, wanted: &[(Offset, Offset)]) -> Vec<RecordBatch> {
     let all =
         |(from, to): &(Offset, Offset)| *from <= batch.base_offset() && *to >= batch.next_offset();

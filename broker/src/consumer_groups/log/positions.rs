@@ -15,10 +15,10 @@ use crate::partition::Partition;
 use crate::partition::cursors::CURSORS_MAX;
 use crate::partition::cursors::CursorChange;
 
-/// Records that are appended this long before a group is created may count as later ones, because the
-/// clocks of brokers differ.
+/// Records appended up to this long before a group was created still count as new, to allow for
+/// clock skew between brokers.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
-/// About how many bytes of changes one control record has at most.
+/// Approximate maximum size of the changes in one control record.
 const RECORD_BYTES_MAX: usize = 256 << 10;
 
 /// Writes changes of a group's cursor, and creates the cursor if there is none. `level` is the cluster's feature level,
@@ -55,7 +55,7 @@ pub(crate) async fn write(
         let written = partition.change_cursors(part).await;
         written.map_err(|error| error.code)?;
     }
-    // Another group may have taken the last place meanwhile.
+    // Another group may have taken the last free cursor meanwhile.
     let cursors = partition.cursors().read();
     if !ends && cursors.len() >= CURSORS_MAX && cursors.get(group.id).is_none() {
         return Err(too_many(partition, group));
@@ -80,8 +80,8 @@ fn parts<T>(changes: &[(T, CursorChange)]) -> impl Iterator<Item = &[(T, CursorC
     })
 }
 
-/// A log in memory begins anew when its brokers restart, while members live on. Its generations start at a number made from the
-/// time, so that a member does not take the new log for the one that it knows.
+/// An in-memory log starts empty when its brokers restart, while members keep running. Its first
+/// generation is derived from the time, so that members do not mistake the new log for the old one.
 fn first_generation(partition: &Partition, now_us: u64) -> Option<CursorChange> {
     let first = u32::try_from(now_us / 1_000 % (1 << 31)).unwrap_or_default();
     (partition.settings().get().storage == StorageMode::MEMORY).then_some(CursorChange::Own {

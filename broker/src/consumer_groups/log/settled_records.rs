@@ -1,4 +1,4 @@
-//! Counts for the metrics what consumer groups settle.
+//! Updates the metrics of settled, parked and missed records.
 
 use quorate_protocol::Offset;
 

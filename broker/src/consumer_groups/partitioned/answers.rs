@@ -1,4 +1,4 @@
-//! What became of the records of a partition: its owner says so, or has crashed.
+//! Applies the acks and failures of a partition's owner, and counts its crashes.
 
 use quorate_protocol::ErrorCode;
 use quorate_protocol::LentRecord;
@@ -15,10 +15,11 @@ use crate::consumer_groups::strategy::members::MemberAssignment;
 use crate::partition::cursors::CursorChange;
 use crate::partition::cursors::RetryDelay;
 
-/// How many records one request may skip without settling them. The position takes a bit for each.
+/// Maximum records that one request may skip without settling them. The cursor stores a bit for
+/// each.
 const SKIPPED_MAX: u64 = 1 << 26;
 
-/// Says why a request cannot be stored. `reach`: the first record after all that are settled.
+/// Checks that a request can be stored. `reach`: the offset after the highest settled record.
 fn check_range(settle: &Settle, reach: Offset, high_watermark: Offset) -> Result<(), &'static str> {
     let (mut last, mut settled) = (Offset::ZERO, 0);
     for (from, to) in offset_ranges(settle.from, &settle.settled) {
@@ -74,7 +75,7 @@ impl PartitionedGroup {
             offset: failed.offset,
             attempts: failed.attempts,
             aside: failed.aside,
-            // The member itself waits before it delivers the record again.
+            // The member does the backoff itself.
             delay: RetryDelay::default(),
             reason: failed.reason.as_str().to_owned(),
         });
@@ -85,7 +86,8 @@ impl PartitionedGroup {
         Ok(())
     }
 
-    /// Counts an attempt for the record that each crashed member had, or notes that it may have had any.
+    /// Counts a failed attempt for the record that each crashed member had announced. Without one,
+    /// any of its records may be the cause.
     pub(super) fn count_crashes(&mut self) {
         for crash in self.members.take_crashes() {
             for (key, partition) in &mut self.partitions {
@@ -104,7 +106,8 @@ impl PartitionedGroup {
                         delay: RetryDelay::default(),
                         reason: CRASH_REASON.to_owned(),
                     });
-                    // A successor of the same name gets the partition only after the log has the attempt.
+                    // A successor with the same name gets the partition only after the attempt is
+                    // persisted.
                     partition.released = self.members.get(crash.member).is_some();
                     self.changed.insert(*key);
                 }

@@ -1,7 +1,8 @@
-//! Which member of a consumer group should own which partition.
+//! Assigns the partitions of a consumer group to its members.
 //!
-//! Every broker computes the same result from the same members and partitions, so brokers need not agree
-//! on it. If a member comes or goes, few other partitions change their owner.
+//! The assignment is deterministic: every broker computes the same result from the same members and
+//! partitions, so brokers need not coordinate. When a member joins or leaves, few other partitions
+//! change their owner.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use quorate_protocol::MemberId;
 
 use crate::consumer_groups::strategy::events::PartitionKey;
 
-/// A partition, and which of the members, by their position, may own it.
+/// A partition, and the indices of the members that may own it.
 pub(super) struct Candidate {
     pub(super) partition: PartitionKey,
     pub(super) eligible: Vec<usize>,
@@ -65,7 +66,7 @@ pub(super) fn choose_owners(
     owners
 }
 
-/// A number that depends on each bit of a partition and a member.
+/// Hashes a partition together with a member id.
 fn mix((topic, partition): PartitionKey, member: u128) -> u64 {
     let mut mixed = 0x243f_6a88_85a3_08d3_u64;
     for word in [topic.get(), u128::from(partition.get()), member] {

@@ -1,8 +1,9 @@
-//! Decides which member of a consumer group owns each partition that this broker leads. No I/O, no clock.
+//! The strategy for `group.order = partition`: gives each partition that this broker leads to one
+//! member. No I/O, no clock.
 //!
-//! The owner of a partition is what its log says. A partition gets another owner only after the present
-//! one has released it, or has sent no heartbeat for its session time. While the owner is silent, the log
-//! also says how much of that time is left, so that the next leader does not wait for all of it again.
+//! The partition's log records its owner. Ownership moves only after the owner has released the
+//! partition or its session has expired. While the owner is disconnected, the log also records how
+//! much of its session remains, so that the next leader does not wait for all of it again.
 
 mod answers;
 mod balance;
@@ -42,23 +43,23 @@ use crate::consumer_groups::strategy::session_remainder::remainder_to_persist;
 use crate::consumer_groups::strategy::session_remainder::stored_ms;
 use crate::partition::cursors::CursorChange;
 
-/// How long members may come and go before partitions move between those that are there.
+/// How long membership must be stable before partitions move between live members.
 const MOVE_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct LedPartition {
     led: Led,
-    /// How the owner was told.
+    /// The assignment that was sent to the owner.
     assigned: Option<OwnerAssignment>,
-    /// The owner has finished.
+    /// Whether the owner has released the partition.
     released: bool,
-    /// The member that the log is getting as the next owner, until it leaves.
+    /// The owner that the write in flight records.
     next_owner: Option<MemberId>,
     /// Whether that member has left.
     abandoned: bool,
     queue: Vec<CursorChange>,
     queued: Vec<(StreamNumber, u64)>,
-    /// The requests that are being written. One record at a time is written per partition.
+    /// The requests covered by the write in flight. A partition has one write at a time.
     writing: Option<Vec<(StreamNumber, u64)>>,
     retry_at: Duration,
 }
@@ -79,11 +80,11 @@ pub(super) struct PartitionedGroup {
     cluster: Vec<(PartitionKey, String)>,
     partitions: BTreeMap<PartitionKey, LedPartition>,
     targets: BTreeMap<PartitionKey, MemberId>,
-    /// From when on partitions may move between members.
+    /// The earliest time at which partitions may move between members.
     moves_at: Duration,
-    /// Partitions to look at.
+    /// Partitions to check in the next poll.
     changed: BTreeSet<PartitionKey>,
-    /// When to look at all partitions.
+    /// When to check all partitions.
     check_at: Duration,
     actions: Vec<Action>,
 }
@@ -314,7 +315,7 @@ impl PartitionedGroup {
             return;
         };
         let code = ErrorCode::NOT_LEADER;
-        // What is being written may be committed; settling it again does no harm.
+        // The write in flight may still commit; settling its records again is harmless.
         let writing = partition.writing.into_iter().flatten();
         for (stream, request) in writing.chain(partition.queued) {
             self.actions.push(Action::Answer {
@@ -340,24 +341,25 @@ impl PartitionedGroup {
 
     fn is_to_move(&self, key: PartitionKey, partition: &LedPartition) -> bool {
         let target = self.targets.get(&key).copied();
-        // An owner that was disconnected meanwhile may not know that it was asked.
+        // An owner that has disconnected since may have missed the recall.
         let is_asked = |assigned: OwnerAssignment| {
             assigned.recalled && self.members.id_of(assigned.assignment.stream).is_some()
         };
         let recalled = partition.assigned.is_some_and(is_asked);
-        // An owner that has passed open records gets the partition again after it has given it back.
+        // An owner with reopened records behind its position has to release the partition and get
+        // it again.
         let Ownership { owner, passed, .. } = partition.led.ownership;
         !recalled && owner.is_some_and(|(owner, _)| passed || target != Some(owner))
     }
 
-    /// When the session of a partition's owner ends if the owner stays silent.
+    /// When the owner's session expires unless a heartbeat arrives.
     fn session_end(&self, partition: &LedPartition) -> Option<Duration> {
         let (owner, session) = partition.led.ownership.owner?;
         let last_heartbeat = self.members.get(owner).map(|member| member.last_heartbeat);
         Some(last_heartbeat.unwrap_or_default().max(partition.led.since) + session)
     }
 
-    /// When the log is to say how much is left of the session of a partition's owner, if the owner stays away.
+    /// When to persist the remainder of the owner's session, if the owner stays disconnected.
     fn next_persist_time(&self, partition: &LedPartition) -> Option<Duration> {
         let (owner, session) = partition.led.ownership.owner?;
         let member = self.members.get(owner);
@@ -365,8 +367,9 @@ impl PartitionedGroup {
         next_persist_time(self.session_end(partition)?, session).filter(|_| is_away)
     }
 
-    /// The session time that the log is to have for the owner of a partition, if it has another one: all of it before
-    /// the owner learns that it still has the partition, and what is left of it while the owner is away.
+    /// The session timeout to persist for the owner, if it differs from the stored one: the full
+    /// timeout before a reconnected owner gets its assignment, and the remainder while it is
+    /// disconnected.
     fn session_to_store(&self, now: Duration, partition: &LedPartition) -> Option<Duration> {
         let (owner, session) = partition.led.ownership.owner?;
         let member = self.members.get(owner);
@@ -376,7 +379,7 @@ impl PartitionedGroup {
         }
     }
 
-    /// The session time that the log gets now counts from now on.
+    /// Starts the session timeout that is being persisted.
     fn count_from(&mut self, now: Duration, key: PartitionKey) {
         if let Some(partition) = self.partitions.get_mut(&key) {
             partition.led.since = partition.led.since.max(now);
@@ -454,7 +457,7 @@ impl PartitionedGroup {
         changes
     }
 
-    /// Makes sure that the owner knows that it has the partition; asks for it if it is to move.
+    /// Sends the owner its assignment if it lacks one, and recalls the partition if it has to move.
     fn keep(&mut self, key: PartitionKey, owner: MemberId, to_move: bool) {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;

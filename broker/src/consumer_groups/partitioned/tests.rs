@@ -1,4 +1,5 @@
-//! Members, leaders and a log, driven by random events: a partition never has two owners at a time.
+//! A model test with members, leaders and a log, driven by random events: a partition never has two
+//! owners at a time.
 
 use proptest::prelude::*;
 use proptest::strategy::Strategy as Generator;
@@ -17,7 +18,7 @@ use crate::partition::cursors::RetryDelay;
 use crate::partition::cursors::encode_changes;
 
 const SESSION: Duration = Duration::from_secs(6);
-/// How long a leader that is cut off goes on answering.
+/// How long an isolated leader keeps answering.
 const CUT_OFF: Duration = Duration::from_secs(2);
 const STEP: Duration = Duration::from_millis(500);
 const PARTITIONS: u32 = 4;
@@ -27,7 +28,7 @@ fn key(number: u32) -> PartitionKey {
     (TopicId::new(9), PartitionId::new(number))
 }
 
-/// A member as a client runs it.
+/// Behaves like a member of the real client.
 #[derive(Debug, Clone)]
 struct FakeMember {
     id: u128,
@@ -67,7 +68,7 @@ enum Event {
     Thaw(usize),
     /// Another broker leads; these members still reach the old leader for a while.
     Failover(Vec<usize>),
-    /// A record of this partition is set aside and opened again.
+    /// A record of this partition is parked and redriven.
     Redrive(u32),
     Wait(u32),
 }
@@ -381,7 +382,8 @@ fn new_leaders_do_not_wait_for_a_whole_session_again() {
     world.apply(Event::Kill(0));
     world.apply(Event::Start(1));
     let killed = world.now;
-    // Each leader serves for 4 s: less than the session time of 6 s, and 2 s more than the wait for the leader before it.
+    // Each leader serves for 4 s: less than the session timeout of 6 s, and 2 s more than the wait
+    // for the leader before it.
     while (0..PARTITIONS).any(|number| !world.clients[1].owns(key(number), world.now)) {
         world.apply(Event::Wait(8));
         world.failover(Vec::new());

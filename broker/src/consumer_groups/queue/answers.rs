@@ -1,4 +1,5 @@
-//! What became of records that members have: they say so themselves, or a program that has the receipts does.
+//! Applies acks, failures and lease extensions, whether they come from a member's stream or by
+//! receipt.
 
 use std::time::Duration;
 
@@ -24,17 +25,17 @@ use crate::consumer_groups::strategy::events::ReceiptAnswers;
 use crate::consumer_groups::strategy::events::UnusedAnswers;
 use crate::partition::cursors::RetryDelay;
 
-/// Records in the list of failed ones of a LoansAnswered frame.
+/// Maximum failed records in one `LoansAnswered` frame.
 const FAILED_MAX: usize = 128;
 
-/// Answers whose receipts hold.
+/// Answers whose receipts are valid.
 #[derive(Default)]
 struct ValidAnswers {
     done: Vec<Offset>,
     failed: Vec<FailedRecord>,
-    /// Leases that begin or are extended, with their times.
+    /// Receipt leases to grant or extend, with their durations.
     receipt_leases: Vec<(LentRecord, Duration)>,
-    /// Records whose time the member counts.
+    /// Extended records whose handler timeout is kept by the member.
     extended: Vec<Offset>,
 }
 
@@ -43,7 +44,8 @@ fn milliseconds(time: Duration) -> u64 {
 }
 
 impl WorkQueue {
-    /// Takes the answers, whose request has stream number 0. Returns `None` if this broker cannot say yet whether the receipts hold.
+    /// Applies answers given by receipt; the reply uses stream number 0. Returns `None` if this
+    /// broker cannot validate the receipts yet.
     pub(super) fn apply_receipts(
         &mut self,
         now: Duration,
@@ -72,7 +74,8 @@ impl WorkQueue {
             valid.failed.iter().partition(|failed| failed.aside);
         let mut passed = valid.done;
         passed.extend(parked.iter().map(|failed| failed.offset));
-        // For the member, a lease is like a failure: the record is gone, and later ones of its key have to wait.
+        // To the member, a receipt lease looks like a failure: it no longer holds the record, and
+        // later records of the key have to wait.
         let leased = valid.receipt_leases.iter().map(|(record, _)| record.offset);
         let gone: Vec<Offset> = retried
             .iter()
@@ -96,7 +99,7 @@ impl WorkQueue {
         Some(unused)
     }
 
-    /// Sorts answers by whether their receipts hold. `None` if that is not known yet.
+    /// Splits answers by whether their receipts are valid. `None` if that is not known yet.
     fn check_receipts(
         &self,
         partition: &QueuePartition,
@@ -139,10 +142,10 @@ impl WorkQueue {
             .get(&id)
             .is_none_or(|leases| leases.assigned.is_none())
         {
-            // The member counts the time, and it cannot be told.
+            // The member keeps the timeout, and cannot be notified.
             unused.lost.append(&mut valid.extended);
         }
-        // A record that a request also answers is not leased again.
+        // A record that the same request settles or fails gets no receipt lease.
         let failed = valid.failed.iter().map(|failed| failed.offset);
         let answered: RangeSet = valid
             .done
@@ -157,13 +160,14 @@ impl WorkQueue {
         valid
             .failed
             .retain(|failed| !valid.done.contains(&failed.offset));
-        // If the member died now, an earlier record of the key would be handled after this one.
+        // Defer an answer that is out of key order: if the member crashed now, an earlier record of
+        // the key would be handled after this one.
         let mut offsets = answered.iter().flat_map(|(from, to)| from.get()..to.get());
         let in_key_order = offsets.all(|offset| partition.is_next_of_key(Offset::new(offset)));
         in_key_order.then_some((valid, unused))
     }
 
-    /// A wait that begins now.
+    /// A delay that starts now.
     fn wait_from(&self, now: Duration, delay_ms: u64) -> RetryDelay {
         let since_us = (self.wall_start + now).as_micros();
         RetryDelay {
@@ -172,7 +176,8 @@ impl WorkQueue {
         }
     }
 
-    /// Takes what became of records that a member has. `checked`: by receipts that hold. Returns how many it has no longer.
+    /// Applies a member's acks and failures. `checked`: they came with valid receipts. Returns how
+    /// many records the member no longer holds.
     pub(super) fn take_answers(
         &mut self,
         now: Duration,
@@ -192,7 +197,7 @@ impl WorkQueue {
                 freed += partition.fail(id, failed, due, RetryDelay { delay_ms, ..wait });
             }
         }
-        // The records of a member count for its stream from its claim on.
+        // Records count towards the member's load only after its claim.
         let leases = partition.members.get(&id);
         match leases.is_some_and(|leases| leases.has_claimed) {
             true => freed,
@@ -200,7 +205,8 @@ impl WorkQueue {
         }
     }
 
-    /// What becomes of a failed record, by the settings of the group. `None`: the caller has to publish its dead letter.
+    /// Applies the group's retry policy to a failed record. `None`: the caller has to publish its
+    /// dead letter first.
     fn failure(&self, failed: &FailedLoan, writer: DeadLetterWriter) -> Option<FailedRecord> {
         let FailedLoan {
             record,

@@ -1,4 +1,4 @@
-//! What only a work queue is told: the demand of members, and the results of reads from the log.
+//! Handles the events of a work queue: demand and claims of members, and completed log reads.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ impl WorkQueue {
         let partition = self.partitions.get_mut(&key);
         let partition = partition.filter(|partition| partition.term == term);
         let mut returned = 0;
-        // If the member was disconnected, what it did not get is missing in its next claim.
+        // If the member was disconnected, its next claim omits the records that it did not receive.
         if let (Some(id), Some(partition)) = (id, partition) {
             let unsent = match result {
                 LeaseResult::Sent { to, .. } => to,

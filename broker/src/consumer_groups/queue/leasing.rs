@@ -1,4 +1,4 @@
-//! Which member of a work queue gets the next loan, and from which partition.
+//! Chooses which member of a work queue gets the next lease, and from which partition.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::StreamNumber;
 
 impl WorkQueue {
-    /// Lends what is ready to the members that have room.
+    /// Leases ready records to the members that have capacity.
     pub(super) fn grant_leases(&mut self, now: Duration) {
         if self.ready.is_empty() {
             return;
@@ -34,7 +34,7 @@ impl WorkQueue {
         }
     }
 
-    /// The partitions with records to lend, in the order in which they are tried for a member.
+    /// The partitions with records to lease, in the order in which they are tried for a member.
     fn ready_for(&self, stream: StreamNumber) -> Vec<PartitionKey> {
         let member = self.members.id_of(stream);
         let member = member.and_then(|id| self.members.get(id));
@@ -59,7 +59,7 @@ impl WorkQueue {
         keys
     }
 
-    /// Lends records of one partition to a member. Returns whether that was possible.
+    /// Leases records of one partition to a member. Returns whether it got any.
     fn lease_to(
         &mut self,
         now: Duration,

@@ -1,22 +1,23 @@
-//! How many records each connected member of a work queue has, and for how many more it has room.
+//! Flow control of a work queue: how many records each connected member holds, and how many more it
+//! can take.
 
 use quorate_protocol::Demand;
 
 use crate::consumer_groups::strategy::events::PartitionKey;
 
-/// How many bytes of records a member may have.
+/// Maximum bytes of records that one member may hold.
 const LEASED_BYTES_MAX: u64 = 4 << 20;
 
-/// How much a member may get.
+/// The limits on a member's next lease.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeaseLimits {
-    /// The number of records for which it has room.
+    /// How many more records the member can take.
     pub(super) capacity: u64,
-    /// Its share of what is free, if others have room too.
+    /// Its fair share of the free records, given the other members with capacity.
     pub(super) share: u64,
-    /// Whether it has no record.
+    /// Whether it holds no record.
     pub(super) is_idle: bool,
-    /// Whether the broker has to keep suspects apart from other records, because the member does not.
+    /// Whether the broker has to isolate suspects, because the member's client does not.
     pub(super) isolates: bool,
     pub(super) pick: Pick,
 }
@@ -31,23 +32,23 @@ pub(super) enum Pick {
     NewestUntried,
 }
 
-/// A connected member, and how much it has.
+/// What one connected member holds, over all partitions.
 #[derive(Debug, Default)]
 pub(super) struct MemberLoad {
-    /// How many records it may have, and which.
+    /// How many records it is ready to hold, and which kind.
     pub(super) demand: Demand,
     pub(super) leased: u64,
-    /// About how many bytes these have.
+    /// Approximate size of the records that it holds.
     bytes: u64,
     /// Whether records are being read for it.
     reading: bool,
-    /// Whether it has a record that it must not have together with others.
+    /// Whether it holds a suspect, and so must get nothing else.
     alone: bool,
-    /// The partition of its last loan.
+    /// The partition of its last lease.
     pub(super) last: PartitionKey,
-    /// The number of its last loan.
+    /// Sequence number of its last lease.
     last_lease: u64,
-    /// How many loans it has got.
+    /// How many leases it has received.
     pub(super) lease_count: u64,
 }
 
@@ -60,8 +61,8 @@ impl MemberLoad {
         }
     }
 
-    /// Which member gets the next record: the one that has the fewest, and of these the one that has waited longest. One
-    /// whose program has stopped waiting comes last.
+    /// Sort key for the next lease: the member with the fewest records comes first, then the one
+    /// that has waited longest. Members whose application has stopped polling come last.
     pub(super) const fn rank(&self) -> (bool, u64, u64) {
         (self.demand.standby, self.leased, self.last_lease)
     }
@@ -71,7 +72,8 @@ impl MemberLoad {
         LEASED_BYTES_MAX.saturating_sub(self.bytes)
     }
 
-    /// It gets records, which are now read, as the loan with this number. `alone`: it must have no others.
+    /// Counts a lease whose records are about to be read. `alone`: the member must get nothing
+    /// else.
     pub(super) fn add_lease(&mut self, lease: u64, key: PartitionKey, records: u64, alone: bool) {
         self.leased += records;
         self.lease_count += 1;
@@ -79,14 +81,14 @@ impl MemberLoad {
         (self.last, self.last_lease) = (key, lease);
     }
 
-    /// It was sent so many bytes of what was read, and did not get `unsent` records.
+    /// Completes the read of a lease: `bytes` were sent, and `unsent` records were not.
     pub(super) fn sent(&mut self, bytes: u64, unsent: u64) {
         self.reading = false;
         self.release(unsent);
         self.bytes += bytes;
     }
 
-    /// It has these records no longer.
+    /// Deducts records that the member no longer holds.
     pub(super) fn release(&mut self, records: u64) {
         let bytes = self.bytes / self.leased.max(1) * records;
         self.bytes = self.bytes.saturating_sub(bytes);

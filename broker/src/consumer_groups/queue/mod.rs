@@ -1,9 +1,9 @@
-//! Decides which member of a work queue gets which records of the partitions that this broker leads. No
-//! I/O, no clock.
+//! The strategy for work queues: leases single records of the partitions that this broker leads to
+//! the members. No I/O, no clock.
 //!
-//! A record is at one member at a time. Only this struct knows at which one; the log knows which members may
-//! have any. A new leader asks these what they have, and lends no record that one of them may have until
-//! it has answered, or its session is over.
+//! A record is leased to at most one member at a time. Leases live in the leader's memory; the log
+//! only lists the members that may hold any. A new leader asks each of them to claim what it holds,
+//! and leases no record that one of them may hold until it has claimed or its session has expired.
 
 mod answers;
 mod inputs;
@@ -43,7 +43,7 @@ use crate::consumer_groups::strategy::events::WorkCounts;
 use crate::consumer_groups::strategy::members::Members;
 use crate::partition::cursors::CursorChange;
 
-/// A smaller difference between two readings of the clocks is no change of the Unix time.
+/// Smaller changes of the offset between wall clock and monotonic clock are ignored as jitter.
 const CLOCK_STEP_MIN: Duration = Duration::from_millis(1);
 
 /// The work queue of one group on one broker.
@@ -52,18 +52,18 @@ pub(super) struct WorkQueue {
     settings: GroupSettings,
     members: Members,
     loads: BTreeMap<StreamNumber, MemberLoad>,
-    /// The number of the last loan.
+    /// Sequence number of the last lease.
     last_lease: u64,
     partitions: BTreeMap<PartitionKey, QueuePartition>,
-    /// Partitions with records that may be lent now.
+    /// Partitions with records that may be leased now.
     ready: BTreeSet<PartitionKey>,
-    /// Partitions to look at.
+    /// Partitions to visit in the next poll.
     changed: BTreeSet<PartitionKey>,
-    /// When to look at a partition again.
+    /// When to visit each partition again.
     timers: BTreeSet<(Duration, PartitionKey)>,
-    /// When to look at the sessions of members that are away.
+    /// When to check the sessions of disconnected members.
     sessions_at: Duration,
-    /// The time since the Unix epoch at the monotonic time 0.
+    /// The Unix time at monotonic time 0.
     wall_start: Duration,
     actions: Vec<Action>,
 }
@@ -93,7 +93,7 @@ impl WorkQueue {
         });
     }
 
-    /// A member has left in order, and has no records any more.
+    /// Frees the leases of a member that has left the group.
     fn forget(&mut self, id: MemberId) {
         for (key, partition) in &mut self.partitions {
             if partition.forget(id) {
@@ -140,7 +140,7 @@ impl WorkQueue {
         Ok(())
     }
 
-    /// Takes what a member says that it has. The member may have got it from an earlier leader.
+    /// Applies a member's claim of the records that it holds, possibly from an earlier leader.
     fn claim(&mut self, stream: StreamNumber, assignment: u32, held: &[(Offset, Offset)]) {
         let id = self.members.id_of(stream).unwrap_or_default();
         let member = self.members.of_mut(stream);
@@ -156,7 +156,8 @@ impl WorkQueue {
         }
     }
 
-    /// Looks at a partition: writes what is to be written, and notes whether records may be lent.
+    /// Queues the pending writes and reads of a partition, and updates whether it has records to
+    /// lease.
     fn visit(&mut self, now: Duration, key: PartitionKey) {
         let attempts_max = attempts_max(&self.settings);
         let Some(partition) = self.partitions.get_mut(&key) else {
@@ -365,7 +366,8 @@ impl Strategy for WorkQueue {
         for (stream, request) in answered {
             self.answer(stream, request, code);
         }
-        // After an error nobody knows what the log says: the members are asked again.
+        // After a failed write the state of the log is unknown: reload it, and let the members
+        // claim again.
         if (moved || result.is_err())
             && let Some(partition) = self.partitions.remove(&key)
         {
@@ -391,7 +393,8 @@ impl Strategy for WorkQueue {
             self.closed(now, stream, false);
             self.actions.push(end);
         }
-        // Each partition decides when it takes the records back: an earlier leader may have heard the member later than this broker.
+        // Each partition decides when it takes the leases back, because an earlier leader may have
+        // had a later heartbeat from the member.
         if !self.members.take_expired(now).is_empty() {
             self.count_crashes();
             self.sessions_at = now;
@@ -403,7 +406,8 @@ impl Strategy for WorkQueue {
         if now >= self.sessions_at {
             self.check_sessions(now);
         }
-        // Lending may need a change of the log first, which is written at once.
+        // A lease may first need a write to the log. The second round issues it without waiting for
+        // another poll.
         for _ in 0..2 {
             for key in std::mem::take(&mut self.changed) {
                 self.visit(now, key);
@@ -432,7 +436,7 @@ impl Strategy for WorkQueue {
 }
 
 impl WorkQueue {
-    /// This broker does not lead a partition any more, or the group's position was moved.
+    /// Closes a partition that this broker no longer leads, or whose position was reset.
     fn end_partition(&mut self, partition: QueuePartition, code: ErrorCode) {
         let OpenWork { requests, assigned } = partition.into_open();
         for (stream, request) in requests {

@@ -1,4 +1,5 @@
-//! What the members of a work queue learn when they come, and what becomes of the records of those that are away.
+//! Assigns partitions to work queue members when they connect, and reclaims the leases of members
+//! that crash or whose session expires.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::consumer_groups::strategy::events::Action;
 use crate::consumer_groups::strategy::events::PartitionKey;
 
 impl WorkQueue {
-    /// Tells a connected member about the partitions of which it may have records.
+    /// Assigns to a connected member the partitions in which it may hold leases.
     pub(super) fn send_assignments(&mut self, id: MemberId, only: Option<PartitionKey>) {
         let may_have = |partition: &QueuePartition| partition.members.contains_key(&id);
         let held = self.partitions.iter().filter(|(key, partition)| {
@@ -60,12 +61,14 @@ impl WorkQueue {
         }
     }
 
-    /// Counts an attempt for the record that each crashed member had, or notes which ones it may have had.
+    /// Counts a failed attempt for the record that each crashed member was handling. If that is
+    /// unknown, marks all of its records as suspects.
     pub(super) fn count_crashes(&mut self) {
         let attempts_max = attempts_max(&self.settings);
         for crash in self.members.take_crashes() {
             let id = crash.member;
-            // An earlier client announces nothing, and gets the suspects of two crashes one at a time.
+            // Clients before version 0.3 announce nothing, so the broker leases them the suspects
+            // of two crashes one at a time.
             let partitions = self.partitions.iter().filter(|_| !crash.announces);
             let held = partitions
                 .flat_map(|(key, partition)| partition.held_by(id).map(|record| (*key, record)));
@@ -86,7 +89,8 @@ impl WorkQueue {
         }
     }
 
-    /// Looks at the sessions of members that are away, and takes back what those have whose session is over.
+    /// Checks the sessions of disconnected members, and reclaims the leases of those that have
+    /// expired.
     pub(super) fn check_sessions(&mut self, now: Duration) {
         self.sessions_at = now + Duration::from_secs(60);
         for (key, partition) in &mut self.partitions {

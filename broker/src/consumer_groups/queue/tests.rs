@@ -1,5 +1,5 @@
-//! Members, leaders and a log, driven by random events: a record is at one member at a time, none is
-//! forgotten, and the records of each key are handled in order if the group asks for it.
+//! A model test with members, leaders and a log, driven by random events: a record is leased to one
+//! member at a time, none is lost, and key order holds if the group asks for it.
 
 mod leases;
 mod member;
@@ -34,7 +34,7 @@ use crate::partition::cursors::Cursors;
 use crate::partition::cursors::encode_changes;
 
 const SESSION: Duration = Duration::from_secs(6);
-/// How long a leader that is cut off goes on answering.
+/// How long an isolated leader keeps answering.
 const CUT_OFF: Duration = Duration::from_secs(2);
 const STEP: Duration = Duration::from_millis(250);
 const PARTITIONS: u32 = 2;
@@ -58,7 +58,7 @@ struct World {
     order: GroupOrder,
     /// The last record of each key that a member has handled.
     effects: BTreeMap<(PartitionKey, KeyHash), Offset>,
-    /// Chooses what members do with records.
+    /// State of the random generator that chooses what members do with records.
     turn: u64,
     /// Records that are done by programs with their receipts, by the number of the request.
     received: BTreeMap<u64, Place>,
@@ -334,8 +334,9 @@ impl World {
                 _ => {}
             }
         }
-        // A program with a receipt has not answered in time, or its answer did not reach the member. Every receipt runs out.
-        // A leader that is cut off could lend such a record again while the next one accepts the late answer.
+        // A holder of a receipt has not answered in time, or its answer did not reach the member.
+        // Every receipt expires. An isolated leader could lease such a record again while the next
+        // one accepts the late answer.
         let overdue = self.clients[at].handed_on.iter().copied();
         let overdue: Vec<Place> = overdue.collect();
         let all = self.now.as_secs().is_multiple_of(10);

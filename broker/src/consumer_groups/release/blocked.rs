@@ -1,4 +1,4 @@
-//! Decides when finished records that `group.release` cannot delete raise an alarm, and what it says.
+//! Raises alarms about finished records that `group.release` cannot delete.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::partition::Partition;
 pub(super) const PROMISED_MICROS: u64 = 60_000_000;
 /// A group that has a member gets its position in a new partition within this time.
 const BEGIN_TIME_MAX: Duration = Duration::from_secs(5);
-/// Fewer finished records raise no alarm, unless they have this many bytes.
+/// An alarm needs at least this many finished records, or `BYTES_MIN` bytes of them.
 const RECORDS_MIN: u64 = 1_000;
 const BYTES_MIN: u64 = 64 << 20;
 /// Partitions with an alarm of their own. One more alarm counts the others.
@@ -20,7 +20,7 @@ const LISTED_MAX: usize = 8;
 /// The shortest time between two lines in the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// Why the oldest record of a partition stays.
+/// Why the oldest record of a partition cannot be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BlockageCause {
     Parked,
@@ -37,7 +37,7 @@ pub(super) enum BlockageCause {
 }
 
 impl BlockageCause {
-    /// How long the same record may keep others before that is an alarm.
+    /// How long the same record may block deletion before an alarm is raised.
     const fn tolerated(self) -> Duration {
         match self {
             Self::Parked | Self::Delayed | Self::Forbidden => Duration::ZERO,
@@ -49,7 +49,7 @@ impl BlockageCause {
     }
 }
 
-/// One record that keeps many finished ones in a partition.
+/// A record that blocks the deletion of many finished ones.
 #[derive(Debug, Clone)]
 pub(super) struct Blockage {
     /// `TOPIC/PARTITION`.
@@ -63,7 +63,7 @@ pub(super) struct Blockage {
 }
 
 impl Blockage {
-    /// `None` if the finished records are few.
+    /// `None` if too few finished records are blocked.
     pub(super) fn of(
         partition: &Partition,
         group: String,
@@ -133,7 +133,7 @@ fn are_many(finished: u64, stored: u64, bytes: u64) -> bool {
     finished >= RECORDS_MIN || (bytes / stored.max(1)).saturating_mul(finished) >= BYTES_MIN
 }
 
-/// The blockages of one broker over time.
+/// Tracks how long each blockage on this broker has lasted.
 #[derive(Debug, Default)]
 pub(super) struct BlockageAlarms {
     /// When each partition was first found blocked at an offset.
@@ -142,8 +142,8 @@ pub(super) struct BlockageAlarms {
 }
 
 impl BlockageAlarms {
-    /// Takes all blockages that there are now, and logs the largest now and then. Returns the texts of the alarms, and the number of
-    /// finished records that they are about.
+    /// Takes the current blockages, and periodically logs the largest. Returns the texts of the
+    /// alarms, and the number of finished records that they cover.
     pub(super) fn update(&mut self, mut found: Vec<Blockage>, now: Duration) -> (Vec<String>, u64) {
         let before = std::mem::take(&mut self.since);
         found.retain(|blockage| {

@@ -1,6 +1,8 @@
-//! Deletes records that consumer groups are done with, if one of the groups asks for that with `group.release`.
+//! Implements `group.release`: deletes the records that all consumer groups have finished, if one
+//! of the groups asks for it.
 //!
-//! A log loses only its oldest records, so one record that a group still needs keeps all later ones. That raises an alarm.
+//! A log can only be truncated at its start, so one record that a group still needs retains all
+//! later ones. That raises an alarm.
 
 mod blocked;
 pub(super) mod side_effects;
@@ -75,13 +77,14 @@ struct ReleaseRound<'a> {
     metadata: &'a Metadata,
     member_history: &'a Mutex<MemberHistory>,
     groups: BTreeMap<ConsumerGroupId, &'a ConsumerGroup>,
-    /// Of the topics that have records to delete.
+    /// Cached for the topics that have records to delete.
     consumers: BTreeMap<TopicId, TopicConsumers>,
     now_micros: u64,
 }
 
 impl ReleaseRound<'_> {
-    /// Deletes the records of a partition that all groups are done with. Returns what keeps many further ones.
+    /// Deletes the records of a partition that all groups have finished. Returns the blockage, if
+    /// one record retains many finished ones.
     async fn release(&mut self, partition: &Partition) -> Option<Blockage> {
         let status = partition.describe();
         let (_, need) = self.first_need(partition, &status)?;
@@ -101,7 +104,8 @@ impl ReleaseRound<'_> {
             let group = group.map(|group| self.name(group)).unwrap_or_default();
             return Blockage::of(partition, group, (status.log_start, cause), finished);
         }
-        // A group may have been reset, or have got another member, while other brokers were asked. Its later progress waits for the next round.
+        // A group may have been reset, or gained a member, while other brokers were being asked.
+        // Its later progress waits for the next round.
         let (group, now) = self.first_need(partition, &status)?;
         let done = now.offset.min(need.offset);
         if done > status.log_start && self.check_rights(partition).is_ok() {
@@ -191,7 +195,7 @@ impl ReleaseRound<'_> {
         unknown.filter(|_| consumers.unknown.range(..spec.partition).next().is_some())
     }
 
-    /// A group that was just created or deleted has only its number.
+    /// The name of a group, or its id if it was just created or deleted.
     fn name(&self, group: ConsumerGroupId) -> String {
         let known = self.groups.get(&group);
         known.map_or_else(|| format!("#{group}"), |group| group.name.clone())
@@ -231,12 +235,12 @@ async fn is_delayed(partition: &Partition, offset: Offset, now_micros: u64) -> b
     due.is_some_and(|due| due > now_micros.saturating_add(blocked::PROMISED_MICROS))
 }
 
-/// The first stored record that a group has not settled, or has parked: it can ask for those again.
+/// The first stored record that a group still needs: unsettled, or parked and so open to a redrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct FirstNeeded {
     offset: Offset,
     parked: bool,
-    /// The group has finished at least so many later records.
+    /// Lower bound of the later records that the group has finished.
     finished: u64,
 }
 

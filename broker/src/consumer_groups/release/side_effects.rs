@@ -1,7 +1,8 @@
-//! Decides for which members a group deletes records (`release`) and copies them to another topic (`dead_letter`).
+//! Authorizes the side effects of group settings: deleting records (`release`) and copying them to
+//! another topic (`dead_letter`). No I/O.
 //!
-//! Names of groups are shared, so a member may get settings that another principal chose. Such a setting takes effect only where both
-//! may cause it: the member, and the author of the setting. No I/O.
+//! Group names are shared, so a member may inherit settings that another principal chose. Such a
+//! setting takes effect only where both the member and the author of the setting are authorized.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use crate::auth::AccessRules;
 use crate::auth::Principal;
 use crate::metadata::ConsumerGroup;
 
-/// What a member has asked for.
+/// A member's principal, and the topics and settings that it joined with.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MemberProfile {
     pub(crate) principal: Principal,
@@ -30,7 +31,7 @@ pub(crate) struct MemberProfile {
 }
 
 impl MemberProfile {
-    /// Whether the member has asked for the value that the group has.
+    /// Whether the member itself requested the value that the group has for this setting.
     fn has_named(&self, group: &ConsumerGroup, name: &str) -> bool {
         let mut asked = GroupSettings::default();
         let is_named = self
@@ -63,7 +64,7 @@ impl MemberProfile {
         checked.map_err(|denied| format!("it was set by another identity, and {denied}"))
     }
 
-    /// Checks that the group may delete the records of a topic that this member is done with.
+    /// Checks that the group may delete the records of a topic that this member has finished.
     fn check_release(
         &self,
         rules: &AccessRules,
@@ -75,7 +76,7 @@ impl MemberProfile {
         self.check_author((rules, group), "release", (Permission::Delete, topic))
     }
 
-    /// The settings that the member has not asked for, and those that have no effect for it.
+    /// The settings that the member did not request, and those that are ignored for it.
     pub(crate) fn inherited(&self, rules: &AccessRules, group: &ConsumerGroup) -> Inherited {
         let topics = || self.topics.as_slice().iter();
         // The author may be able to read the dead-letter topic.
@@ -118,26 +119,27 @@ pub(crate) enum NoRelease {
     Forbidden(String),
 }
 
-/// Former members that are remembered for each group.
+/// Maximum former members remembered per group.
 const FORMER_MAX: usize = 64;
 
-/// The present and former members of each group. Of those that consume a topic, the ones that were seen last decide on its release.
+/// The current and former members of each group. Among those that consume a topic, the most
+/// recently seen decide whether its records may be released.
 #[derive(Debug, Default)]
 pub(crate) struct MemberHistory {
     groups: BTreeMap<ConsumerGroupId, Vec<SeenMember>>,
-    /// Counts the times that members were looked for.
+    /// Number of the last scan for current members.
     scans: u64,
 }
 
 #[derive(Debug)]
 struct SeenMember {
-    /// A present member holds a clone.
+    /// A current member holds a clone.
     profile: Arc<MemberProfile>,
-    /// The last look that found it.
+    /// The last scan that found the member present.
     scan: u64,
 }
 
-/// Notes which members are present, and forgets the oldest former ones.
+/// Marks the current members, and forgets the oldest former ones.
 fn scan_members(known: &mut Vec<SeenMember>, scan: u64) {
     for seen in known
         .iter_mut()
@@ -151,7 +153,8 @@ fn scan_members(known: &mut Vec<SeenMember>, scan: u64) {
         .filter(|seen| *seen < scan)
         .collect();
     former.sort_unstable_by_key(|seen| Reverse(*seen));
-    // Those that were seen together go together, or the others would decide without them.
+    // Members last seen in the same scan are forgotten together, or the rest would decide without
+    // them.
     if let Some(too_old) = former.get(FORMER_MAX) {
         known.retain(|seen| seen.scan > *too_old);
     }
@@ -176,7 +179,7 @@ impl MemberHistory {
         profile
     }
 
-    /// Notes which members are present, and forgets deleted groups.
+    /// Marks the current members, and forgets deleted groups.
     pub(crate) fn refresh(&mut self, exists: impl Fn(ConsumerGroupId) -> bool) {
         self.scans += 1;
         self.groups.retain(|group, known| {

@@ -32,11 +32,11 @@ use crate::partition::Partition;
 use crate::partition::cursors::CURSORS_MAX;
 use crate::quotas::Throttle;
 
-/// The session times that a member may ask for.
+/// The range of session timeouts that a member may request.
 const SESSION_MIN: Duration = Duration::from_secs(2);
 const SESSION_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// A member's stream. Dropping it counts as a lost connection.
+/// A member's handle to its group. Dropping it counts as a lost connection.
 #[derive(Debug)]
 pub(crate) struct Membership {
     stream: StreamNumber,
@@ -115,7 +115,8 @@ impl ConsumerGroups {
         })
     }
 
-    /// A group would get no records of a partition that has the positions of too many others.
+    /// Refuses a group that would get no records of a partition, because that has reached its limit
+    /// of groups.
     fn refuse_full_partitions(
         &self,
         group: &ConsumerGroup,
@@ -136,7 +137,8 @@ impl ConsumerGroups {
         })
     }
 
-    /// A work queue notes each record that it has handled, and compaction removes records without asking it.
+    /// Refuses compacted topics: a work queue tracks every record, and compaction removes records
+    /// without its knowledge.
     fn refuse_compacted(&self, topics: &TopicPatterns) -> Result<(), GroupError> {
         let topology = self.shared.parts.metadata.topology();
         let named = |topic: &&Arc<Topic>| {
@@ -178,14 +180,14 @@ fn refused(refusal: JoinRefusal, group: &ConsumerGroup) -> GroupError {
 }
 
 impl Membership {
-    /// Applies a quota to the records that a work queue lends to the member.
+    /// Applies a quota to the records that a work queue leases to the member.
     pub(crate) async fn limit(&self, throttle: Throttle) {
         let input = Input::Limit(self.stream, throttle);
-        // A dispatcher that has ended lends nothing.
+        // A dispatcher that has stopped sends no records to limit.
         let _ended = self.inputs.send(input).await.is_err();
     }
 
-    /// The member has sent a heartbeat. Returns false if the group has ended here.
+    /// Forwards a heartbeat. Returns false if the group's dispatcher has stopped.
     pub(crate) async fn heartbeat(&self) -> bool {
         self.inputs
             .send(Input::Heartbeat(self.stream))
@@ -193,7 +195,8 @@ impl Membership {
             .is_ok()
     }
 
-    /// The member keeps no partitions when it closes its stream, although it has a name. `aborted`: its program has crashed.
+    /// Makes the member give up its partitions when it closes its stream, even if it is a named
+    /// member. `aborted`: its application has crashed.
     pub(crate) async fn will_not_return(&self, aborted: bool) -> bool {
         let stream = self.stream;
         self.inputs
@@ -202,7 +205,7 @@ impl Membership {
             .is_ok()
     }
 
-    /// The member says which record its program has. The answer is a frame.
+    /// Forwards the announcement of the only record in progress. The reply arrives as a frame.
     pub(crate) async fn announce(&self, running: Announce) -> bool {
         self.inputs
             .send(Input::Announce(self.stream, running))
@@ -210,20 +213,20 @@ impl Membership {
             .is_ok()
     }
 
-    /// The member has settled records. The answer is a frame.
+    /// Forwards acks and failures. The reply arrives as a frame.
     pub(crate) async fn settle(&self, settle: Settle) -> bool {
         let input = Input::Settle(self.stream, Box::new(settle));
         self.inputs.send(input).await.is_ok()
     }
 
-    /// How many records of a work queue the member may have.
+    /// Forwards how many work queue records the member is ready to hold.
     pub(crate) async fn set_demand(&self, demand: Demand) -> bool {
         let stream = self.stream;
         let event = QueueEvent::Demand { stream, demand };
         self.inputs.send(Input::Queue(event)).await.is_ok()
     }
 
-    /// The member has said which records of a work queue it has.
+    /// Forwards which work queue records the member holds.
     pub(crate) async fn claim(&self, claim: &Claim) -> bool {
         let event = QueueEvent::Claim {
             stream: self.stream,
@@ -233,7 +236,7 @@ impl Membership {
         self.inputs.send(Input::Queue(event)).await.is_ok()
     }
 
-    /// The member has closed its stream.
+    /// Reports that the member has closed its stream cleanly.
     pub(crate) async fn leave(mut self) {
         self.finished = true;
         let (stream, finished) = (self.stream, true);
@@ -250,7 +253,7 @@ impl Drop for Membership {
     fn drop(&mut self) {
         if !self.finished {
             let (stream, finished) = (self.stream, false);
-            // If the queue is full, the member's session ends by itself.
+            // If the queue is full, the member's session expires instead.
             let _full = self
                 .inputs
                 .try_send(Input::Closed { stream, finished })

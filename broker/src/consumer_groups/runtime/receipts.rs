@@ -1,4 +1,5 @@
-//! Takes answers for records of work queues from programs that have their receipts.
+//! Handles answers for work queue records that come by receipt, from any process, instead of from a
+//! member's stream.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use crate::consumer_groups::strategy::events::ReceiptAnswers;
 use crate::consumer_groups::strategy::events::UnusedAnswers;
 use crate::partition::cursors::GroupCursor;
 
-/// The longest lease.
+/// Maximum duration of a receipt lease.
 const HOLD_MAX: Duration = Duration::from_secs(7 * 86_400);
 
 fn settled(unused: Option<&UnusedAnswers>) -> LoansSettled {
@@ -51,7 +52,8 @@ impl ConsumerGroups {
         Ok(settled(self.take_receipts(wanted).await?.as_ref()))
     }
 
-    /// The same with leases, for a principal that publishes dead letters. `topic` is the name of the records' topic.
+    /// Like [`Self::settle_loans`], but also grants receipt leases, and leaves dead letters to the
+    /// caller. `topic` is the name of the records' topic.
     ///
     /// # Errors
     /// There is no such group, the lease is too long, or the log could not be written.
@@ -117,7 +119,7 @@ impl ConsumerGroups {
         })
     }
 
-    /// `None` if this broker does not lead the partition, or cannot say yet whether the receipts hold.
+    /// `None` if this broker does not lead the partition, or cannot validate the receipts yet.
     async fn take_receipts(
         &self,
         wanted: ReceiptAnswers,

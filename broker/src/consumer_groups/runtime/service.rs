@@ -1,4 +1,5 @@
-//! The consumer groups of one broker: starts a dispatcher for each group that has members here.
+//! The consumer groups of one broker: starts and retires their dispatchers, and removes the
+//! positions of deleted groups.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -29,26 +30,26 @@ use crate::partition::Partition;
 use crate::partition::Registry;
 use crate::partition::cursors::CursorChange;
 
-/// Inputs that may wait for a dispatcher.
+/// Capacity of a dispatcher's input queue.
 const INPUTS_MAX: usize = 1_024;
 /// How often positions of deleted groups are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What the consumer groups need.
+/// The dependencies of [`ConsumerGroups`].
 pub struct GroupParts {
     /// Names and settings of the groups.
     pub metadata: Metadata,
     /// The partitions of this broker.
     pub partitions: Registry,
-    /// Time of sessions.
+    /// The clock for session timeouts.
     pub clock: Arc<dyn Clock>,
-    /// `raft.election_ms_max`: a leader that is cut off may go on for twice this time.
+    /// `raft.election_ms_max`. An isolated leader may keep serving for twice this time.
     pub election_max: Duration,
     /// The metrics of this broker.
     pub metrics: Arc<Metrics>,
     /// Owns the background tasks.
     pub tracker: TaskTracker,
-    /// Ends the background tasks.
+    /// Cancels the background tasks.
     pub stop: CancellationToken,
 }
 
@@ -132,7 +133,8 @@ impl ConsumerGroups {
         parts.tracker.spawn(stop.run_until_cancelled_owned(task));
     }
 
-    /// Whether a group deletes the records of a topic that it is done with, now or as soon as a member with the right joins.
+    /// Whether a group deletes the finished records of a topic, now or as soon as an authorized
+    /// member joins.
     pub(crate) fn releases(
         &self,
         group: &ConsumerGroup,
@@ -210,7 +212,7 @@ impl ConsumerGroups {
         inputs
     }
 
-    /// Ends a dispatcher that has nothing to do. Returns false if an input has arrived.
+    /// Retires an idle dispatcher. Returns false if an input has arrived or may be on its way.
     pub(super) fn retire(
         &self,
         group: ConsumerGroupId,
@@ -229,7 +231,7 @@ impl ConsumerGroups {
         true
     }
 
-    /// The session times that the log of a partition gets count from now on.
+    /// Restarts the clock of a partition's persisted session timeouts if `changes` writes one.
     pub(super) fn note_sessions(&self, partition: &Partition, term: u64, changes: &[CursorChange]) {
         if changes.iter().any(CursorChange::has_session) {
             let now = self.shared.parts.clock.monotonic();
@@ -238,8 +240,8 @@ impl ConsumerGroups {
         }
     }
 
-    /// From when on the session times in the log of a partition count: since this broker leads the partition in this term, or
-    /// since it wrote one.
+    /// When the persisted session timeouts of a partition began to run: when this broker became its
+    /// leader in this term, or when it last wrote one.
     pub(super) fn leading_since(&self, group: GroupId, term: u64) -> Duration {
         let now = self.shared.parts.clock.monotonic();
         let mut leaderships = self.shared.leaderships.lock();
@@ -261,7 +263,7 @@ impl ConsumerGroups {
         leaderships.retain(|group, _| groups.contains(group));
     }
 
-    /// Notes when this broker begins to lead partitions, also while no group uses them.
+    /// Records when this broker becomes the leader of each partition, even while no group uses it.
     pub(in crate::consumer_groups) async fn follow_leaderships(self) {
         let mut changes = self.shared.parts.partitions.leadership_changes();
         loop {

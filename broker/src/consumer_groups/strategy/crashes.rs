@@ -1,8 +1,8 @@
-//! The records of one partition that members may have had when they crashed.
+//! Tracks the records of one partition that members may have been handling when they crashed.
 //!
-//! A crash counts as a failed attempt only for a record that the member has announced as the only one of its program. Without such
-//! a record, all that it may have had become suspects: the next member announces each of them, and after a second crash gives them
-//! to its program one at a time.
+//! A crash counts as a failed attempt only for a record that the member had announced as the only
+//! one in progress. Without an announcement, every record that it may have held becomes a suspect:
+//! the next member announces each suspect, and after a second crash handles them one at a time.
 
 use quorate_protocol::Bounded;
 use quorate_protocol::Offset;
@@ -10,15 +10,15 @@ use quorate_protocol::RangeSet;
 use quorate_protocol::Suspects;
 use quorate_protocol::offset_runs;
 
-/// How long a member may keep its program waiting for suspects of one crash, in milliseconds. Each further crash multiplies it by
-/// four, so that slow handlers are covered too.
+/// How long a member may pause its application for the suspects of one crash, in milliseconds. Each
+/// further crash multiplies it by four, so that slow handlers are covered too.
 const WAIT_MS: u32 = 1_000;
-/// Crashes that are counted for a record: the longest wait is 68 minutes.
+/// Maximum crashes counted per record, which caps the wait at 68 minutes.
 const CRASHES_MAX: usize = 7;
-/// Ranges in a Suspects frame. Later records are announced after the next crash.
+/// Maximum ranges in a Suspects frame. Later records are announced after the next crash.
 const RANGES_MAX: usize = 4_096;
 
-/// How many crashes each record was present at.
+/// Counts the crashes that each record was involved in.
 #[derive(Debug, Default)]
 pub(crate) struct Crashes {
     /// At index `n`, the records of more than `n` crashes.
@@ -26,7 +26,7 @@ pub(crate) struct Crashes {
 }
 
 impl Crashes {
-    /// A member has crashed that may have had these records.
+    /// Counts a crash for each of the records that the crashed member may have held.
     pub(crate) fn add(&mut self, mut records: RangeSet) {
         for known in &mut self.by_count {
             let again = common(known, &records);
@@ -34,19 +34,19 @@ impl Crashes {
         }
     }
 
-    /// The records in a range are settled.
+    /// Forgets a range of settled records.
     pub(crate) fn forget(&mut self, start: Offset, end: Offset) {
         for known in self.by_count.iter_mut().take_while(|set| !set.is_empty()) {
             known.remove(start, end);
         }
     }
 
-    /// The records that a program is to get while it has no other.
+    /// The suspects of two or more crashes, which must be handled one at a time.
     pub(crate) const fn alone(&self) -> &RangeSet {
         &self.by_count[1]
     }
 
-    /// What a member has to know before it gets these records.
+    /// The Suspects frames to send to a member before it gets these records.
     pub(crate) fn notices(&self, records: &RangeSet) -> Vec<Suspects> {
         let counts = self.by_count.iter().take_while(|set| !set.is_empty());
         let counts = counts.map(|known| common(known, records));

@@ -1,4 +1,4 @@
-//! What the state of a consumer group is told, and what it asks for.
+//! The events that a strategy receives, and the actions that it returns.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -27,38 +27,40 @@ use crate::partition::cursors::GroupCursor;
 /// A partition of any topic.
 pub(crate) type PartitionKey = (TopicId, PartitionId);
 
-/// The hash of a record's key; None if it has no key. Records whose keys have the same hash are ordered too.
+/// The hash of a record's key; `None` if it has no key. Keys whose hashes collide are ordered as
+/// one key.
 pub(crate) type KeyHash = Option<NonZeroU64>;
 
-/// Number of a member's stream on this broker, from 1. The broker's own requests have number 0.
+/// Identifies a member's stream on this broker, counted from 1. Requests that come from no member's
+/// stream use 0.
 pub(crate) type StreamNumber = u64;
 
-/// What is to be done.
+/// Work that a strategy asks the dispatcher to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Write changes of the group's cursor to the log of a partition, and call `PartitionedGroup::written`.
+    /// Write changes of the group's cursor to the partition's log, then call `Strategy::written`.
     Write {
         partition: PartitionKey,
         changes: Vec<CursorChange>,
     },
-    /// A member owns a partition, or may get records of it.
+    /// Assign a partition to a member: it owns the partition, or may lease its records.
     Assign {
         stream: StreamNumber,
         assignment: u32,
         partition: PartitionKey,
     },
-    /// A member is to release a partition.
+    /// Ask a member to release a partition.
     Recall {
         stream: StreamNumber,
         assignment: u32,
     },
-    /// A member has lost a partition, or this broker does not lead it any more.
+    /// Notify a member that it has lost a partition, or that this broker no longer leads it.
     Unassign {
         stream: StreamNumber,
         assignment: u32,
         code: ErrorCode,
     },
-    /// Read records of a work queue, send them to a member, and report it with [`QueueEvent::LeaseRead`].
+    /// Read the records of a lease, send them to the member, and report [`QueueEvent::LeaseRead`].
     Lease(Lease),
     /// Read the keys of the records from an offset on, and report them with [`QueueEvent::Keys`].
     ReadKeys {
@@ -70,33 +72,33 @@ pub(crate) enum Action {
         partition: PartitionKey,
         from: Offset,
     },
-    /// The owner of a partition has crashed, with this record or with any that is not settled.
+    /// Record a crash of the partition's owner, caused by `record` or else by any unsettled record.
     Suspect {
         partition: PartitionKey,
         record: Option<Offset>,
     },
-    /// Tell operators that a limit holds records back.
+    /// Log that a limit is holding records back.
     Warn {
         partition: PartitionKey,
         what: &'static str,
     },
-    /// Report with [`QueueEvent::Committed`] when there are records from this offset on.
+    /// Report [`QueueEvent::Committed`] once the high watermark is above this offset.
     Await {
         partition: PartitionKey,
         above: Offset,
     },
-    /// The answer to a request.
+    /// Reply to a request.
     Answer {
         stream: StreamNumber,
         request: u64,
         code: ErrorCode,
     },
-    /// Tell a member what another program has answered for its records.
+    /// Notify a member that another process has answered for its records, using their receipts.
     ReceiptsAnswered {
         stream: StreamNumber,
         answered: LoansAnswered,
     },
-    /// Tell a member that records were removed before the group had handled them.
+    /// Notify a member that records were removed before the group had handled them.
     Missed {
         stream: StreamNumber,
         missed: Missed,
@@ -109,22 +111,22 @@ pub(crate) enum Action {
     },
 }
 
-/// Records of a work queue that a member gets.
+/// Records of one work queue partition that are leased to a member together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Lease {
     pub(crate) stream: StreamNumber,
     pub(crate) assignment: u32,
     pub(crate) partition: PartitionKey,
     pub(crate) records: RangeSet,
-    /// Those that were delivered before, with the number of failed attempts.
+    /// The records that were delivered before, with their numbers of failed attempts.
     pub(crate) failed: Vec<(Offset, u32)>,
-    /// Those that a member may have had when it crashed.
+    /// The records that a member may have held when it crashed.
     pub(crate) suspects: Vec<Suspects>,
-    /// How many bytes the member may still get.
+    /// How many more bytes the member may receive.
     pub(crate) bytes_max: u64,
 }
 
-/// What became of a loan.
+/// The result of reading a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseResult {
     /// The records before `to` were sent.
@@ -135,7 +137,7 @@ pub(crate) enum LeaseResult {
     Failed,
 }
 
-/// The keys of records that follow each other.
+/// The keys of consecutive records.
 #[derive(Debug)]
 pub(crate) enum KeysRead {
     /// The hash of each key.
@@ -146,10 +148,11 @@ pub(crate) enum KeysRead {
     Failed,
 }
 
-/// The delivery times of records that follow each other.
+/// The delivery times of consecutive records.
 #[derive(Debug)]
 pub(crate) enum TimesRead {
-    /// The records before `to` were read. `times` has those with a time, which is a Unix time in microseconds.
+    /// The records before `to` were read. `times` lists those with a delivery time, as Unix time in
+    /// microseconds.
     Times {
         to: Offset,
         times: Vec<(Offset, u64)>,
@@ -160,62 +163,62 @@ pub(crate) enum TimesRead {
     Failed,
 }
 
-/// The open records of one partition of a work queue that do not wait for a member.
+/// Counts the unsettled records of one work queue partition that are not waiting for a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct WorkCounts {
-    /// Members have them, or programs with receipts.
+    /// Records leased to a member or to a receipt.
     pub(crate) running: u64,
-    /// Their time of delivery has not come, or their wait after a failure is not over.
+    /// Records that wait for their delivery time or for a retry backoff.
     pub(crate) delayed: u64,
-    /// The first open record that is not delayed.
+    /// The first unsettled record that is not delayed.
     pub(crate) first_due: Option<Offset>,
 }
 
-/// Answers that a program gives with receipts.
+/// Answers that a process gives with receipts instead of a member's stream.
 #[derive(Debug)]
 pub(crate) struct ReceiptAnswers {
     pub(crate) answers: SettleLoans,
-    /// Records to keep for their receipts, whatever becomes of the member, and for how long.
+    /// Records to lease to their receipts for `hold`, even if the member goes away.
     pub(crate) held: Vec<LentRecord>,
     pub(crate) hold: Duration,
     pub(crate) dead_letters: DeadLetterWriter,
 }
 
-/// What publishes the dead letter of a record that a program has failed or rejected by its receipt.
+/// The party that publishes the dead letter of a record that was failed or rejected by receipt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DeadLetterWriter {
     /// The member that gets the record next. Clients of version 0.2 rely on this.
     NextMember,
-    /// The program, which then answers again.
+    /// The caller, which then answers again.
     Caller,
-    /// The record is parked.
+    /// No dead letter is published; the record is parked.
     None,
 }
 
-/// The answers with receipts that have changed nothing.
+/// The answers by receipt that had no effect.
 #[derive(Debug, Default)]
 pub(crate) struct UnusedAnswers {
-    /// The receipt does not hold any more.
+    /// Records whose receipt is no longer valid.
     pub(crate) lost: Vec<Offset>,
-    /// The program has to publish the dead letter first.
+    /// Records whose dead letter the caller has to publish first.
     pub(crate) to_copy: Vec<Offset>,
 }
 
-/// What only a work queue is told.
+/// An event that concerns only work queues.
 #[derive(Debug)]
 pub(crate) enum QueueEvent {
-    /// How many records a member may have.
+    /// How many records a member is ready to hold.
     Demand {
         stream: StreamNumber,
         demand: Demand,
     },
-    /// The records of a partition that a member has.
+    /// A member reports which records of a partition it holds.
     Claim {
         stream: StreamNumber,
         assignment: u32,
         held: Vec<(Offset, Offset)>,
     },
-    /// The result of a loan, in the term in which it was made.
+    /// A lease was read. `term` is the term in which it was granted.
     LeaseRead {
         lease: Lease,
         term: u64,
@@ -243,19 +246,19 @@ pub(crate) enum QueueEvent {
     },
 }
 
-/// The partitions that concern a group.
+/// The partitions that are relevant to a group.
 pub(crate) struct GroupPartitions<'a> {
     /// All partitions of the topics that members consume, with the names of the topics.
     pub(crate) cluster: Vec<(PartitionKey, String)>,
     /// Those that this broker leads.
     pub(crate) led: BTreeMap<PartitionKey, Led>,
-    /// What the log of a partition says about the group.
+    /// Returns the group's cursor as the partition's log stores it.
     pub(crate) cursor: &'a dyn Fn(PartitionKey) -> Option<GroupCursor>,
     /// The time since the Unix epoch.
     pub(crate) wall: Duration,
 }
 
-/// A member that joins.
+/// A member's request to join.
 #[derive(Debug, Clone)]
 pub(crate) struct Joining {
     pub(crate) member: MemberId,
@@ -265,9 +268,11 @@ pub(crate) struct Joining {
     pub(crate) client: String,
     pub(crate) topics: TopicPatterns,
     pub(crate) session: Duration,
-    /// Whether the member keeps its partitions for the session time after it has closed its stream.
+    /// Whether the member keeps its partitions for the session timeout after it has closed its
+    /// stream.
     pub(crate) stays: bool,
-    /// Whether the member announces records and knows suspects, as clients do from version 0.3 on.
+    /// Whether the member announces records and understands Suspects frames, as clients do since
+    /// version 0.3.
     pub(crate) announces: bool,
 }
 
@@ -282,20 +287,20 @@ pub(crate) enum JoinRefusal {
     Full,
 }
 
-/// What the log of a partition says about the group.
+/// The ownership of a partition as its log stores it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Ownership {
-    /// The owner, and how long it may be silent.
+    /// The owner and its session timeout.
     pub(crate) owner: Option<(MemberId, Duration)>,
     pub(crate) generation: Generation,
-    /// The first record after all that are settled.
+    /// The offset after the highest settled record.
     pub(crate) reach: Offset,
-    /// Whether records were opened again that the owner has passed.
+    /// Whether records behind the owner's position were reopened.
     pub(crate) passed: bool,
 }
 
 impl Ownership {
-    /// What a cursor says; without a cursor nothing is settled and there is no owner.
+    /// Reads a cursor. Without one, nothing is settled and there is no owner.
     pub(crate) fn of(cursor: Option<&GroupCursor>) -> Self {
         cursor.map_or_else(Self::default, |cursor| Self {
             owner: cursor
@@ -313,7 +318,7 @@ impl Ownership {
 pub(crate) struct Led {
     /// Distinguishes two leaderships of the same partition.
     pub(crate) term: u64,
-    /// Until when an earlier leader may have heard from the owner.
+    /// The latest time at which an earlier leader may have received a heartbeat from the owner.
     pub(crate) since: Duration,
     pub(crate) ownership: Ownership,
     pub(crate) high_watermark: Offset,

@@ -1,4 +1,4 @@
-//! The members of a consumer group on one broker: who they are, and whether they send heartbeats.
+//! The members of a consumer group on one broker: their streams, heartbeats and crashes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,34 +16,34 @@ use crate::consumer_groups::strategy::events::Joining;
 use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::StreamNumber;
 
-/// Members of one group on one broker.
+/// Maximum members of one group on one broker.
 const MEMBERS_MAX: usize = 4_096;
-/// The reason of an attempt that has failed by a crash.
+/// The failure reason stored for an attempt that ended in a crash.
 pub(crate) const CRASH_REASON: &str = "the member ended while it handled the record";
 
-/// A member, and the partitions that it knows by number.
+/// A member and its partition assignments.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) joining: Joining,
     /// None while it is not connected.
     pub(crate) stream: Option<StreamNumber>,
-    /// When it sent the last heartbeat.
+    /// When its last heartbeat arrived.
     pub(crate) last_heartbeat: Duration,
     pub(crate) assignments: BTreeMap<u32, PartitionKey>,
     last_assignment: u32,
-    /// The only record that its program has.
+    /// The record that it has announced as the only one in progress.
     running: Option<(PartitionKey, LentRecord)>,
-    /// Whether it has closed its stream in order.
+    /// Whether it closed its stream cleanly.
     finished: bool,
-    /// Whether it has said that its program has crashed.
+    /// Whether it reported that its application crashed.
     aborted: bool,
 }
 
-/// A member that has ended without closing its stream, or was cut off for its session time.
+/// A member that went away without closing its stream, or whose session expired.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Crash {
     pub(crate) member: MemberId,
-    /// The only record that its program had.
+    /// The record that it had announced as the only one in progress.
     pub(crate) running: Option<(PartitionKey, LentRecord)>,
     /// See [`Joining::announces`].
     pub(crate) announces: bool,
@@ -58,18 +58,18 @@ impl Member {
         })
     }
 
-    /// When its stream ends if it stays silent.
+    /// When its stream is closed unless a heartbeat arrives.
     fn stream_deadline(&self) -> Duration {
         self.last_heartbeat + self.joining.session / 2
     }
 
-    /// When its session ends if it stays silent.
+    /// When its session expires unless a heartbeat arrives.
     fn session_deadline(&self) -> Duration {
         self.last_heartbeat + self.joining.session
     }
 }
 
-/// A partition that a member knows by number.
+/// Identifies the assignment of a partition on a member's stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MemberAssignment {
     pub(crate) stream: StreamNumber,
@@ -82,12 +82,12 @@ pub(crate) struct Members {
     by_id: BTreeMap<MemberId, Member>,
     streams: BTreeMap<StreamNumber, MemberId>,
     last_stream: StreamNumber,
-    /// No stream or session ends before this time, so that not every event has to look at all members.
+    /// No stream or session expires before this time. Avoids scanning all members on every event.
     check_at: Option<Duration>,
     crashes: Vec<Crash>,
 }
 
-/// A member that has joined.
+/// The result of a join.
 pub(crate) struct Joined {
     pub(crate) stream: StreamNumber,
     /// Whether the member was known already, and consumes the same topics as before.
@@ -158,21 +158,22 @@ impl Members {
         })
     }
 
-    /// A member has sent a heartbeat.
+    /// Records a heartbeat.
     pub(crate) fn heartbeat(&mut self, now: Duration, stream: StreamNumber) {
         if let Some(member) = self.of_mut(stream) {
             member.last_heartbeat = now;
         }
     }
 
-    /// A member has left once it closes its stream, also if it has a name. `aborted`: its program has crashed.
+    /// Makes the member leave when it closes its stream, even if it is a named member. `aborted`:
+    /// its application has crashed.
     pub(crate) fn will_not_return(&mut self, stream: StreamNumber, aborted: bool) {
         if let Some(member) = self.of_mut(stream) {
             (member.joining.stays, member.aborted) = (false, aborted);
         }
     }
 
-    /// A member says which record its program has.
+    /// Stores the record that a member has announced as the only one in progress.
     pub(crate) fn announce(&mut self, stream: StreamNumber, running: &Announce) {
         if let Some(member) = self.of_mut(stream) {
             let place = |(number, record)| Some((*member.assignments.get(&number)?, record));
@@ -180,7 +181,7 @@ impl Members {
         }
     }
 
-    /// A member answers for records. If the announced one is among them, its program has it no longer.
+    /// Clears the member's announced record if `settle` answers it.
     pub(crate) fn note_answers(&mut self, stream: StreamNumber, settle: &Settle) {
         let Some(member) = self.of_mut(stream) else {
             return;
@@ -201,8 +202,8 @@ impl Members {
         std::mem::take(&mut self.crashes)
     }
 
-    /// A member's stream has ended. Returns the member if it has left: it has `finished` the stream itself, and
-    /// does not keep its partitions.
+    /// Handles the end of a member's stream. Returns the member if it has left the group: it
+    /// `finished` the stream itself and does not keep its partitions.
     pub(crate) fn closed(&mut self, stream: StreamNumber, finished: bool) -> Option<MemberId> {
         let id = self.streams.remove(&stream)?;
         let member = self.by_id.get_mut(&id)?;
@@ -215,8 +216,9 @@ impl Members {
         Some(id)
     }
 
-    /// The streams to end because their members were silent for half their session time. Such a member may have been killed,
-    /// which QUIC notices late, so it counts as away. If it is only slow, it opens another stream.
+    /// The streams whose members have sent no heartbeat for half their session timeout, with the
+    /// actions that end them. Such a member may have been killed, which QUIC detects late, so it is
+    /// treated as disconnected. If it is only slow, it opens another stream.
     pub(crate) fn expired_streams(&self, now: Duration) -> Vec<(StreamNumber, Action)> {
         if !self.is_check_due(now) {
             return Vec::new();
@@ -231,7 +233,8 @@ impl Members {
         streams.map(|stream| (stream, end(stream))).collect()
     }
 
-    /// Removes the members that were silent for their session time. Their streams have ended before.
+    /// Removes and returns the members whose session has expired. Their streams were closed
+    /// earlier.
     pub(crate) fn take_expired(&mut self, now: Duration) -> Vec<MemberId> {
         if !self.is_check_due(now) {
             return Vec::new();
@@ -254,12 +257,12 @@ impl Members {
         self.check_at.is_some_and(|at| now >= at)
     }
 
-    /// The earliest time at which a stream or session may end because its member is silent.
+    /// The earliest time at which a stream or session may expire.
     pub(crate) const fn next_deadline(&self) -> Option<Duration> {
         self.check_at
     }
 
-    /// Removes all members, and returns what ends their streams.
+    /// Removes all members, and returns the actions that end their streams.
     pub(crate) fn end(&mut self, code: ErrorCode, detail: &'static str) -> Vec<Action> {
         self.by_id.clear();
         let streams = std::mem::take(&mut self.streams).into_keys();
@@ -301,7 +304,7 @@ impl Members {
             .any(|member| member.joining.topics.match_topic(topic))
     }
 
-    /// Gives a partition a number on the stream of a connected member.
+    /// Assigns a partition to a connected member, under a new assignment number.
     pub(crate) fn assign(
         &mut self,
         id: MemberId,
@@ -315,7 +318,8 @@ impl Members {
         Some(MemberAssignment { stream, number })
     }
 
-    /// Ends an assignment. Returns what tells the member, if it is still connected.
+    /// Revokes an assignment. Returns the action that notifies the member, if it is still
+    /// connected.
     pub(crate) fn unassign(
         &mut self,
         assignment: MemberAssignment,

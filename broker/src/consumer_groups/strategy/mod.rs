@@ -1,4 +1,5 @@
-//! What the dispatcher of a group needs of the struct that decides how members share its partitions.
+//! The interface between a group's dispatcher and the two ways of sharing records among members,
+//! and the types that both of them use.
 
 pub(super) mod crashes;
 pub(super) mod events;
@@ -27,7 +28,7 @@ use crate::consumer_groups::strategy::events::WorkCounts;
 use crate::consumer_groups::strategy::members::Members;
 use crate::partition::cursors::CursorChange;
 
-/// The wait after a change that was not written.
+/// Backoff after a failed write.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// After how many failed attempts a broker parks a record; 0 = never. With a dead-letter topic, the next member publishes the copy.
@@ -38,8 +39,8 @@ pub(crate) fn attempts_max(settings: &GroupSettings) -> u32 {
     }
 }
 
-/// Decides how the members of one group share the partitions that this broker leads. No I/O, no clock: the
-/// answers are actions.
+/// Decides how the members of one group share the partitions that this broker leads. No I/O, no
+/// clock: events go in, and [`Self::poll`] returns the actions.
 pub(crate) trait Strategy: Send {
     fn members(&self) -> &Members;
 
@@ -48,15 +49,15 @@ pub(crate) trait Strategy: Send {
     /// Adds a member, or a new stream of a member that is known. Returns the number of the stream.
     fn join(&mut self, now: Duration, joining: Joining) -> Result<StreamNumber, JoinRefusal>;
 
-    /// A member has sent a heartbeat.
+    /// Records a heartbeat.
     fn heartbeat(&mut self, now: Duration, stream: StreamNumber) {
         self.members_mut().heartbeat(now, stream);
     }
 
-    /// A stream has ended; `finished` if the member has closed it, not lost it.
+    /// Handles the end of a stream. `finished`: the member closed it cleanly.
     fn closed(&mut self, now: Duration, stream: StreamNumber, finished: bool);
 
-    /// Takes what a member reports about its records. `high_watermark` is that of a partition.
+    /// Applies a member's acks and failures. `high_watermark` returns that of a partition.
     fn settle(
         &mut self,
         now: Duration,
@@ -65,8 +66,8 @@ pub(crate) trait Strategy: Send {
         high_watermark: &dyn Fn(PartitionKey) -> Offset,
     );
 
-    /// Takes answers with receipts of a work queue. The result of the request has stream number 0. Returns `None` if this broker
-    /// does not know yet whether the receipts hold.
+    /// Applies answers given by receipt; the reply uses stream number 0. Returns `None` if this
+    /// broker cannot validate the receipts yet.
     fn settle_receipts(
         &mut self,
         now: Duration,
@@ -74,29 +75,29 @@ pub(crate) trait Strategy: Send {
         wanted: &ReceiptAnswers,
     ) -> Option<UnusedAnswers>;
 
-    /// The settings of the group were changed. The order stays.
+    /// Applies changed settings. The group's order never changes.
     fn set_settings(&mut self, settings: &GroupSettings);
 
-    /// At the monotonic time `now`, the Unix time is `wall`.
+    /// Sets the Unix time `wall` that corresponds to the monotonic time `now`.
     fn set_clock(&mut self, now: Duration, wall: Duration);
 
-    /// The counts of a work queue's partitions.
+    /// The numbers of running and delayed records, by partition.
     fn counts(&self) -> BTreeMap<PartitionKey, WorkCounts>;
 
     /// Whether the counts will change because records are still being read for their delivery times.
     fn is_counting(&self) -> bool;
 
-    /// Takes an event that only a work queue has.
+    /// Handles an event of a work queue.
     fn take_event(&mut self, now: Duration, event: QueueEvent);
 
-    /// Changes the position of the group in a partition. The answer has stream number 0.
+    /// Changes the position of the group in a partition. The reply uses stream number 0.
     fn change(&mut self, request: u64, key: PartitionKey, change: CursorChange);
 
     /// Sets the partitions that members consume, and those that this broker leads.
     fn set_partitions(&mut self, now: Duration, partitions: GroupPartitions<'_>);
 
-    /// Takes the result of an [`Action::Write`], and what the log says afterwards. Returns whether the
-    /// partitions have to be set again.
+    /// Handles the result of an [`Action::Write`], with the ownership in the log after it. Returns
+    /// whether [`Self::set_partitions`] has to be called again.
     fn written(
         &mut self,
         now: Duration,
@@ -105,7 +106,7 @@ pub(crate) trait Strategy: Send {
         ownership: Ownership,
     ) -> bool;
 
-    /// The term in which a partition is led.
+    /// The term in which this broker leads a partition.
     fn term(&self, key: PartitionKey) -> Option<u64>;
 
     /// Decides what follows from the changes since the last call. Returns the actions, and when to call

@@ -1,21 +1,23 @@
-//! What the log says about the session of a member that is away.
+//! Persists how much remains of a disconnected member's session.
 //!
-//! A new leader does not know when an earlier one has last heard from a member, so it waits for the whole session time that
-//! the log says. The leader therefore writes what is left each time half of it is over. It writes the whole session time
-//! again before a member that comes back may rely on it.
+//! A new leader does not know when its predecessor last received a heartbeat, so it waits for the
+//! whole session timeout in the log. To keep failovers from restarting that wait, the leader writes
+//! the remainder each time half of it has passed. It writes the full timeout again before a member
+//! that reconnects may rely on it.
 
 use std::time::Duration;
 
-/// The log does not get less.
+/// Shortest remainder that is persisted.
 const REMAINDER_MIN: Duration = Duration::from_secs(1);
 
-/// When the log is to say how much is left of a session that ends at `end`. `stored`: the session time that the log says.
+/// When to persist the remainder of a session that expires at `end`. `stored`: the timeout now in
+/// the log.
 pub(crate) fn next_persist_time(end: Duration, stored: Duration) -> Option<Duration> {
     let left = stored / 2;
     (left >= REMAINDER_MIN).then(|| end.saturating_sub(left))
 }
 
-/// What is left of a session, in whole milliseconds, if the log is to say it now.
+/// The remainder of a session, rounded up to milliseconds, if it is due to be persisted.
 pub(crate) fn remainder_to_persist(
     now: Duration,
     end: Duration,
@@ -27,7 +29,7 @@ pub(crate) fn remainder_to_persist(
     (is_due && left >= REMAINDER_MIN).then_some(left)
 }
 
-/// A session time as the log has it.
+/// A session timeout in the log's unit.
 pub(crate) fn stored_ms(session: Duration) -> u32 {
     u32::try_from(session.as_millis()).unwrap_or(u32::MAX)
 }

@@ -1,4 +1,5 @@
-//! Asks the authorizer for a session, and again for its streams whenever the rules change.
+//! Authorizes the requests and streams of a session, and checks its streams again whenever the
+//! rules change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ impl Refusal {
 }
 
 impl Session {
-    /// The session for a caller that the gateway in a broker names.
+    /// A session that acts for the caller named by a broker's own gateway.
     pub(crate) fn acting_for(&self, caller: &str) -> Result<Arc<Self>, Refusal> {
         let gateway = self.identity();
         if gateway.role() != Role::Broker {
@@ -55,12 +56,13 @@ impl Session {
         Ok(self.with_caller(caller))
     }
 
-    /// Refuses an access of a request. The audit log gets the outcome of the whole request.
+    /// Authorizes an access of a request. The audit log records the outcome of the whole request.
     pub(crate) fn check(&self, access: Access<'_>) -> Result<(), Refusal> {
         Ok(self.service().authorizer().check(self.identity(), access)?)
     }
 
-    /// Refuses an access of a stream. If a change of the rules forbids it later, the session ends.
+    /// Authorizes an access of a stream. If a later change of the rules forbids it, the session
+    /// ends.
     pub(crate) fn check_stream(&self, access: Access<'_>) -> Result<(), Refusal> {
         self.service()
             .authorizer()
@@ -73,7 +75,7 @@ impl Session {
         Ok(())
     }
 
-    /// Whether this client has a permission on a topic. Leaves no trace.
+    /// Whether this client has a permission on a topic. Neither counted nor audited.
     pub(crate) fn may(&self, topology: &Topology, permission: Permission, topic: &str) -> bool {
         let rules = topology.access_rules();
         rules
@@ -86,8 +88,9 @@ impl Session {
         self.may(topology, Permission::Describe, topic.name.as_str())
     }
 
-    /// Resolves when the client's certificate is revoked, or the access rules forbid something that an open stream does. In
-    /// the second case the client connects again, and is refused what it may not do any more.
+    /// Resolves when the client's certificate is revoked, or the access rules forbid something that
+    /// an open stream does. In the second case the client reconnects, and only the forbidden
+    /// streams are refused.
     pub(crate) async fn access_withdrawn(&self) -> Refusal {
         let authorizer = self.service().authorizer();
         loop {

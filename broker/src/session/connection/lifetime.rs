@@ -16,7 +16,7 @@ pub(crate) struct Lifetime {
 }
 
 impl Lifetime {
-    /// `now` and `not_after`, the last moment the certificate is valid, count from 1970.
+    /// `now` and `not_after`, the last moment the certificate is valid, are Unix times.
     pub(crate) fn new(now: Duration, not_after: Duration, age_max: Duration) -> Self {
         let end_after = not_after.saturating_sub(now).min(age_max);
         Self {

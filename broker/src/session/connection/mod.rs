@@ -40,7 +40,7 @@ use crate::transport::ConnectionLost;
 /// caught up.
 const OWNER_LOOKUP_INTERVAL: Duration = Duration::from_millis(10);
 const OWNER_LOOKUPS_MAX: usize = 100;
-/// How many characters of a text from a client are logged.
+/// Maximum characters of client-supplied text in a log line.
 const LOGGED_CHARACTERS_MAX: usize = 256;
 /// How long the control stream may take to deliver its last frames before the connection is closed.
 const FINAL_FRAMES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ pub(crate) struct Session {
     budget: Arc<CreditBudget>,
     /// The tasks of all streams but the control stream.
     streams: TaskTracker,
-    /// Cancelled when streams are to finish what they have begun.
+    /// Cancelled when streams must finish their work in progress.
     ending: CancellationToken,
     /// Cancelled when only the control stream is left.
     over: CancellationToken,
@@ -259,7 +259,7 @@ impl Session {
         }
     }
 
-    /// What all client connections of this broker share.
+    /// The state that all client connections of this broker share.
     pub(crate) fn service(&self) -> &Arc<Service> {
         &self.service
     }
@@ -292,12 +292,12 @@ impl Session {
         }
     }
 
-    /// Resolves when streams are to finish what they have begun.
+    /// Resolves when streams must finish their work in progress.
     pub(crate) async fn ending(&self) {
         self.ending.cancelled().await;
     }
 
-    /// Whether streams are to finish what they have begun.
+    /// Whether streams must finish their work in progress.
     pub(crate) fn is_ending(&self) -> bool {
         self.ending.is_cancelled()
     }
@@ -356,7 +356,7 @@ impl Session {
         self.connection.certificate()
     }
 
-    /// Time since a fixed point.
+    /// The monotonic time.
     pub(crate) fn monotonic(&self) -> Duration {
         self.service.clock().monotonic()
     }
@@ -366,7 +366,7 @@ impl Session {
         self.service.clock().now_micros()
     }
 
-    /// Credit for one more producer stream; `None` when the broker has no memory left to promise.
+    /// Credit for one more producer stream; `None` when the broker's memory budget is used up.
     pub(crate) fn lease(&self, identity: &Arc<AtomicU64>) -> Option<CreditLease> {
         let window_max = self.service.limits().producer_credit_bytes.get();
         CreditLease::open(&self.budget, self.service.memory(), identity, window_max)

@@ -1,5 +1,4 @@
-//! The checks of every stream on a partition before it is accepted: permission, partition and
-//! leadership.
+//! The checks that precede every stream on a partition: permission, partition and leadership.
 
 use std::sync::Arc;
 

@@ -14,7 +14,8 @@ use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
 
 impl Service {
-    /// Passes on which identities are delayed: to the other brokers, which write to the same disks, and to this one. Never ends.
+    /// Exchanges the delayed identities with the other brokers, which write to the same disks.
+    /// Never returns.
     pub async fn follow_delays(self: Arc<Self>) {
         let (mut here, mut elsewhere) = (
             self.fairness().watch_delayed(),
@@ -61,7 +62,8 @@ impl Session {
         Throttle::new(self.service().quotas(), principal, direction, notifies)
     }
 
-    /// Waits until `bytes` may be sent, and meanwhile tells the client so. Returns false if the session ends first.
+    /// Waits until the quota admits `bytes`, and notifies the client of the delay. Returns false if
+    /// the session ends first.
     pub(crate) async fn await_quota(
         &self,
         throttle: &mut Throttle,

@@ -1,5 +1,5 @@
-//! The filter of one subscription: which records of a page are sent, and when the subscriber learns how far the broker
-//! has read.
+//! Server-side filtering for one subscription: selects the records of a page, and decides when to
+//! report skipped offsets to the subscriber.
 //!
 //! No I/O, no clock: time is an argument.
 
@@ -19,17 +19,17 @@ use crate::session::consume::page::PageSize;
 
 /// How many bytes of the log are read at once.
 pub(super) const PAGE_BYTES_MAX: usize = 256 << 10;
-/// How many bytes of records are compared before other tasks may run, unless the first batch has more. That takes
-/// about a millisecond.
+/// Bytes of records to match before yielding to other tasks, unless the first batch is larger. That
+/// takes about a millisecond.
 const COMPARED_BYTES_MAX: u64 = 1 << 20;
-/// Compressed batches whose records are longer than this are sent as they are.
+/// Compressed batches that decompress to more than this are sent unfiltered.
 const DECOMPRESSED_MAX: u32 = 4 << 20;
-/// Records that do not match are sent if fewer bytes of them lie between two that do: a batch and a Gap of their own
-/// would be longer.
+/// Non-matching records between two matches are sent if they are smaller than this: a separate
+/// batch and a Gap would take more bytes.
 const JOINED_BELOW: usize = 128;
-/// How long the subscriber may not know how far the broker has read.
+/// Maximum time before skipped offsets are reported.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
-/// How many bytes the broker may read without a report.
+/// Maximum bytes read before skipped offsets are reported.
 const REPORT_BYTES: u64 = 4 << 20;
 
 /// The filter of one subscription.
@@ -45,7 +45,7 @@ pub(super) struct SubscriptionFilter {
     was_at_end: bool,
 }
 
-/// The part of a page that was compared.
+/// The part of a page that the filter has processed.
 #[derive(Debug)]
 pub(super) struct FilteredPage {
     /// The offset after it.
@@ -139,7 +139,7 @@ impl SubscriptionFilter {
         }
     }
 
-    /// Tells the subscriber that it gets no more records before `next`. None if it knows.
+    /// A frame that reports the offsets skipped before `next`. `None` if they are reported already.
     pub(super) fn report(&mut self, next: Offset, now: Duration) -> Option<Bytes> {
         self.reported_at = now;
         self.unreported_bytes = 0;
@@ -158,10 +158,11 @@ impl SubscriptionFilter {
         self.reported = self.reported.max(to);
     }
 
-    /// When to report that the broker has read up to `next`, while it waits: `at_end` for new records, otherwise for
-    /// credit. None if the subscriber knows.
+    /// When to report the offsets skipped before `next` while the stream waits: for new records if
+    /// `at_end`, otherwise for credit. `None` if they are reported already.
     pub(super) fn report_time(&mut self, next: Offset, at_end: bool) -> Option<Duration> {
-        // A subscription until the end of the log must not wait for its end.
+        // Report at once the first time, so that a subscription that stops at the end of the log is
+        // not delayed.
         let is_first = at_end && !self.was_at_end;
         self.was_at_end |= at_end;
         let time = match is_first {

@@ -1,4 +1,4 @@
-//! GROUP streams: a member of a consumer group, as long as it is connected with this broker.
+//! GROUP streams: the connection of one consumer group member to this broker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,11 +44,11 @@ use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
 use crate::transport::ReceivedFrame;
 
-/// How long a client may take to say what it wants to consume.
+/// How long a client may take to send its join request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Frames that may wait for a member. One that does not read them is disconnected.
+/// Maximum queued frames per member. A member that does not read them is disconnected.
 const FRAMES_MAX: usize = 16_384;
-/// Frames that are sent together.
+/// Maximum frames in one write.
 const FRAMES_AT_ONCE: usize = 64;
 /// Enough to recognize the frames without records.
 const SMALL_FRAMES: Limits = Limits {
@@ -65,7 +65,7 @@ pub(crate) async fn serve(
     let params: GroupParams = open::params(opened)?;
     let group = params.group.as_str();
     let consume = Access::to(Permission::Subscribe).in_group(group);
-    // A member with a name has a producer id, which belongs to one principal.
+    // A named member has a producer id, which belongs to one principal.
     if let Ok(id) = u64::try_from(params.member.get()) {
         session.check_owner(ProducerId::new(id)).await?;
     }
@@ -85,7 +85,7 @@ pub(crate) async fn serve(
         return Ok(());
     };
     let join = GroupJoin::decode_frame(&frame.header, &frame.body)?;
-    // The stream would keep this memory until it ends.
+    // Otherwise the stream would keep this memory until it ends.
     drop(frame);
     let mut topics = join.topics.iter();
     let checked = topics.try_for_each(|topic| session.check_stream(consume.on(topic.as_str())));
@@ -94,8 +94,8 @@ pub(crate) async fn serve(
     }
     let (frames, received) = mpsc::channel(FRAMES_MAX);
     let groups = session.service().consumer_groups();
-    // The box frees the memory for joining, which an idle member would keep.
     let announces = session.has_feature(FEATURE_FAILING_JOBS);
+    // Boxed, so that an idle member does not keep the memory of joining.
     let joining = Box::pin(groups.join(session.identity(), &params, &join, announces, frames));
     let joined = joining.await;
     drop(join);
@@ -105,10 +105,11 @@ pub(crate) async fn serve(
     }
 }
 
-/// The first member creates a group, with `release` and `dead_letter` only if it may do what they do.
+/// The first member creates the group. It may set `release` and `dead_letter` only if it is
+/// authorized for their effects.
 fn check_new_group(session: &Session, group: &str, join: &GroupJoin) -> Result<(), Refusal> {
     let mut settings = GroupSettings::default();
-    // Joining reports a setting that is not valid.
+    // An invalid setting is reported by the join itself.
     if session.service().topology().consumer_group(group).is_some()
         || settings.apply(&join.settings).is_err()
     {
@@ -122,7 +123,7 @@ fn check_new_group(session: &Session, group: &str, join: &GroupJoin) -> Result<(
     })
 }
 
-/// What a member with these topics does because of a setting.
+/// The accesses that the group's settings cause for a member with these topics.
 fn side_effects<'a>(
     settings: &'a GroupSettings,
     topics: impl Iterator<Item = &'a str>,
@@ -133,7 +134,7 @@ fn side_effects<'a>(
     deletes.chain(letters.map(|topic| ("dead_letter", Access::to(Permission::Publish).on(topic))))
 }
 
-/// Replaces each frame with the group's settings by what holds for this member.
+/// Rewrites each frame with the group's settings to those in effect for this member.
 fn adapt_settings(
     session: &Session,
     (name, membership): (&str, &Membership),

@@ -1,4 +1,5 @@
-//! The newest record of a key in a compacted topic: as the reply to a request, or on a NEWEST stream if it is long.
+//! Looks up the newest record of a key in a compacted topic. It is returned in the reply to a
+//! request, or on a NEWEST stream if it is large.
 
 use std::sync::Arc;
 
@@ -47,7 +48,7 @@ pub(crate) async fn find(
     let (_, found) = search(session, &opened, wanted.key.clone().into_bytes()).await?;
     let (exists, bytes) = (found.is_some(), page::bytes_of(found.as_slice()));
     let batch = found.and_then(|batch| Blob::new(batch.into_bytes()).ok());
-    // A reply does not wait for a quota: the client then asks on a stream, as for a long record.
+    // A reply does not wait for a quota: the client falls back to a stream, as for a large record.
     let batch = batch.filter(|_| session.throttle(Direction::Deliver).poll(bytes).is_none());
     Ok(NewestFound {
         is_long: exists && batch.is_none(),

@@ -1,4 +1,4 @@
-//! Frames with stored batches, whose bytes are not copied.
+//! Frames stored batches for sending, without copying their bytes.
 
 use bytes::Bytes;
 use quorate_protocol::Gap;
@@ -35,7 +35,7 @@ pub(super) fn bytes_of(batches: &[RecordBatch]) -> u64 {
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
-/// Appends one Records frame with these batches to `chunks`, in pieces.
+/// Appends one Records frame with these batches to `chunks`.
 pub(super) fn append(chunks: &mut Vec<Bytes>, batches: Vec<RecordBatch>) -> PageSize {
     let page = batches
         .iter()

@@ -125,7 +125,7 @@ struct SubscribeStream<'a> {
     cursor: SubscriptionCursor,
     /// Which records the subscriber wants, unless it wants all.
     filter: Option<SubscriptionFilter>,
-    /// The times that the subscriber wants to know.
+    /// Schedules time marks, if the subscriber has asked for them.
     marks: Option<TimeMarks>,
     throttle: Throttle,
     /// Reports the position of the subscriber to the partition's metrics.
@@ -196,8 +196,8 @@ impl SubscribeStream<'_> {
         }
     }
 
-    /// Waits for the next event, at most for `timeout`. New records are one only if the subscriber has
-    /// `caught_up`.
+    /// Waits for the next event, at most for `timeout`. New records count as an event only if the
+    /// subscriber has `caught_up`.
     async fn wait_event(
         &mut self,
         caught_up: bool,
@@ -385,7 +385,7 @@ impl SubscribeStream<'_> {
         Ok(None)
     }
 
-    /// Tells the subscriber how far the broker has read, if that is due. Returns when it will be. `at_end`: all
+    /// Reports skipped offsets if that is due. Returns when the next report is. `at_end`: all
     /// records were read.
     async fn report_skipped(
         &mut self,
@@ -408,14 +408,14 @@ impl SubscribeStream<'_> {
         }
     }
 
-    /// Tells a subscriber that has every record the time, if it wants to know it now. Returns when the next mark is due.
+    /// Sends a time mark to a caught-up subscriber if one is due. Returns when the next one is.
     async fn send_time_mark(&mut self, now: Duration) -> Result<Option<Duration>, StreamError> {
         let Some(marks) = &mut self.marks else {
             return Ok(None);
         };
         let (due, next) = (marks.take_due(now), marks.next());
         let time = self.partition.later_than(self.session.now_micros());
-        // A record that was committed meanwhile may be earlier.
+        // A record that was committed meanwhile may have an earlier time than the mark.
         let sent_all = self.cursor.next() == *self.high_watermark.borrow();
         if let Some(time) = time.filter(|_| due && sent_all) {
             self.stream.send(&TimeMark { time }).await?;

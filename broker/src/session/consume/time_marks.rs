@@ -1,5 +1,5 @@
-//! Tells a subscriber the time while there is no record, so that it need not wait for this partition before it returns records
-//! of others.
+//! Time marks: send the current time to a subscriber of an idle partition, so that it can return
+//! records of other partitions without waiting for this one.
 
 use std::time::Duration;
 

@@ -34,16 +34,16 @@ use crate::session::stream::Stream;
 use crate::session::stream::StreamError;
 use crate::transport::ReceivedFrame;
 
-/// The most requests of one connection that run at the same time.
+/// Maximum concurrent requests of one connection.
 const REQUESTS_MAX: usize = 64;
 
 /// The control stream of one connection.
 pub(super) struct Control {
     session: Arc<Session>,
     stream: Stream,
-    /// Requests without a sent reply.
+    /// Requests whose reply has not been sent.
     running: usize,
-    /// Boxed, because a channel allocates 32 places at once.
+    /// Boxed, because a channel allocates 32 slots at once.
     replies: mpsc::Receiver<Box<Reply>>,
     reply: mpsc::Sender<Box<Reply>>,
     go_away: watch::Receiver<Option<GoAway>>,

@@ -1,4 +1,4 @@
-//! The updates that lead a client from one topology to a later one.
+//! Computes the updates that take a client from one topology to a later one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::metadata::Topic;
 use crate::metadata::Topology;
 use crate::metadata::describe::topic_info;
 
-/// The most topics in one update. Updates stay below the frame limit even if each topic is as large
+/// Maximum topics in one update. Updates stay below the frame limit even if each topic is as large
 /// as possible.
 const TOPICS_PER_UPDATE: usize = 16;
-/// The most deleted topics in one update.
+/// Maximum deleted topics in one update.
 const DELETED_PER_UPDATE: usize = 1024;
 /// A client that has asked for more topics than this gets updates of all topics.
 const NAMES_MAX: usize = 4096;
@@ -61,8 +61,8 @@ impl Interest {
     }
 }
 
-/// The updates for a client that was last sent `seen`, so that it has the topology `now`. They include the topics that it may
-/// see only since then.
+/// The updates that take a client from `seen` to `now`, including topics that have become visible
+/// to it.
 pub(super) fn updates(
     interest: &Interest,
     leaders: &Leaders,

@@ -50,7 +50,7 @@ const KEEPALIVE_MS: u32 = 10_000;
 impl Service {
     /// Serves one connection until it ends. The caller gives it a task of its own.
     pub async fn serve(self: Arc<Self>, connection: Connection) {
-        // The box frees the memory of the greeting, which an idle client would keep.
+        // Boxed, so that an idle client does not keep the memory of the Hello exchange.
         let Some((session, control, _counted)) = Box::pin(self.greet(connection)).await else {
             return;
         };

@@ -18,7 +18,7 @@ use quorate_protocol::Text;
 use crate::partition::AppendError;
 use crate::partition::Receipt;
 
-/// The most acks in one frame.
+/// Maximum acks in one frame.
 const ACKS_MAX: usize = 64;
 /// When a producer may try again after a throttling error.
 const THROTTLED_MS: u32 = 500;

@@ -47,7 +47,7 @@ pub(super) struct SettledBatch {
     pub(super) outcome: Result<Receipt, AppendError>,
 }
 
-/// What a batch waits for after its time to enter the queue.
+/// The state of a batch after it has entered the queue or failed to.
 enum AppendState {
     Committing(PendingAppend),
     Failed(AppendError),

@@ -3,7 +3,8 @@
 //! Frames are read while earlier batches are still being committed. Two limits bound the memory of
 //! one producer: [`IN_FLIGHT_MAX`] batches, and the credit of the stream.
 //!
-//! A batch that has to wait for a quota is held, and no further frame is read until its turn. Its deadline begins then.
+//! A batch that has to wait for a quota is held, and no further frame is read until the quota
+//! admits it. Its deadline begins then.
 
 mod ack_queue;
 mod in_flight;
@@ -53,8 +54,8 @@ use crate::session::stream::deadline::limited;
 use crate::session::stream::trace;
 use crate::transport::ReceivedFrame;
 
-/// The most batches of one stream without an outcome. The partition remembers as many batches of a
-/// producer to recognize duplicates.
+/// Maximum batches in flight on one stream. The partition remembers as many batches per producer to
+/// detect duplicates.
 const IN_FLIGHT_MAX: usize = 16;
 
 /// Serves one PRODUCE stream until either side ends it.
@@ -125,7 +126,7 @@ struct ProduceStream<'a> {
     params: ProduceParams,
     producer_state: ProducerState,
     timer: DeadlineTimer,
-    /// The batch that waits for its turn, until `quota_timer` expires.
+    /// The batch that waits for a quota, until `quota_timer` expires.
     held: Option<ReceivedBatch>,
     quota_timer: DeadlineTimer,
     /// The sequence after the last batch. A batch that cannot be parsed is reported under it.
@@ -332,7 +333,7 @@ impl ProduceStream<'_> {
         .await
     }
 
-    /// Appends a batch if its turn has come, and holds it otherwise.
+    /// Appends a batch if the quota admits it, and holds it otherwise.
     async fn append_or_hold(&mut self, received: ReceivedBatch) -> Result<(), StreamError> {
         let Some(delay) = self.producer_state.throttle.poll(received.bytes) else {
             self.append(&received.header, received.batch, received.bytes);

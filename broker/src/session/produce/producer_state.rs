@@ -173,8 +173,7 @@ impl ProducerState {
         })
     }
 
-    /// Whether the producer has so much unannounced credit that it may soon run out of the
-    /// announced one.
+    /// Whether so much credit is unannounced that the producer may soon stall.
     pub(super) fn owes_credit(&self) -> bool {
         self.unannounced() >= self.lease.window() / 2
     }

@@ -30,9 +30,9 @@ use crate::session::requests::running::Running;
 use crate::session::requests::running::invalid;
 use crate::session::stream::Refusal;
 
-/// The most entries in one reply about used access.
+/// Maximum entries in one reply about used access.
 const USES_PER_REPLY: usize = 2_048;
-/// The permission that stands for each action of a rule.
+/// The permission that represents each action of a rule.
 const ACTIONS: [(&str, Permission); 7] = [
     ("publish", Permission::Publish),
     ("consume", Permission::Subscribe),

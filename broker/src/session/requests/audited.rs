@@ -1,4 +1,4 @@
-//! What a request does, in the words of the cluster's history and the audit log.
+//! Describes requests for the cluster's history and the audit log.
 
 use quorate_protocol::Access;
 use quorate_protocol::ChangeAccessRules;
@@ -13,7 +13,7 @@ use crate::audit::AuditedAction;
 use crate::metadata::GATEWAY_TOKEN_ID_DIGITS;
 use crate::session::requests::quotas;
 
-/// Whether the audit log names a request also if it is allowed.
+/// Whether the audit log records a request even if it is allowed.
 pub(super) fn is_audited(request: &ClientRequest) -> bool {
     is_change(request) || matches!(request, ClientRequest::DebugReport(..))
 }
@@ -37,7 +37,7 @@ fn is_change(request: &ClientRequest) -> bool {
     request.spec().effect == OpEffect::Change && !is_dry_run
 }
 
-/// The name from the table of operations, with what only the body of a request says.
+/// The action name from the table of operations, with details from the request's body.
 pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedAction {
     let mut action = AuditedAction::new(request.spec().audit_name, access);
     let AuditedAction { name, on, detail } = &mut action;
@@ -130,7 +130,7 @@ fn describe_token(request: &ClientRequest, action: &mut AuditedAction) {
     }
 }
 
-/// What a change is made on, and its details.
+/// The target of a change, and its details.
 fn cluster_change(wanted: &ClusterChange) -> (String, String) {
     let broker = format!("broker/{}", wanted.broker);
     let to = match wanted.kind {

@@ -57,7 +57,7 @@ fn viewer(session: &Session) -> Viewer<'_> {
     Viewer::new(session.identity(), session.service().authorizer().rules())
 }
 
-/// The client as a viewer of this group, if the group is one of its own.
+/// A viewer for this group, if the client may see it.
 async fn viewer_of<'a>(session: &'a Session, name: &Text<128>) -> Result<Viewer<'a>, Refusal> {
     let (viewer, group) = (viewer(session), groups(session).group(name.as_str())?);
     if viewer.sees_all
@@ -96,7 +96,8 @@ async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Ref
     Err(refuse(session, manage, &what))
 }
 
-/// A reset gives a group positions in a topic. In the group of another team, those would keep that team from changing it.
+/// A reset gives a group positions in a topic. In another team's group, these would lock that team
+/// out of changing it.
 async fn check_new_position(session: &Session, group: &ConsumerGroup) -> Result<(), Refusal> {
     let (viewer, creator) = (viewer(session), group.authors.group.as_deref());
     let is_of_a_team = creator.is_some_and(|name| name.starts_with("client/"));
@@ -128,7 +129,8 @@ fn check_skipping(session: &Session, group: &ConsumerGroup, topic: &str) -> Resu
     checked.map_err(|refusal| refusal.needed_by("release"))
 }
 
-/// Refuses `release` and `dead_letter` unless the client may do what they do, in all topics that the group consumes.
+/// Refuses `release` and `dead_letter` unless the client is authorized for their effects in all
+/// topics that the group consumes.
 async fn check_settings(
     session: &Session,
     group: Option<&Arc<ConsumerGroup>>,
@@ -202,7 +204,7 @@ pub(super) async fn survey(
     session: &Session,
     wanted: &SurveyGroup,
 ) -> Result<GroupSurvey, Refusal> {
-    // A change of the client's topics alone would pass for one of the whole group.
+    // Otherwise a change of only the client's topics would look like a change of the whole group.
     if wanted.for_change && wanted.topic.is_empty() {
         check_owner(session, &*groups(session).group(wanted.name.as_str())?).await?;
     }
@@ -273,7 +275,7 @@ pub(super) async fn change(
     Ok(changed)
 }
 
-/// The name of the topic that receipts are of.
+/// The name of the topic that the receipts belong to.
 fn topic_of_receipts(session: &Session, wanted: &SettleLoans) -> Result<String, Refusal> {
     let topology = session.service().topology();
     let topic = topology.topic(wanted.topic).ok_or_else(|| {

@@ -38,11 +38,11 @@ use crate::session::requests::running::Running;
 use crate::session::requests::running::invalid;
 use crate::session::stream::Refusal;
 
-/// The longest time that a token may be valid.
+/// Maximum lifetime of a token.
 const VALID_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// What the holder of a broker's token becomes. The cluster chooses its name.
+/// The holder of a token for a new broker. The cluster chooses the broker's name.
 const BROKER: &str = "broker";
-/// How often a number for a new broker is chosen, because another one may get it at the same time.
+/// Attempts to pick an id for a new broker; a concurrent join may take the same one.
 const NUMBER_TRIES: usize = 8;
 
 pub(super) async fn create(
@@ -186,7 +186,7 @@ pub(super) async fn renew_certificate(
     Ok(reply)
 }
 
-/// What the holder of the token that this client has connected with becomes.
+/// The identity that this client's join token grants.
 pub(super) fn holder_of_token(session: &Session) -> Option<String> {
     let id = token_of(session).ok()?;
     let tokens = session.service().metadata().join_tokens();
@@ -204,7 +204,7 @@ pub(super) async fn join_as_broker(
     let files = authority(session)?.files();
     let files = files.map_err(invalid)?;
     let metadata = &running.metadata;
-    // An address that cannot be used must not cost the use of the token.
+    // An unusable address must not consume the token.
     if added_before(metadata, wanted)?.is_none() {
         let addition = addition(metadata, wanted, true);
         metadata.change_cluster(&addition).await?;

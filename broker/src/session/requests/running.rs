@@ -1,4 +1,4 @@
-//! What every handler of a request gets.
+//! The context that every request handler receives.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use crate::metadata::MetadataError;
 use crate::session::connection::Session;
 use crate::session::stream::Refusal;
 
-/// A request while it is carried out. The permission in the table of operations has been checked.
+/// A request in progress. The permission in the table of operations has been checked.
 pub(super) struct Running<'a> {
     pub(super) session: &'a Arc<Session>,
     /// The number of the request in the log.
     pub(super) number: u64,
-    /// Notes the change in the cluster's history.
+    /// Records changes in the cluster's history.
     pub(super) metadata: Metadata,
 }
 

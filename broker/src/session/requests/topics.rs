@@ -35,9 +35,9 @@ use crate::session::requests::running::Running;
 use crate::session::requests::running::invalid;
 use crate::session::stream::Refusal;
 
-/// How the names begin that no topic of a client has.
+/// The prefix of topic names that are reserved for internal use.
 const INTERNAL: &str = "__";
-/// The most topics in one reply.
+/// Maximum topics in one reply.
 const TOPICS_PER_REPLY: usize = 1024;
 
 pub(super) async fn metadata(
@@ -45,7 +45,8 @@ pub(super) async fn metadata(
     wanted: &MetadataRequest,
 ) -> Result<MetadataReply, Refusal> {
     let service = session.service();
-    // Every client learns the brokers, and those of several topics that it may see.
+    // Every client may learn the brokers. A request for several topics returns those that it may
+    // see.
     if let [name] = &*wanted.topics
         && !name.as_str().starts_with(INTERNAL)
         && !is_pattern(name.as_str())
@@ -210,7 +211,7 @@ pub(super) async fn describe(
     Ok(metadata::describe::topic_description(topic, leaders))
 }
 
-/// Learns the newest offsets of these topics from the leaders.
+/// Fetches the newest offsets of these topics from their leaders.
 pub(super) async fn refresh<'a>(
     session: &Session,
     topics: impl IntoIterator<Item = &'a Arc<Topic>>,

@@ -1,5 +1,5 @@
-//! Ends the service of clients while this broker has had no contact to the metadata's leader for too long: it would not hear
-//! that a certificate was revoked.
+//! Stops serving clients when this broker has been out of contact with the metadata leader for too
+//! long, because it would miss revocations.
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use crate::session::service::Service;
 use crate::session::stream::Refusal;
 
 impl Service {
-    /// Watches the contact, if `limits.metadata_silence_ms_max` is set. Never ends.
+    /// Watches the contact with the metadata leader, if `limits.metadata_silence_ms_max` is set.
+    /// Never returns.
     pub async fn watch_contact(self: Arc<Self>) {
         let Some(silence_max) = self.limits().metadata_silence_max else {
             return std::future::pending().await;
@@ -32,7 +33,7 @@ impl Service {
         }
     }
 
-    /// Why clients are not served.
+    /// The refusal that clients get while this broker is isolated.
     pub(in crate::session) fn cut_off_refusal() -> Refusal {
         let detail = "this broker has no contact to the metadata's leader: use another one";
         Refusal::new(ErrorCode::LEADER_UNKNOWN, detail)

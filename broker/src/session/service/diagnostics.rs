@@ -1,4 +1,4 @@
-//! What the process around a broker reports for a debug bundle.
+//! The interface through which the embedding program contributes to debug bundles.
 
 use std::pin::Pin;
 

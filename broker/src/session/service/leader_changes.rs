@@ -1,6 +1,6 @@
-//! Which topics have a partition with a new leader. No I/O, no clock.
+//! Tracks which topics have a partition with a new leader. No I/O, no clock.
 //!
-//! A partition that has lost its leader counts as unchanged: clients notice that by themselves.
+//! A partition that has lost its leader counts as unchanged: clients detect that themselves.
 
 use std::collections::BTreeMap;
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 use crate::session::service::Service;
 use crate::session::service::leader_changes::LeaderComparison;
 
-/// Least time between two notifications. With the lookup it stays below the delay that clients are
-/// promised.
+/// Minimum time between two notifications. Together with the lookup it stays below the delay that
+/// clients are promised.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(50);
-/// Least time between two comparisons: a new leader is elected soon after the old one is lost.
+/// Minimum time between two comparisons: a new leader is elected soon after the old one is lost.
 const COMPARE_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Service {

@@ -1,4 +1,4 @@
-//! Limits on log messages that clients can cause: a number per second for each kind of message.
+//! Rate limits for log messages that clients can trigger, per kind of message.
 
 use std::time::Duration;
 
@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 
 use crate::transport::Sampler;
 
-/// Messages about connects and disconnects per second: all of them, unless clients connect in
-/// masses.
+/// Maximum messages about connects and disconnects per second. Only a connection storm reaches it.
 const CONNECTS_PER_SECOND: u32 = 100;
 
 /// The limit on one kind of message.

@@ -1,4 +1,4 @@
-//! What all client connections of a broker share.
+//! The state that all client connections of a broker share.
 
 mod contact;
 pub(super) mod diagnostics;
@@ -49,7 +49,7 @@ use crate::session::service::metrics::SessionMetrics;
 use crate::session::stream::credit::CreditBudget;
 use crate::transport::Connection;
 
-/// What the service is built from.
+/// The dependencies of a [`Service`].
 #[derive(Debug)]
 pub struct ServiceParts {
     /// The cluster's name.
@@ -60,7 +60,7 @@ pub struct ServiceParts {
     pub limits: LimitsConfig,
     /// Memory that producers may be granted credit for.
     pub memory: ByteSize,
-    /// A random number of this start of the broker. It is the upper half of each session id.
+    /// A random number, chosen at startup. It is the upper half of each session id.
     pub incarnation: u64,
     /// Topics, brokers and producer ids.
     pub metadata: Metadata,
@@ -68,7 +68,7 @@ pub struct ServiceParts {
     pub partitions: Registry,
     /// The consumer groups.
     pub consumer_groups: ConsumerGroups,
-    /// Renews the certificates of clients; `None`: people do.
+    /// Renews the certificates of clients; `None` if renewal is manual.
     pub authority: Option<Arc<CertificateAuthority>>,
     /// The clock for deadlines and timestamps.
     pub clock: Arc<dyn Clock>,
@@ -92,7 +92,7 @@ pub struct Service {
     drain: watch::Sender<Option<Duration>>,
     leader_changes: watch::Sender<Arc<LeaderChanges>>,
     refuses_publishing: AtomicBool,
-    /// This broker has had no contact to the metadata's leader for too long.
+    /// Whether this broker has been out of contact with the metadata leader for too long.
     cut_off: watch::Sender<bool>,
     authorizer: Arc<Authorizer>,
     metrics: Arc<SessionMetrics>,
@@ -161,7 +161,7 @@ impl Service {
         &self.quotas
     }
 
-    /// The same, with every change that this broker's metadata has applied.
+    /// The quotas, updated with every change that this broker's metadata has applied.
     pub(super) fn newest_quotas(&self) -> &Arc<Quotas> {
         self.quotas.update(self.topology().quotas());
         &self.quotas
@@ -244,7 +244,7 @@ impl Service {
         self.drain.borrow().is_some()
     }
 
-    /// Resolves when clients are asked to go, with the time they have to finish.
+    /// Resolves when the drain begins, with the time that clients have to finish.
     pub(super) async fn drained(&self) -> Duration {
         let mut drain = self.drain.subscribe();
         let asked = drain
@@ -265,7 +265,7 @@ impl Service {
         self.parts.partitions.get(topic, partition)
     }
 
-    /// The leader of a Raft group as this broker last heard, and its term.
+    /// The last known leader of a Raft group, and its term.
     pub(super) fn leader_of(&self, group: GroupId) -> Option<PartitionLeader> {
         self.parts.metadata.leader_of(group)
     }
@@ -314,7 +314,7 @@ impl Service {
         &self.parts.consumer_groups
     }
 
-    /// Renews the certificates of clients; `None`: people do.
+    /// Renews the certificates of clients; `None` if renewal is manual.
     pub(super) fn authority(&self) -> Option<&CertificateAuthority> {
         self.parts.authority.as_deref()
     }

@@ -1,8 +1,8 @@
 //! Credit: how many bytes a producer may still send, and a subscriber may still be sent. No I/O.
 //!
 //! All counts are totals since the stream was opened and never decrease, so a lost or repeated
-//! grant does no harm. Credit of a producer is a promise of memory, taken from the budgets of its
-//! connection and of the broker. One identity cannot take all of the broker's, however many connections it has.
+//! grant does no harm. A producer's credit reserves memory from the budgets of its connection and
+//! of the broker. One identity cannot exhaust the broker's budget, however many connections it has.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -12,9 +12,9 @@ use quorate_protocol::Credit;
 
 /// The smallest window of a producer stream.
 const WINDOW_BYTES_MIN: u64 = 64 * 1024;
-/// This part of the broker's budget is kept for identities that hold little.
+/// The broker's budget divided by this is reserved for identities that hold little credit.
 const RESERVED_PART: u64 = 8;
-/// An identity holds little while it has at most this part of the broker's budget.
+/// An identity holds little credit while it has at most the broker's budget divided by this.
 const SMALL_PART: u64 = 64;
 
 /// A producer began a frame without credit.

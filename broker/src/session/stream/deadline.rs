@@ -1,4 +1,4 @@
-//! The deadlines of requests, and a timer for deadlines that are rarely reached.
+//! Request deadlines, and a timer that is cheap for deadlines that are rarely reached.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Sleep;
 
-/// The deadline of a request that has none.
+/// The default deadline of a request.
 const DEFAULT: Duration = Duration::from_secs(5);
-/// The longest deadline of a request.
+/// The maximum deadline of a request.
 const MAX: Duration = Duration::from_secs(60);
 
 /// The time that a request may take, from the deadline in its frame; 0 means none.

@@ -177,7 +177,7 @@ async fn peer_that_does_not_read_delays_no_other() {
         .collect();
     assert!(indexes.is_sorted_by(|a, b| a < b), "{indexes:?}");
     assert!((16..30).contains(&indexes.len()), "{}", indexes.len());
-    // The others are reported as lost now that there is room to send them again.
+    // The others are reported as lost now that the queue can take them again.
     one.partitions.wait_for_loss().await;
     assert_eq!(
         one.metadata.lost.load(Ordering::SeqCst),

@@ -373,7 +373,7 @@ impl Node {
         state.refused.unwrap()
     }
 
-    /// Ends the broker, and waits for all of its tasks.
+    /// Stops the broker, and waits for all of its tasks.
     pub(super) async fn end(self) {
         let Self {
             peers,

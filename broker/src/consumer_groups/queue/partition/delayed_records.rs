@@ -1,7 +1,8 @@
-//! The records of one partition of a work queue that are to be delivered later. Times are Unix times in microseconds.
+//! The records of one work queue partition that are scheduled for later delivery. All times are
+//! Unix times in microseconds.
 //!
-//! A record whose time is known takes 16 bytes. Of other records only the earliest time in their block of offsets is known; they
-//! are read when it has come.
+//! A record whose delivery time is in memory takes 16 bytes. For the others, only the earliest time
+//! of their block of offsets is kept, and the block is read from the log again at that time.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -11,7 +12,7 @@ use quorate_protocol::RangeSet;
 
 use crate::partition::cursors::BLOCK;
 
-/// Records whose time is kept in memory: 64 MiB.
+/// Maximum records whose delivery time is kept in memory: 64 MiB.
 const KNOWN_MAX: usize = if cfg!(test) { 10_000 } else { 1 << 22 };
 
 /// The range of offsets in a block.
@@ -23,17 +24,17 @@ pub(super) const fn block_range(block: u64) -> (Offset, Offset) {
 /// The delayed records of one partition.
 #[derive(Debug, Default)]
 pub(super) struct DelayedRecords {
-    /// Records with their times, ascending by offset, by block.
+    /// Records with their delivery times, by block, in offset order.
     times: BTreeMap<u64, Vec<(Offset, u64)>>,
     known: usize,
-    /// Records whose time is not known, and not before that of their block.
+    /// Records whose delivery time is unknown, but no earlier than that of their block.
     unread: RangeSet,
-    /// Records whose time is not known, and may have come.
+    /// Records whose delivery time is unknown and may have passed.
     to_read: RangeSet,
     /// No record of a block is due before this time.
     due: BTreeMap<u64, u64>,
     by_due: BTreeSet<(u64, u64)>,
-    /// Blocks whose time the log does not have.
+    /// Blocks whose due time is not persisted yet.
     pub(super) unstored: BTreeSet<u64>,
 }
 
@@ -42,7 +43,7 @@ impl DelayedRecords {
         self.known as u64 + self.unread.len() + self.to_read.len()
     }
 
-    /// Adds records, which are ascending.
+    /// Adds records, which must be in offset order.
     pub(super) fn add(&mut self, records: &[(Offset, u64)]) {
         let block_of = |(offset, _): &(Offset, u64)| offset.get() / BLOCK;
         for part in records.chunk_by(|one, other| block_of(one) == block_of(other)) {
@@ -65,7 +66,7 @@ impl DelayedRecords {
         }
     }
 
-    /// Adds records of a block of which the log says that none is due before a time.
+    /// Adds the records of a block whose persisted due time is `due`.
     pub(super) fn add_unread(&mut self, block: u64, due: u64, records: &[(Offset, Offset)]) {
         for (from, to) in records {
             self.unread.insert(*from, *to);
@@ -73,7 +74,7 @@ impl DelayedRecords {
         self.schedule(block, records.first().map(|_| due));
     }
 
-    /// A block is looked at no later than `due`.
+    /// Schedules a check of the block no later than `due`.
     fn schedule(&mut self, block: u64, due: Option<u64>) {
         if let Some(due) = due {
             let known = self.due.entry(block).or_insert(due);
@@ -83,7 +84,7 @@ impl DelayedRecords {
         }
     }
 
-    /// When a record may be due next.
+    /// The earliest time at which a record may be due.
     pub(super) fn next_due(&self) -> Option<u64> {
         self.by_due.first().map(|(due, _)| *due)
     }
@@ -93,7 +94,7 @@ impl DelayedRecords {
         self.due.get(&block).copied()
     }
 
-    /// Removes the records whose time has come, and returns them.
+    /// Removes and returns the records that are due.
     pub(super) fn take_due(&mut self, now: u64) -> RangeSet {
         let mut taken = RangeSet::default();
         while let Some((_, block)) = self.by_due.first().copied().filter(|(due, _)| *due <= now) {
@@ -136,7 +137,7 @@ impl DelayedRecords {
         &self.to_read
     }
 
-    /// The times of a range were read. Removes its records of [`Self::to_read`], and returns them.
+    /// Removes and returns the records of [`Self::to_read`] in a range whose times have been read.
     pub(super) fn take_read(&mut self, from: Offset, to: Offset) -> Vec<(Offset, Offset)> {
         self.to_read.remove(from, to)
     }

@@ -1,7 +1,8 @@
-//! Takes records out of the free ones until their time of delivery.
+//! Withholds delayed records until their delivery time.
 //!
-//! The leader reads the times of records before it lends them. For each block of offsets in which only delayed records are open, the
-//! log gets their earliest time, so that the next leader need not read them before that.
+//! The leader reads the delivery times of records before it leases them. For each block of offsets
+//! whose unsettled records are all delayed, it persists the earliest time, so that the next leader
+//! need not read the block before then.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::consumer_groups::strategy::events::TimesRead;
 use crate::partition::cursors::CursorChange;
 use crate::partition::cursors::GroupCursor;
 
-/// How often the log gets the times of blocks.
+/// Minimum time between two writes of the blocks' due times.
 const DEFER_INTERVAL: Duration = Duration::from_secs(1);
 
 fn micros(wall: Duration) -> u64 {
@@ -22,7 +23,7 @@ fn micros(wall: Duration) -> u64 {
 }
 
 impl QueuePartition {
-    /// Takes over the times that the log has.
+    /// Loads the persisted due times.
     pub(super) fn load_delays(&mut self, cursor: &GroupCursor) {
         for (block, due_us) in cursor.deferred() {
             let (start, end) = block_range(block);
@@ -31,7 +32,7 @@ impl QueuePartition {
         }
     }
 
-    /// The first record whose time is needed, unless there are enough to lend before it.
+    /// The first record whose delivery time is needed, unless enough earlier records are free.
     fn next_untimed(&self) -> Option<Offset> {
         let untimed = self.end.distance_from(self.timed_below);
         let is_needed = self.free.all().len().saturating_sub(untimed) < ENOUGH;
@@ -43,7 +44,7 @@ impl QueuePartition {
         self.delayed.to_read().first().or_else(|| Some(first?.0))
     }
 
-    /// Whether the times of records are still needed that were there when this broker began to lead.
+    /// Whether delivery times are still to be read for records from before this leadership.
     pub(crate) fn is_counting(&self) -> bool {
         self.next_untimed()
             .is_some_and(|next| next < self.first_end)
@@ -61,7 +62,7 @@ impl QueuePartition {
         Some(from)
     }
 
-    /// Takes the times of the records from `from` on. `wall` is the Unix time.
+    /// Applies the delivery times that were read from `from` on. `wall` is the Unix time.
     pub(crate) fn times_read(
         &mut self,
         (now, wall): (Duration, Duration),
@@ -95,7 +96,7 @@ impl QueuePartition {
         }
     }
 
-    /// Records whose time has come are free, and the log gets the times of blocks.
+    /// Frees the records that are due, and persists the due times of blocks.
     pub(crate) fn end_delays(&mut self, now: Duration, wall: Duration) {
         for (start, end) in self.delayed.take_due(micros(wall)).iter() {
             self.free.insert(start, end);
@@ -128,7 +129,8 @@ impl QueuePartition {
             && self.failed.waiting_in(start, end).next().is_none()
     }
 
-    /// When a record may be due, or the log is to get times. `wall_start` is the Unix time at the monotonic time 0.
+    /// When the next record may be due, or due times have to be persisted. `wall_start` is the Unix
+    /// time at monotonic time 0.
     pub(super) fn next_delay_change(&self, wall_start: Duration) -> Option<Duration> {
         let due = self.delayed.next_due().map(Duration::from_micros);
         let due = due.map(|due| due.saturating_sub(wall_start));

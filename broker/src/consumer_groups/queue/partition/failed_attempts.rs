@@ -1,4 +1,7 @@
-//! The records of a work queue whose handling has failed: how often, and when each may be lent again.
+//! The failed records of a work queue partition: their attempts, backoffs and receipt leases.
+//!
+//! A receipt lease reserves a record for the holder of its receipt, independently of any member. It
+//! is tracked like a backoff, because the attempt counts as failed if the lease expires.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -8,15 +11,16 @@ use quorate_protocol::MemberId;
 use quorate_protocol::Offset;
 use quorate_protocol::RangeSet;
 
-/// Failed records in one loan.
+/// Maximum failed records in one lease.
 const LISTED_MAX: usize = 1_024;
 
 #[derive(Debug, Default)]
 struct RetryState {
     attempts: u32,
-    /// When the record may be lent again, if it waits.
+    /// When the backoff or the receipt lease ends.
     due: Option<Duration>,
-    /// The member in the receipt and the time of the lease, if a program with a receipt has the record for the last of these attempts.
+    /// The member named in the receipt and the lease duration, if the last attempt is leased to a
+    /// receipt.
     receipt_lease: Option<Box<(MemberId, Duration)>>,
 }
 
@@ -25,12 +29,12 @@ struct RetryState {
 pub(super) struct FailedAttempts {
     records: BTreeMap<Offset, RetryState>,
     waiting: BTreeSet<(Duration, Offset)>,
-    /// The records of which an attempt has failed.
+    /// The records with at least one failed attempt.
     tried: RangeSet,
 }
 
 impl FailedAttempts {
-    /// Notes that `attempts` attempts have failed. With `due`, the record waits until then.
+    /// Records that `attempts` attempts have failed. With `due`, the record backs off until then.
     pub(super) fn add(&mut self, offset: Offset, attempts: u32, due: Option<Duration>) {
         self.forget(offset, offset.next());
         self.waiting.extend(due.map(|due| (due, offset)));
@@ -48,7 +52,7 @@ impl FailedAttempts {
         }
     }
 
-    /// A program with a receipt has a record until `due`. After that the attempt has failed.
+    /// Leases a record to its receipt until `due`, when the attempt counts as failed.
     pub(super) fn add_receipt_lease(
         &mut self,
         offset: Offset,
@@ -60,7 +64,8 @@ impl FailedAttempts {
         self.records.entry(offset).or_default().receipt_lease = Some(Box::new(receipt_lease));
     }
 
-    /// The member and the time of a record's lease for this attempt, and whether the record waits for its end.
+    /// The member and duration of a record's receipt lease for this attempt, and whether the record
+    /// still waits for the lease to expire.
     pub(super) fn receipt_lease(
         &self,
         offset: Offset,
@@ -73,7 +78,7 @@ impl FailedAttempts {
         Some((**record.receipt_lease.as_ref()?, record.due.is_some()))
     }
 
-    /// The records that programs with receipts have.
+    /// The records that are leased to receipts.
     pub(super) fn leased_to_receipts(&self) -> impl Iterator<Item = Offset> {
         let records = self.records.iter();
         let leased =
@@ -81,17 +86,17 @@ impl FailedAttempts {
         leased.map(|(offset, _)| *offset)
     }
 
-    /// The number of records that wait, including the leased ones.
+    /// The number of records that are backing off or leased to receipts.
     pub(super) fn waiting(&self) -> u64 {
         self.waiting.len() as u64
     }
 
-    /// The records of which an attempt has failed.
+    /// The records with at least one failed attempt.
     pub(super) const fn tried(&self) -> &RangeSet {
         &self.tried
     }
 
-    /// The records in a range are done, or begin anew.
+    /// Forgets a range of records that are settled or start over.
     pub(super) fn forget(&mut self, start: Offset, end: Offset) {
         if !self.tried.is_empty() {
             self.tried.remove(start, end);
@@ -104,7 +109,8 @@ impl FailedAttempts {
         }
     }
 
-    /// The next record whose wait is over, and whether that was a lease.
+    /// Takes the next record whose wait is over. Also returns whether it waited for a receipt
+    /// lease.
     pub(super) fn take_due(&mut self, now: Duration) -> Option<(Offset, bool)> {
         let (due, offset) = self.waiting.first().copied()?;
         if due > now {
@@ -146,7 +152,8 @@ impl FailedAttempts {
         record.map_or(0, |record| record.attempts)
     }
 
-    /// How many records a loan may have. A member counts the attempts of a record from 1 again if its loan does not list them.
+    /// Maximum records in the next lease. A member restarts the attempt count of any record that
+    /// its lease does not list, so all failed records must fit the list.
     pub(super) fn lease_records_max(&self) -> u64 {
         match self.records.len() > LISTED_MAX {
             true => LISTED_MAX as u64,

@@ -1,4 +1,4 @@
-//! Attempts that fail: by an answer, by a crash of the member, or because a lease ends without an answer.
+//! Failed attempts: reported by a member, caused by its crash, or due to an expired receipt lease.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::partition::cursors::GroupCursor;
 use crate::partition::cursors::RetryDelay;
 
 impl QueuePartition {
-    /// Takes over the failures and leases that the log has.
+    /// Loads the persisted failures and receipt leases.
     pub(super) fn load_failures(
         &mut self,
         cursor: &GroupCursor,
@@ -42,8 +42,9 @@ impl QueuePartition {
         }
     }
 
-    /// Whether a member had a record for which it reports a failure. It may have got the record from an earlier leader. That leader
-    /// may have lent it again: then another member has claimed it, or takes it out of its wait with a later claim.
+    /// Whether a member may have held a record that it reports as failed. The lease may be from an
+    /// earlier leader, which may since have leased the record again: then the other member has
+    /// claimed it, or ends its backoff with a later claim.
     pub(crate) fn may_have_had(&self, id: MemberId, failed: &FailedRecord) -> bool {
         let offset = failed.offset;
         let waits = self.failed.waiting_in(offset, offset.next()).count() > 0;
@@ -59,7 +60,7 @@ impl QueuePartition {
         leases.is_some_and(|leases| leases.held.contains(offset))
     }
 
-    /// Takes that the handling of a record has failed. Returns 1 if the member had it.
+    /// Records a failed attempt. Returns 1 if the member held the record.
     pub(crate) fn fail(
         &mut self,
         id: MemberId,
@@ -100,7 +101,7 @@ impl QueuePartition {
         });
     }
 
-    /// The records that a member has, each with the number of its attempt.
+    /// The records that a member holds, each with its attempt number.
     pub(crate) fn held_by(&self, id: MemberId) -> impl Iterator<Item = LentRecord> {
         let held = self
             .members
@@ -114,15 +115,15 @@ impl QueuePartition {
         })
     }
 
-    /// A member has crashed with any of its records, or with none.
+    /// Marks all records of a crashed member as suspects.
     pub(crate) fn suspect(&mut self, id: MemberId) {
         if let Some(leases) = self.members.get(&id) {
             self.crashes.add(leases.held.clone());
         }
     }
 
-    /// A member has crashed with this record and no other. It stays with the member until the session is over, or is parked if this
-    /// was attempt `attempts_max`.
+    /// Counts a failed attempt for the record that a crashed member had announced. The record stays
+    /// leased until the session expires, or is parked if this was attempt `attempts_max`.
     pub(crate) fn count_crash(&mut self, id: MemberId, record: LentRecord, attempts_max: u32) {
         let LentRecord { offset, attempt } = record;
         if !self.holds(id, offset) || !self.is_leased_to(id, &record) {
@@ -139,14 +140,14 @@ impl QueuePartition {
         }
     }
 
-    /// The time of the lease that a receipt of this member stands for, if it has not ended. A member that has missed the beginning
-    /// of the lease claims the record from the next leader.
+    /// The duration of the receipt lease for this member's record, unless it has expired. A member
+    /// that missed the start of the receipt lease claims the record from the next leader.
     pub(crate) fn receipt_lease_time(&self, id: MemberId, record: &LentRecord) -> Option<Duration> {
         let ((lessee, time), waits) = self.failed.receipt_lease(record.offset, record.attempt)?;
         (lessee == id && (waits || self.holds(id, record.offset))).then_some(time)
     }
 
-    /// Begins or extends a lease. Returns 1 if the member had the record.
+    /// Grants or extends a receipt lease. Returns 1 if the member held the record.
     pub(crate) fn lease_to_receipt(
         &mut self,
         id: MemberId,
@@ -168,7 +169,8 @@ impl QueuePartition {
         self.take_held(id, offset, offset.next())
     }
 
-    /// Records whose wait is over are free. One whose lease was attempt `attempts_max` is parked.
+    /// Frees the records whose backoff or receipt lease has ended. Parks those whose receipt lease
+    /// was attempt `attempts_max`.
     pub(crate) fn end_waits(&mut self, now: Duration, attempts_max: u32) {
         while let Some((offset, had_receipt_lease)) = self.failed.take_due(now) {
             let attempts = self.failed.attempts(offset);

@@ -1,4 +1,5 @@
-//! The records of a partition that may be lent to members of a work queue, and which come next.
+//! The records of a work queue partition that are free to be leased, and the choice of the next
+//! lease.
 
 use quorate_protocol::Offset;
 use quorate_protocol::RangeSet;
@@ -9,21 +10,21 @@ use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
 use crate::consumer_groups::queue::partition::key_order::KeyOrder;
 use crate::consumer_groups::strategy::events::KeyHash;
 
-/// With so many free records, new ones are not awaited.
+/// While this many records are free, the queue does not watch for new ones.
 pub(super) const ENOUGH: u64 = 65_536;
-/// Ranges of records in one loan.
+/// Maximum ranges in one lease.
 const RANGES_MAX: usize = 1_024;
 
-/// Records that no member has and that do not wait.
+/// Records that are neither leased nor waiting.
 #[derive(Debug, Default)]
 pub(super) struct FreeRecords {
     records: RangeSet,
-    /// None unless the records of each key are kept in order.
+    /// `None` unless the group keeps key order.
     keys: Option<KeyOrder>,
 }
 
 impl FreeRecords {
-    /// Keeps the records of each key in order. `start`: the first record that is not done.
+    /// Enables key order. `start` is the first unsettled record.
     pub(super) fn order_keys(&mut self, start: Offset) {
         self.keys = Some(KeyOrder::new(start));
     }
@@ -32,13 +33,13 @@ impl FreeRecords {
         self.keys.is_some()
     }
 
-    /// Whether no earlier record has to be done before this one.
+    /// Whether no earlier record of the same key is unsettled. Always true without key order.
     pub(super) fn is_next_of_key(&self, offset: Offset) -> bool {
         let keys = self.keys.as_ref();
         keys.is_none_or(|keys| keys.is_next_of_key(offset))
     }
 
-    /// The free records, whether an earlier one of the same key holds them back or not.
+    /// The free records, including those held back by an earlier record of the same key.
     pub(super) const fn all(&self) -> &RangeSet {
         &self.records
     }
@@ -58,7 +59,7 @@ impl FreeRecords {
         self.records.remove(start, end)
     }
 
-    /// Records are open again that were done.
+    /// Frees settled records again, as a redrive does.
     pub(super) fn reopen(&mut self, reopened: RangeSet) {
         if let (Some(keys), Some(first)) = (&mut self.keys, reopened.first()) {
             keys.restart(first);
@@ -66,14 +67,14 @@ impl FreeRecords {
         self.records.extend(reopened);
     }
 
-    /// The log says that records are done.
+    /// Call once the log has committed that these records are settled.
     pub(super) fn finish(&mut self, start: Offset, end: Offset) {
         if let Some(keys) = &mut self.keys {
             keys.done(start, end);
         }
     }
 
-    /// Retention has removed the records before `start`. `held`: those that members have.
+    /// Forgets the records before `start`, which retention has removed. `held`: those still leased.
     pub(super) fn expire(&mut self, start: Offset, held: &RangeSet) {
         if let Some(keys) = &mut self.keys {
             keys.removed(start, held);
@@ -85,27 +86,28 @@ impl FreeRecords {
         self.keys.as_mut()?.take_read(end, delayed)
     }
 
-    /// Whether records before `end` wait only because too many earlier ones wait for their keys.
+    /// Whether records before `end` are blocked only because too many earlier ones wait for their
+    /// keys.
     pub(super) fn is_held_by_keys(&self, end: Offset, delayed: u64) -> bool {
         let keys = self.keys.as_ref();
         keys.is_some_and(|keys| !keys.has_read(end) && keys.is_full(delayed))
     }
 
-    /// The keys of the records from `from` on were read. `open`: those that are not done.
+    /// Adds the keys of the records from `from` on. `open`: the unsettled ones among them.
     pub(super) fn add_keys(&mut self, from: Offset, hashes: &[KeyHash], open: &RangeSet) {
         if let Some(keys) = &mut self.keys {
             keys.add(from, hashes, open, &self.records);
         }
     }
 
-    /// The read that [`Self::take_key_read`] has asked for is over.
+    /// Ends the read that [`Self::take_key_read`] started.
     pub(super) fn stop_reading(&mut self) {
         if let Some(keys) = &mut self.keys {
             keys.stop_reading();
         }
     }
 
-    /// Whether there is enough to lend, so that records after `end` are not needed yet.
+    /// Whether enough records are free that those after `end` are not needed yet.
     pub(super) fn is_enough(&self, end: Offset) -> bool {
         match &self.keys {
             Some(keys) => !keys.has_read(end),
@@ -119,7 +121,7 @@ impl FreeRecords {
         ready.unwrap_or_else(|| self.records.len())
     }
 
-    /// Whether a record in a range may be lent.
+    /// Whether a record in a range may be leased.
     pub(super) fn has_next(&self, (from, below): (Offset, Offset)) -> bool {
         match &self.keys {
             Some(keys) => keys.has_ready(from),
@@ -127,7 +129,8 @@ impl FreeRecords {
         }
     }
 
-    /// The next records to lend from a range, and whether the member must have no others. `alone`: the records for which that holds.
+    /// Chooses the next lease from a range. Also returns whether the member must hold nothing else,
+    /// which is the case for the records in `alone`.
     pub(super) fn next_lease(
         &mut self,
         (mut from, below): (Offset, Offset),
@@ -158,7 +161,7 @@ impl FreeRecords {
         (!leased.is_empty()).then_some((leased, alone))
     }
 
-    /// The last record before `below` that may be lent and is not `skipped`.
+    /// The last record before `below` that may be leased and is not `skipped`.
     fn newest(&self, mut below: Offset, skipped: &RangeSet) -> Option<Offset> {
         if let Some(keys) = &self.keys {
             return keys
@@ -173,7 +176,7 @@ impl FreeRecords {
         }
     }
 
-    /// A loan without regard to keys.
+    /// Chooses the oldest records, ignoring keys.
     fn oldest(
         &self,
         (mut at, below): (Offset, Offset),

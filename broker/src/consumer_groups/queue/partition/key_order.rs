@@ -1,7 +1,7 @@
-//! Keeps the records of each key in order: which records of a partition have the same key, and which one is
-//! the next of its key. No I/O.
+//! Key order in a work queue partition: tracks which records share a key, and which is next for
+//! each key. No I/O.
 //!
-//! A record is lent only if all earlier ones of its key are done, or are lent together with it.
+//! A record is leased only if all earlier records of its key are settled or in the same lease.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -13,24 +13,26 @@ use quorate_protocol::RangeSet;
 use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::strategy::events::KeyHash;
 
-/// Records whose keys are known, at most. If so many wait for earlier ones of their keys, later records wait too.
+/// Maximum records whose keys are tracked. If all of them wait for earlier records of their keys,
+/// later records are blocked too.
 const KNOWN_MAX: u64 = 262_144;
-/// Delayed records that do not count for these limits.
+/// Maximum delayed records that are exempt from these limits.
 const DELAYED_MAX: u64 = 2_000_000;
-/// With so many records whose keys are known, no further keys are read while one may be lent.
+/// Once this many keys are tracked, more are read only when no record can be leased.
 const KNOWN_ENOUGH: u64 = 16_384;
-/// How many records one loan has: their offsets fit into one Lend frame, also if none follows another.
+/// Maximum records in one lease, so that their offsets fit one `Lend` frame even if none are
+/// adjacent.
 pub(super) const LEASE_RECORDS_MAX: u64 = 4_096;
-/// How many records of one key a member gets at once.
+/// Maximum records of one key in one lease.
 const RUN_MAX: u64 = 128;
 
-/// The keys of the records of one partition that are not done.
+/// The keys of the unsettled records of one partition.
 #[derive(Debug, Default)]
 pub(super) struct KeyOrder {
     keys: BTreeMap<Offset, KeyHash>,
     /// The records that have a key, ordered by key.
     by_key: BTreeSet<(NonZeroU64, Offset)>,
-    /// The next record of each key, if it may be free. All free ones are here.
+    /// The next record of each key. Contains all that are free, and may contain some that are not.
     ready: BTreeSet<Offset>,
     /// The first record whose key was not read.
     end: Offset,
@@ -38,7 +40,7 @@ pub(super) struct KeyOrder {
 }
 
 impl KeyOrder {
-    /// Begins at a record.
+    /// Starts tracking at `start`.
     pub(super) fn new(start: Offset) -> Self {
         Self {
             end: start,
@@ -46,13 +48,14 @@ impl KeyOrder {
         }
     }
 
-    /// Begins anew, because records before those that are known are open again.
+    /// Starts over, because records before the tracked ones were reopened.
     pub(super) fn restart(&mut self, start: Offset) {
         let end = self.end.min(start);
         *self = Self::new(end);
     }
 
-    /// Whether no further key can be read, and no record can be lent. `delayed`: how many open records are delayed.
+    /// Whether no further key can be read, and no record can be leased. `delayed`: how many open
+    /// records are delayed.
     pub(super) fn is_full(&self, delayed: u64) -> bool {
         self.ready.is_empty() && self.keys.len() as u64 >= KNOWN_MAX + delayed.min(DELAYED_MAX)
     }
@@ -75,8 +78,8 @@ impl KeyOrder {
         self.end >= end
     }
 
-    /// The keys of the records from `from` on were read. `open`: those that are not done. Keys that are not
-    /// needed any more are ignored.
+    /// Adds the keys of the records from `from` on. `open`: the unsettled ones among them. The
+    /// result of an outdated read is ignored.
     pub(super) fn add(&mut self, from: Offset, keys: &[KeyHash], open: &RangeSet, free: &RangeSet) {
         if from != self.end {
             return;
@@ -97,7 +100,7 @@ impl KeyOrder {
         }
     }
 
-    /// The read that [`Self::take_read`] has asked for is over.
+    /// Ends the read that [`Self::take_read`] started.
     pub(super) fn stop_reading(&mut self) {
         self.reading = false;
     }
@@ -106,20 +109,20 @@ impl KeyOrder {
         key.is_none_or(|key| self.next_of(key) == Some(offset))
     }
 
-    /// Whether all earlier records of its key are done. Also false if the record's key is not known.
+    /// Whether all earlier records of the same key are settled. False if the key is not known yet.
     pub(super) fn is_next_of_key(&self, offset: Offset) -> bool {
         let key = self.keys.get(&offset);
         key.is_some_and(|key| self.is_next(offset, *key))
     }
 
-    /// The first record of a key that is not done.
+    /// The first unsettled record of a key.
     fn next_of(&self, key: NonZeroU64) -> Option<Offset> {
         let mut of_key = self.by_key.range((key, Offset::ZERO)..);
         let (found, offset) = of_key.next()?;
         (*found == key).then_some(*offset)
     }
 
-    /// Records are free again.
+    /// Call when records have become free again.
     pub(super) fn freed(&mut self, start: Offset, end: Offset) {
         let freed = self.keys.range(start..end);
         let next = freed.filter(|(offset, key)| self.is_next(**offset, **key));
@@ -127,7 +130,7 @@ impl KeyOrder {
         self.ready.extend(next);
     }
 
-    /// The log says that records are done.
+    /// Call once the log has committed that these records are settled.
     pub(super) fn done(&mut self, start: Offset, end: Offset) {
         while let Some((offset, key)) = self.keys.range(start..end).next() {
             let (offset, key) = (*offset, *key);
@@ -140,7 +143,8 @@ impl KeyOrder {
         }
     }
 
-    /// Retention has removed the records before `start`. Those that a member has, `held`, still come before later ones of their keys.
+    /// Forgets the records before `start`, which retention has removed. Those still leased, `held`,
+    /// keep blocking later records of their keys.
     pub(super) fn removed(&mut self, start: Offset, held: &RangeSet) {
         let mut at = Offset::ZERO;
         for (from, to) in held.iter().take_while(|(from, _)| *from < start) {
@@ -151,17 +155,17 @@ impl KeyOrder {
         self.end = self.end.max(start);
     }
 
-    /// The number of records that may be free and next of their keys.
+    /// The number of records that are next for their keys and may be free.
     pub(super) fn ready(&self) -> u64 {
         u64::try_from(self.ready.len()).unwrap_or(u64::MAX)
     }
 
-    /// Whether a record from `from` on may be lent.
+    /// Whether a record from `from` on may be leased.
     pub(super) fn has_ready(&self, from: Offset) -> bool {
         self.ready.range(from..).next().is_some()
     }
 
-    /// The last record that is next of its key and `is_wanted`.
+    /// The last record that is next for its key and satisfies `is_wanted`.
     pub(super) fn newest(&self, is_wanted: impl Fn(Offset) -> bool) -> Option<Offset> {
         self.ready
             .iter()
@@ -169,8 +173,8 @@ impl KeyOrder {
             .rfind(|offset| is_wanted(*offset))
     }
 
-    /// The next records to lend, from `from` on and without those that are `skipped`. Also returns whether the member must have no
-    /// others, because the record is one of `alone`.
+    /// Chooses the next lease from `from` on, leaving out `skipped`. Also returns whether the
+    /// member must hold nothing else, because the record is in `alone`.
     pub(super) fn next_lease(
         &mut self,
         from: Offset,

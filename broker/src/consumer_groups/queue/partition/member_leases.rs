@@ -1,4 +1,4 @@
-//! A member that may have records of one partition of a work queue.
+//! One member's leases in one partition of a work queue.
 
 use std::time::Duration;
 
@@ -6,25 +6,25 @@ use quorate_protocol::RangeSet;
 
 use crate::consumer_groups::strategy::members::MemberAssignment;
 
-/// A member that may have records of the partition.
+/// What one member holds of the partition, and the session that keeps its leases valid.
 #[derive(Debug)]
 pub(crate) struct MemberLeases {
-    /// How long the member may be silent, according to the log.
+    /// The member's session timeout, as persisted in the log.
     pub(crate) session: Duration,
-    /// From when on that time counts if the member has not been heard later.
+    /// When the timeout began to run, unless the member has sent a later heartbeat.
     pub(crate) since: Duration,
-    /// Whether the log says that the member may have records. Before that it gets none.
+    /// Whether the log lists the member. It gets no lease before that.
     pub(crate) stored: bool,
     pub(crate) assigned: Option<MemberAssignment>,
-    /// Whether the member has answered since it was told.
+    /// Whether the member has sent a claim for its current assignment.
     pub(crate) has_claimed: bool,
-    /// Whether this leader knows what the member has.
+    /// Whether this leader knows which records the member holds.
     pub(crate) known: bool,
     pub(crate) held: RangeSet,
 }
 
 impl MemberLeases {
-    /// A member that gets its first records of the partition.
+    /// A member that is about to get its first lease in the partition.
     pub(crate) fn new(session: Duration) -> Self {
         Self {
             session,
@@ -37,7 +37,7 @@ impl MemberLeases {
         }
     }
 
-    /// A member to which an earlier leader may have lent records.
+    /// A member listed in the log, which may hold leases of an earlier leader.
     pub(crate) fn from_log(session: Duration, since: Duration) -> Self {
         Self {
             since,

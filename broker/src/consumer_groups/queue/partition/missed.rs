@@ -1,4 +1,5 @@
-//! Records that were removed from the topic before the group had handled them: they count as done, and one member is told.
+//! Settles records that were removed from the topic before the group had handled them, and notifies
+//! one member.
 
 use quorate_protocol::Missed;
 use quorate_protocol::Offset;
@@ -10,11 +11,12 @@ use crate::consumer_groups::strategy::events::Action;
 use crate::consumer_groups::strategy::members::Members;
 use crate::partition::cursors::CursorChange;
 
-/// Ranges of records in one change. A log with many more in one change could not be read.
+/// Maximum ranges in one change. A much larger change would make the log unreadable.
 const RANGES_MAX: usize = 8_192;
 
 impl QueuePartition {
-    /// The records before `start` were removed. Members can still answer for those that they have.
+    /// Settles the removed records before `start`. Members can still answer for those that they
+    /// hold.
     pub(crate) fn miss(&mut self, start: Offset) {
         let mut missing = self.delayed.remove(Offset::ZERO, start);
         for (from, to) in self.free.remove(Offset::ZERO, start) {
@@ -40,7 +42,7 @@ impl QueuePartition {
         self.free.expire(start, &held);
     }
 
-    /// The notice of missed records, once a connected member knows the partition.
+    /// The notice of missed records, once the partition is assigned to a connected member.
     pub(crate) fn take_missed(&mut self, members: &Members) -> Option<Action> {
         let (from, to) = self.missed?;
         let mut assigned = self.members.values().filter_map(|leases| leases.assigned);

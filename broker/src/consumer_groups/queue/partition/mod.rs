@@ -1,4 +1,5 @@
-//! One partition of a work queue: which records are free, and which member has the others.
+//! One partition of a work queue: which records are free, and which member holds each of the
+//! others.
 
 mod delayed_records;
 mod delays;
@@ -36,26 +37,26 @@ use crate::consumer_groups::strategy::members::MemberAssignment;
 use crate::partition::cursors::CursorChange;
 use crate::partition::cursors::GroupCursor;
 
-/// The wait before records are read again that could not be read.
+/// Backoff after a failed read.
 const READ_PAUSE: Duration = Duration::from_secs(1);
 
-/// What is being written to the log.
+/// The write in flight.
 #[derive(Debug)]
 struct Writing {
     requests: Vec<(StreamNumber, u64)>,
-    /// The members that may have records, with their session times in milliseconds.
+    /// The members being added to the log, with their session timeouts in milliseconds.
     members: Vec<(MemberId, u32)>,
-    /// Records that are free once the log says that they are open again.
+    /// Records that become free once the write has reopened them.
     reopened: RangeSet,
-    /// Records that are done once the log says so.
+    /// Records that are settled once the write commits.
     done: RangeSet,
 }
 
-/// What a partition leaves behind.
+/// The unfinished business of a partition that is being closed.
 pub(super) struct OpenWork {
     /// Requests without an answer.
     pub(super) requests: Vec<(StreamNumber, u64)>,
-    /// The members that know the partition, with the number of records that each has.
+    /// The assignments of the partition, with the number of records held under each.
     pub(super) assigned: Vec<(MemberAssignment, u64)>,
 }
 
@@ -64,35 +65,35 @@ pub(super) struct OpenWork {
 pub(super) struct QueuePartition {
     pub(super) topic: String,
     pub(super) term: u64,
-    /// The number of the last loan of its records.
+    /// Sequence number of the last lease from this partition.
     pub(super) last_lease: u64,
     /// None until the group has a position.
     pub(super) generation: Option<Generation>,
-    /// Records that no member has and that do not wait.
+    /// Records that are neither leased nor waiting.
     free: FreeRecords,
     /// Records that were parked.
     parked: RangeSet,
-    /// Records that are to be opened again.
+    /// Records that the next write reopens.
     reopening: RangeSet,
-    /// Records that the log will say are done. Only counted if keys are in order.
+    /// Records that the next write settles. Tracked only with key order.
     settling: RangeSet,
-    /// The first record that is not known yet.
+    /// The high watermark as last seen.
     end: Offset,
-    /// Records below may be at members that have not said yet what they have.
+    /// Records below this offset may be held by members that have not claimed yet.
     unknown_below: Offset,
     failed: FailedAttempts,
     pub(super) crashes: Crashes,
     delayed: DelayedRecords,
-    /// Free records from here on may be delayed ones: their times were not read yet.
+    /// Free records from this offset on may be delayed: their delivery times are not read yet.
     timed_below: Offset,
-    /// What [`Self::end`] was when this broker began to lead.
+    /// The value of [`Self::end`] when this broker became the leader.
     first_end: Offset,
     reading_times: bool,
-    /// When the log may get the times of blocks again.
+    /// The earliest time for the next write of the blocks' due times.
     defer_at: Duration,
-    /// Changes with each loan, so that records that have failed and others take turns.
+    /// Flips with each lease, so that retries and first attempts alternate.
     alternate: bool,
-    /// The range of the records that were removed before they were done, until a member is told.
+    /// The range of records that were removed before they were settled, until a member is notified.
     missed: Option<(Offset, Offset)>,
     pub(super) members: BTreeMap<MemberId, MemberLeases>,
     pub(super) changes: Vec<CursorChange>,
@@ -103,7 +104,8 @@ pub(super) struct QueuePartition {
 }
 
 impl QueuePartition {
-    /// A partition that this broker begins to lead. `wall_start` is the time since the Unix epoch at the monotonic time 0.
+    /// Loads a partition that this broker has begun to lead. `wall_start` is the Unix time at
+    /// monotonic time 0.
     pub(super) fn new(
         led: &Led,
         cursor: Option<&GroupCursor>,
@@ -171,8 +173,8 @@ impl QueuePartition {
         self
     }
 
-    /// Takes over what is open of the same partition before the group had a position there. No member had a
-    /// record then.
+    /// Carries over the pending changes and requests from before the group had a position in this
+    /// partition. No member held a record then.
     pub(super) fn continue_from(mut self, before: Option<Self>) -> Self {
         if let Some(before) = before {
             self.changes = before.changes;
@@ -189,7 +191,8 @@ impl QueuePartition {
         self.generation.is_some()
     }
 
-    /// Whether nothing is going on, and nothing would have to be found out again for the open records.
+    /// Whether the partition has no members, pending work or unsettled records, so that its state
+    /// can be dropped.
     pub(super) fn is_idle(&self) -> bool {
         let open = self.free.all().len() + self.delayed.len() + self.failed.waiting();
         open == 0 && self.writing.is_none() && self.requests.is_empty() && self.members.is_empty()
@@ -217,7 +220,7 @@ impl QueuePartition {
         }
     }
 
-    /// The records in a range that are not done according to the log.
+    /// The records in a range that the log does not have as settled.
     fn open_in(&self, from: Offset, to: Offset) -> RangeSet {
         let writing = self.writing.as_ref().map(|writing| &writing.done);
         let held = self.members.values().map(|leases| &leases.held);
@@ -231,7 +234,7 @@ impl QueuePartition {
         open.chain(self.delayed.within(from, to)).collect()
     }
 
-    /// Records are settled: they are neither free nor waiting any more.
+    /// Removes a range from the free, parked, failed and delayed records.
     fn drop_records(&mut self, start: Offset, end: Offset) {
         self.free.remove(start, end);
         self.parked.remove(start, end);
@@ -243,7 +246,7 @@ impl QueuePartition {
         self.delayed.remove(start, end);
     }
 
-    /// The log will say that records are done.
+    /// Marks records as settled, ahead of the write that persists it.
     fn settle_range(&mut self, start: Offset, end: Offset) {
         self.drop_records(start, end);
         self.crashes.forget(start, end);
@@ -252,13 +255,14 @@ impl QueuePartition {
         }
     }
 
-    /// Whether this broker knows which records a member has. An earlier leader may have lent it some.
+    /// Whether this broker knows which records a member holds. An earlier leader may have leased it
+    /// some.
     pub(super) fn knows_leases_of(&self, id: MemberId) -> bool {
         self.members.get(&id).is_none_or(|leases| leases.known)
     }
 
-    /// Whether a member has a record in this attempt. A member that has not said what it has may have ended: then its receipt
-    /// counts, as long as no other member says that it has the record.
+    /// Whether this attempt of a record is leased to a member. A member that has not claimed yet
+    /// may be gone; its receipt is then valid as long as no other member claims the record.
     pub(super) fn is_leased_to(&self, id: MemberId, record: &LentRecord) -> bool {
         let offset = record.offset;
         let has = self.members.get(&id).is_some_and(|leases| {
@@ -268,18 +272,18 @@ impl QueuePartition {
         has && self.failed.attempts(offset) + 1 == record.attempt
     }
 
-    /// Whether no earlier record has to be done before this one, by the order of the group.
+    /// Whether no earlier record of the same key is unsettled. Always true without key order.
     pub(super) fn is_next_of_key(&self, offset: Offset) -> bool {
         self.free.is_next_of_key(offset)
     }
 
-    /// Whether the member knows the partition by this number.
+    /// Whether this is the member's current assignment of the partition.
     pub(super) fn has_assignment(&self, id: MemberId, stream: StreamNumber, number: u32) -> bool {
         let assigned = self.members.get(&id).and_then(|leases| leases.assigned);
         assigned == Some(MemberAssignment { stream, number })
     }
 
-    /// The member has no records any more. Returns whether it may have had any.
+    /// Removes a member and frees its records. Returns whether the partition knew it.
     pub(super) fn forget(&mut self, id: MemberId) -> bool {
         let Some(leases) = self.members.remove(&id) else {
             return false;
@@ -317,7 +321,7 @@ impl QueuePartition {
         })
     }
 
-    /// Records that a member did not get, or returns, are free again. Returns their number.
+    /// Frees records that a member has returned or never received. Returns their number.
     pub(super) fn take_back(&mut self, id: MemberId, start: Offset, end: Offset) -> u64 {
         let Some(leases) = self.members.get_mut(&id) else {
             return 0;
@@ -331,7 +335,8 @@ impl QueuePartition {
         records
     }
 
-    /// Takes which records a member has settled or returns. Returns how many it has no longer.
+    /// Applies the records that a member has settled or returned. Returns how many it no longer
+    /// holds.
     pub(super) fn settle(&mut self, id: MemberId, settle: &Settle) -> u64 {
         let mut freed = 0;
         for (start, end) in offset_ranges(settle.from, &settle.settled) {
@@ -350,7 +355,7 @@ impl QueuePartition {
         freed
     }
 
-    /// Takes what a member says that it has. Returns the number of records that it keeps.
+    /// Applies a member's claim. Returns the number of records that it keeps.
     pub(super) fn claim(&mut self, id: MemberId, claimed: &[(Offset, Offset)]) -> u64 {
         let Some(leases) = self.members.get_mut(&id) else {
             return 0;
@@ -360,14 +365,14 @@ impl QueuePartition {
         }
         let mut held = RangeSet::default();
         for (start, end) in claimed {
-            // By the clock of the last leader, the wait of such a record was over.
+            // By the previous leader's clock, the wait of such a record was over.
             for offset in self.failed.take_waiting(*start, *end) {
                 self.free.insert(offset, offset.next());
             }
             for (from, to) in self.delayed.remove(*start, *end).iter() {
                 self.free.insert(from, to);
             }
-            // What is not free is settled, or at another member.
+            // A claimed record that is not free is settled, or leased to another member.
             for (from, to) in self.free.remove(*start, *end) {
                 held.insert(from, to);
             }
@@ -380,12 +385,12 @@ impl QueuePartition {
         records
     }
 
-    /// Records cannot be read at the moment.
+    /// Backs off after a failed read.
     pub(super) fn pause(&mut self, now: Duration) {
         self.paused_until = now + READ_PAUSE;
     }
 
-    /// There are records up to here.
+    /// Handles a rise of the high watermark.
     pub(super) fn committed(&mut self, high_watermark: Offset) {
         self.awaiting = false;
         self.grow(high_watermark);
@@ -398,7 +403,7 @@ impl QueuePartition {
         self.end = self.end.max(high_watermark);
     }
 
-    /// The offset from which new records are to be reported.
+    /// The offset above which to watch for new records, if a watch has to be started.
     pub(super) fn take_await(&mut self) -> Option<Offset> {
         if !self.is_loaded() || self.awaiting || self.free.is_enough(self.end) {
             return None;
@@ -416,17 +421,17 @@ impl QueuePartition {
         })?
     }
 
-    /// Whether records wait only because too many earlier ones wait for their keys.
+    /// Whether records are blocked only because too many earlier ones wait for their keys.
     pub(super) fn is_held_by_keys(&self) -> bool {
         self.free
             .is_held_by_keys(self.timed_below, self.delayed.len())
     }
 
-    /// Takes the keys of the records from `from` on.
+    /// Applies the keys that were read from `from` on.
     pub(super) fn keys_read(&mut self, now: Duration, from: Offset, read: &KeysRead) {
         match read {
             KeysRead::Keys(hashes) => {
-                // The log may have more records by now than were reported here.
+                // The read may have returned records that this partition has not seen yet.
                 let known =
                     usize::try_from(self.timed_below.distance_from(from)).unwrap_or(usize::MAX);
                 let hashes = hashes.get(..known).unwrap_or(hashes);
@@ -440,7 +445,7 @@ impl QueuePartition {
         self.free.stop_reading();
     }
 
-    /// When to look at the partition again.
+    /// When the partition needs its next visit.
     pub(super) fn next_change(&self, now: Duration, wall_start: Duration) -> Option<Duration> {
         let waiting = self.failed.next_due();
         let paused = Some(self.paused_until).filter(|until| *until > now);
@@ -461,14 +466,15 @@ impl QueuePartition {
         now >= self.paused_until && (!self.is_loaded() || ready)
     }
 
-    /// The next records to lend, and whether the member must have no others.
+    /// Chooses the next lease. Also returns whether the member must hold nothing else.
     pub(super) fn next_lease(&mut self, limits: LeaseLimits) -> Option<(RangeSet, bool)> {
         let picks: &[Pick] = match (limits.pick, self.alternate) {
             (Pick::Oldest, true) if !self.failed.tried().is_empty() => {
                 &[Pick::Untried, Pick::Oldest]
             }
             (Pick::Oldest, _) => &[Pick::Oldest],
-            // Bad records tend to follow each other, so trials come from both ends of the backlog.
+            // Bad records tend to be adjacent, so a circuit breaker's trials come from both ends of
+            // the backlog.
             (_, true) => &[Pick::NewestUntried],
             (_, false) => &[Pick::Untried],
         };
@@ -485,7 +491,8 @@ impl QueuePartition {
         Some(lease)
     }
 
-    /// A member gets records. Returns those that have failed before, with the number of attempts.
+    /// Leases records to a member. Returns those that failed before, with their numbers of
+    /// attempts.
     pub(super) fn lease_to_member(
         &mut self,
         id: MemberId,
@@ -532,7 +539,8 @@ impl QueuePartition {
         Some(std::mem::take(&mut self.changes))
     }
 
-    /// The changes are written. Returns the requests to answer, and the members that may have records now.
+    /// Completes the write in flight. Returns the requests to answer, and the members that may now
+    /// get leases.
     pub(super) fn written(&mut self) -> (Vec<(StreamNumber, u64)>, Vec<MemberId>) {
         let Some(writing) = self.writing.take() else {
             return Default::default();
@@ -549,7 +557,7 @@ impl QueuePartition {
         (requests, self.members_stored(&members))
     }
 
-    /// What is open when the partition ends here.
+    /// Closes the partition, and returns its unanswered requests and its assignments.
     pub(super) fn into_open(self) -> OpenWork {
         let writing = self
             .writing

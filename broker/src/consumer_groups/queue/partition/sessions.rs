@@ -1,5 +1,5 @@
-//! Which members may have records of a partition, and for how long they may be silent: what the log says, and when it has
-//! to say something else.
+//! Maintains the list, in the partition's log, of the members that may hold leases and of their
+//! session timeouts.
 
 use std::time::Duration;
 
@@ -14,22 +14,22 @@ use crate::consumer_groups::strategy::session_remainder::stored_ms;
 use crate::partition::cursors::CursorChange;
 use crate::partition::cursors::HOLDERS_MAX;
 
-/// What there is to do for members that are away.
+/// The result of checking the sessions of disconnected members.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    /// The members whose sessions are over.
+    /// The members whose sessions have expired.
     pub(crate) over: Vec<MemberId>,
-    /// When to look again.
+    /// When to check again.
     pub(crate) next: Option<Duration>,
 }
 
 impl QueuePartition {
-    /// Whether no further member can get records.
+    /// Whether the partition has reached its limit of members.
     pub(crate) fn is_full(&self) -> bool {
         self.members.len() >= HOLDERS_MAX
     }
 
-    /// A member is to get records. Returns whether the log has to say so first.
+    /// Adds a member before its first lease. Returns whether that queued a write to the log.
     pub(crate) fn add_member(&mut self, id: MemberId, session: Duration) -> bool {
         if self.members.contains_key(&id) || self.is_full() {
             return false;
@@ -42,7 +42,7 @@ impl QueuePartition {
         true
     }
 
-    /// Looks at the sessions of the members that are away: the log is to say how much is left of them.
+    /// Checks the sessions of disconnected members, and persists how much of each remains.
     pub(crate) fn check_sessions(&mut self, now: Duration, members: &Members) -> Sessions {
         let mut sessions = Sessions::default();
         for (id, leases) in &mut self.members {
@@ -64,7 +64,7 @@ impl QueuePartition {
             if member.is_none() && end <= now {
                 sessions.over.push(*id);
             }
-            // The time for a note may have passed without one, because too little was left.
+            // The time to persist may have passed without a write, because too little remained.
             let times = next_persist_time(end, leases.session)
                 .into_iter()
                 .chain([end]);
@@ -74,7 +74,8 @@ impl QueuePartition {
         sessions
     }
 
-    /// A member has come back. Returns whether the log has to get its whole session time before it learns what it may have.
+    /// Restores the full session timeout of a member that has reconnected. Returns whether that has
+    /// to be persisted before the member gets its assignment.
     pub(crate) fn restore_session(&mut self, id: MemberId, session: Duration) -> bool {
         let leases = self.members.get_mut(&id);
         let Some(leases) = leases.filter(|leases| leases.session != session) else {
@@ -89,11 +90,12 @@ impl QueuePartition {
         true
     }
 
-    /// The log has got session times of members. Returns those that may have records now.
+    /// Marks the members whose session timeouts were persisted, and returns them: they may get
+    /// leases now.
     pub(super) fn members_stored(&mut self, stored: &[(MemberId, u32)]) -> Vec<MemberId> {
         let mut may_have = Vec::new();
         for (id, session_ms) in stored {
-            // The member may have come back while the log got what was left of its session.
+            // The member may have reconnected while the remainder of its session was being written.
             let leases = self.members.get_mut(id);
             let leases = leases.filter(|leases| stored_ms(leases.session) == *session_ms);
             if let Some(leases) = leases {

@@ -1,4 +1,4 @@
-//! Single rules of a partition of a work queue, beside the positions that its log has.
+//! Tests of single rules of a work queue partition, against the cursors of its log.
 
 use std::num::NonZeroU64;
 
@@ -69,7 +69,7 @@ fn first_failure(offset: Offset, delay_ms: u64) -> FailedRecord {
     }
 }
 
-/// Lends up to `capacity` records. Returns their offsets, and those that have failed before.
+/// Leases up to `capacity` records. Returns their offsets, and those that have failed before.
 fn lease(partition: &mut QueuePartition, capacity: u64) -> (Vec<u64>, Vec<(Offset, u32)>) {
     let limits = LeaseLimits {
         capacity,
@@ -158,7 +158,7 @@ fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
     assert_eq!(lease(&mut partition, 3).0, [1, 2]);
 }
 
-/// The last leader has lent a failed record to another member, and has not stored the failure.
+/// The last leader has leased a failed record to another member, and has not stored the failure.
 #[test]
 fn record_leased_again_stays_with_its_second_member() {
     let (second, offset) = (MemberId::new(8), Offset::ZERO);

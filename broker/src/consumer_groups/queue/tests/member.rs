@@ -1,4 +1,4 @@
-//! A member of the model, as a client runs it.
+//! The model's simulation of a client's member.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use crate::consumer_groups::queue::tests::records::Place;
 use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::StreamNumber;
 
-/// A member as a client runs it.
+/// Behaves like a member of the real client.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FakeMember {
     pub(super) id: u128,

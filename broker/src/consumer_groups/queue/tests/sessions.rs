@@ -1,4 +1,4 @@
-//! How long records wait for a member that is away.
+//! How long records wait for a disconnected member.
 
 use std::time::Duration;
 
@@ -11,8 +11,9 @@ use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::key;
 use crate::consumer_groups::queue::tests::steps::ModelStep;
 
-/// Lets a member end, then changes the leader every 4 s until the others have handled everything: that is less than the
-/// session time of 6 s, and 2 s more than the wait for the leader before it.
+/// Lets a member end, then changes the leader every 4 s until the others have handled everything:
+/// that is less than the session timeout of 6 s, and 2 s more than the wait for the leader before
+/// it.
 fn end_under_many_leaders(end: ModelStep) {
     let mut world = World::new(GroupOrder::None);
     world.apply(ModelStep::Start(0));

@@ -1,4 +1,4 @@
-//! What happens in the model.
+//! The random events of the model.
 
 use proptest::prelude::*;
 

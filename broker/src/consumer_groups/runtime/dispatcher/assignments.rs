@@ -1,5 +1,5 @@
-//! What a member is told when it gets a partition: the position of the group, and the records that earlier owners may have had when
-//! they crashed.
+//! Builds the frames that assign a partition to a member: the position of the group, and the
+//! records that earlier owners may have held when they crashed.
 
 use std::time::Duration;
 
@@ -20,12 +20,14 @@ use crate::consumer_groups::strategy::events::PartitionKey;
 use crate::consumer_groups::strategy::events::StreamNumber;
 use crate::partition::cursors::GroupCursor;
 
-/// Pairs of numbers in an Assign frame for a client that knows no AssignDetails. It gets later settled records again.
+/// Maximum runs in an Assign frame for a client without AssignDetails. Settled records beyond them
+/// are delivered to it again.
 const RUNS_MAX: usize = 16_384;
-/// Ranges and failed records in an AssignDetails frame.
+/// Maximum ranges and failed records in an AssignDetails frame.
 const DETAILS_RANGES_MAX: usize = 4_000;
 const DETAILS_FAILED_MAX: usize = 1_024;
-/// How many records after its stored position an owner may have crashed with. If it was a later one, the next owner gets that far.
+/// How many records after the stored position become suspects when an owner crashes. If a later
+/// record caused the crash, the next owner advances the position towards it.
 const SUSPECTS_MAX: u64 = 65_536;
 /// How long a crash is remembered.
 const CRASH_MEMORY: Duration = Duration::from_secs(60 * 60);
@@ -64,7 +66,8 @@ fn details(cursor: &GroupCursor) -> Vec<Bytes> {
 }
 
 impl Dispatcher {
-    /// The owner of a partition has crashed, with this record or with any that is not settled.
+    /// Records a crash of the partition's owner, caused by `record` or else by any unsettled
+    /// record.
     pub(super) fn suspect(&mut self, key: PartitionKey, record: Option<Offset>) {
         let Some(partition) = self.partition(key) else {
             return;
@@ -139,7 +142,7 @@ impl Dispatcher {
                     Bounded::clipped(offset_runs(assign.next, cursor.settled(), RUNS_MAX));
                 assign.failed = Bounded::clipped(failed);
             }
-            // Each loan names the attempts of its records.
+            // In a work queue, each lease lists the attempts of its records.
             _ => {}
         }
         frames.extend([AssignTerm { term }.to_frame(), assign.to_frame()]);

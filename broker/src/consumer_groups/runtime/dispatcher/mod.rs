@@ -1,4 +1,5 @@
-//! Runs one consumer group on this broker: passes events to its state, and carries out what follows.
+//! The task that runs one consumer group on this broker: passes events to the group's strategy, and
+//! executes the actions that it returns.
 
 mod assignments;
 mod reads;
@@ -50,17 +51,17 @@ use crate::partition::cursors::CursorChange;
 use crate::quotas::Throttle;
 use crate::transport::Sampler;
 
-/// How long a request for counts waits until the delivery times of records are read.
+/// How long a request for counts may wait for delivery times to be read.
 const COUNT_TIME_MAX: Duration = Duration::from_secs(1);
-/// Parked records of a group that are logged per second.
+/// Maximum log lines about parked records, per group and second.
 const PARKED_LINES_MAX: u32 = 10;
 
-/// A member that is known to the group, for descriptions.
+/// A member's join request, and whether it is connected.
 pub(crate) type KnownMember = (Joining, bool);
 
 type CountsSender = oneshot::Sender<BTreeMap<PartitionKey, WorkCounts>>;
 
-/// What a dispatcher is told.
+/// A message to a dispatcher.
 pub(crate) enum Input {
     Join {
         joining: Joining,
@@ -69,7 +70,7 @@ pub(crate) enum Input {
     },
     Heartbeat(StreamNumber),
     Limit(StreamNumber, Throttle),
-    /// `aborted`: the member's program has crashed.
+    /// The member leaves when it closes its stream. `aborted`: its application has crashed.
     WillNotReturn {
         stream: StreamNumber,
         aborted: bool,
@@ -80,11 +81,12 @@ pub(crate) enum Input {
         stream: StreamNumber,
         finished: bool,
     },
-    /// What a member of a work queue says.
+    /// Demand or claim of a work queue member.
     Queue(QueueEvent),
     Members(oneshot::Sender<Vec<KnownMember>>),
     Count(CountsSender),
-    /// Answers for records by their receipts. `unused` gets those that change nothing, and `stored` the result.
+    /// Answers given with receipts. `unused` receives those that had no effect, and `stored` the
+    /// result of the write.
     SettleReceipts {
         wanted: Box<ReceiptAnswers>,
         unused: oneshot::Sender<Option<UnusedAnswers>>,
@@ -117,13 +119,15 @@ pub(crate) struct Dispatcher {
     throttles: BTreeMap<StreamNumber, Throttle>,
     moves: BTreeMap<u64, oneshot::Sender<ErrorCode>>,
     last_move: u64,
-    /// Partitions whose position was to be moved, which the group may not consume at the moment.
+    /// Partitions with a requested change of position. The group may not be consuming them at the
+    /// moment.
     moved: BTreeSet<PartitionKey>,
     writes: JoinSet<Written>,
     reads: JoinSet<ReadOutcome>,
-    /// Unless the group is a work queue: what owners may have had when they crashed, and until when that is remembered.
+    /// For partitioned groups: the records that crashed owners may have held, and when to forget
+    /// them.
     crashes: BTreeMap<PartitionKey, (Crashes, Duration)>,
-    /// Requests for counts, and until when each waits.
+    /// Pending requests for counts, with their deadlines.
     counting: Vec<(Duration, CountsSender)>,
     parked_lines: Sampler,
     /// When each warning may be logged again.
@@ -160,7 +164,7 @@ impl Dispatcher {
         }
     }
 
-    /// Runs until the group is deleted, or has no members here and nothing to remember.
+    /// Runs until the group is deleted, or has neither members nor state on this broker.
     pub(crate) async fn run(mut self) {
         let parts = &self.groups.shared.parts;
         let mut topology = parts.metadata.watch();
@@ -207,7 +211,7 @@ impl Dispatcher {
         self.groups.shared.parts.clock.monotonic()
     }
 
-    /// Answers the requests for counts that need not wait any longer. Returns until when the next one waits.
+    /// Answers the requests for counts that are ready or overdue. Returns the next deadline.
     fn answer_counts(&mut self, now: Duration) -> Option<Duration> {
         let is_counting = !self.counting.is_empty() && self.strategy.is_counting();
         for (_, answer) in self
@@ -225,7 +229,7 @@ impl Dispatcher {
         !topology.has_consumer_group(self.group.id)
     }
 
-    /// Tells the members that the group was deleted.
+    /// Notifies the members that the group was deleted.
     async fn end(mut self) {
         self.strategy
             .end(ErrorCode::UNKNOWN_GROUP, "the consumer group was deleted");
@@ -243,7 +247,7 @@ impl Dispatcher {
         GroupJoined { settings }
     }
 
-    /// Takes over the settings of the group if they were changed, and tells the members.
+    /// Applies changed group settings, and sends them to the members.
     fn refresh_settings(&mut self) {
         let topology = self.groups.shared.parts.metadata.topology();
         let current = topology.consumer_group(&self.group.name);
@@ -262,7 +266,7 @@ impl Dispatcher {
         }
     }
 
-    /// Reads the settings, which partitions there are, and which of them this broker leads.
+    /// Reloads the settings, the partitions, and which of them this broker leads.
     fn refresh(&mut self) {
         self.refresh_settings();
         let parts = &self.groups.shared.parts;
@@ -293,7 +297,7 @@ impl Dispatcher {
                     let ownership = Ownership::of(cursor);
                     let since = since + parts.election_max * 2;
                     let in_use = ownership.owner.is_some() || (is_queue && cursor.is_some());
-                    // The log may be getting an owner that has left already.
+                    // A write in flight may record an owner that has already left.
                     let is_written = !self.writes.is_empty() && self.strategy.term(key).is_some();
                     if consumed || in_use || is_written || self.moved.contains(&key) {
                         let high_watermark = *partition.high_watermark().borrow();
@@ -338,7 +342,7 @@ impl Dispatcher {
                 answer,
             } => {
                 let joined = self.join(now, joining, frames);
-                // The client may have gone meanwhile.
+                // The client may have disconnected meanwhile.
                 if answer.send(joined).is_err()
                     && let Ok(stream) = joined
                 {
@@ -418,7 +422,8 @@ impl Dispatcher {
         Ok(stream)
     }
 
-    /// Returns the answers that change nothing, if that is known. `stored` gets the result then.
+    /// Returns the answers that had no effect, or `None` if that is not known yet. Unless it is
+    /// `None`, `stored` receives the result of the write.
     fn settle_receipts(
         &mut self,
         now: Duration,
@@ -480,7 +485,7 @@ impl Dispatcher {
         }
     }
 
-    /// Sends a frame to a member. One whose queue is full does not read, and is disconnected.
+    /// Sends a frame to a member. A member whose queue is full is not reading, and is disconnected.
     fn send(&mut self, stream: StreamNumber, message: &impl Message) {
         self.send_frame(stream, message.to_frame());
     }

@@ -1,4 +1,5 @@
-//! What a work queue asks of the log: records to lend, their keys, and news of more records.
+//! Runs the log reads of a work queue: leased records, keys, delivery times, and waits for new
+//! records.
 
 use bytes::Bytes;
 use quorate_protocol::Message;
@@ -15,7 +16,7 @@ use crate::consumer_groups::strategy::events::QueueEvent;
 use crate::consumer_groups::strategy::events::StreamNumber;
 use crate::quotas::Throttle;
 
-/// What a work queue has asked for.
+/// The outcome of a read that a work queue has requested.
 pub(super) enum ReadOutcome {
     Lease {
         lease: Lease,
@@ -66,12 +67,12 @@ impl Dispatcher {
                     self.strategy.take_event(now, event);
                 }
             }
-            // A read panics only if the broker has a defect, which the panic reports.
+            // Only a bug makes a read panic, and the panic has been reported.
             Err(_) => {}
         }
     }
 
-    /// Applies a quota to the loans of a stream.
+    /// Applies a quota to the leases of a stream.
     pub(super) fn limit(&mut self, stream: StreamNumber, throttle: Throttle) {
         if self.frames.contains_key(&stream) {
             self.throttles.insert(stream, throttle);
@@ -84,12 +85,13 @@ impl Dispatcher {
         self.throttles.remove(&stream);
     }
 
-    /// Reads the records of a loan in a task of its own, so that a slow disk or a quota delays no other member, and no other
-    /// frame of this one.
+    /// Reads the records of a lease in a separate task, so that a slow disk or a quota delays
+    /// neither other members nor other frames of this member.
     pub(super) fn read_lease(&mut self, mut lease: Lease) {
         let key = lease.partition;
         let Some((partition, term)) = self.partition(key).zip(self.strategy.term(key)) else {
-            // The partition has left this broker, and the member may get records of others.
+            // The partition has left this broker. Failing the lease frees the member for other
+            // partitions.
             let term = self.strategy.term(key).unwrap_or_default();
             let result = LeaseResult::Failed;
             let event = QueueEvent::LeaseRead {
@@ -167,13 +169,14 @@ impl Dispatcher {
     }
 }
 
-/// Waits until the quota allows a loan, or the member's stream has ended.
+/// Waits until the quota allows a lease, or the member's stream has ended.
 async fn await_quota(mut throttle: Throttle, stream: &mpsc::WeakSender<Bytes>, bytes: u64) {
     while let Some(delay) = throttle.poll(bytes) {
         let Some(frames) = stream.upgrade() else {
             return;
         };
-        // A stream has one loan at a time, so the notice cannot come between the pieces of a frame. It is only for information.
+        // A stream reads one lease at a time, so the notice cannot split a frame. It is
+        // informational and may be dropped.
         if let Some(notice) = delay.notice {
             let _full = frames.try_send(notice.to_frame()).is_err();
         }

@@ -1,4 +1,4 @@
-//! Writes the changes of a group's position, and tells operators what they have to know about them.
+//! Writes changes of a group's position to the log, and logs parked records and reached limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +15,9 @@ use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
 use crate::partition::cursors::GroupCursor;
 
-/// How often the same warning about a group is logged.
+/// Minimum time between two identical warnings about a group.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// The wait before a group asks again for a position in a partition that has too many.
+/// Backoff after a partition has refused a position because it has too many groups.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 impl Dispatcher {
@@ -89,7 +89,7 @@ impl Dispatcher {
     }
 
     pub(super) fn handle_written(&mut self, written: Result<Written, tokio::task::JoinError>) {
-        // A write panics only if the broker has a defect, which the panic reports.
+        // Only a bug makes a write panic, and the panic has been reported.
         if let Ok(written) = written {
             let Written {
                 partition,
