@@ -113,7 +113,7 @@ async fn job_without_an_answer_is_copied_after_its_last_attempt() {
 }
 
 #[tokio::test]
-async fn missing_dead_letter_topic_leaves_the_job_aside() {
+async fn missing_dead_letter_topic_parks_the_job() {
     let site = Site::with(&[("limits.auto_create_partitions", "0")]);
     let (_broker, client) = start(&site, &["jobs"], &["one"]).await;
     let mut group = join(&client, "none").await;

@@ -183,7 +183,7 @@ async fn next_record_acknowledges_the_one_before() {
 }
 
 #[tokio::test]
-async fn failing_record_is_set_aside_after_its_attempts() {
+async fn failing_record_is_parked_after_its_attempts() {
     let site = Site::new();
     let (_broker, client) = start(&site, 1).await;
     publish(&client, 0, 0..2).await;

@@ -271,7 +271,7 @@ async fn outage_of_a_worker_leaves_the_backlog_its_attempts() {
 }
 
 #[tokio::test]
-async fn job_that_kills_its_workers_is_set_aside_alone() {
+async fn job_that_kills_its_members_is_parked_alone() {
     let site = Site::new();
     let (broker, client) = start(&site, 4).await;
     let deadly = 1;

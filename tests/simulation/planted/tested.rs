@@ -141,7 +141,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         },
     },
     TestedBug {
-        test: "missing_dead_letter_topic_leaves_the_job_aside",
+        test: "missing_dead_letter_topic_parks_the_job",
         bug: Planted {
             name: "dead-letter-without-receipt",
             file: "sdk/src/group/assigned/dead_letter.rs",
