@@ -224,7 +224,8 @@ impl AccessRules {
             self.about_topics(name)
                 .filter(|rule| !rule.denies && rule.has(CONSUME))
         };
-        let (name, other_name) = (principal.short_name(), other.short_name());
+        let name = principal.short_name();
+        let other_name = other.short_name();
         let covers = |topics: &str| allowing(&name).any(|rule| is_covered(&rule.on, topics));
         match other.role() {
             _ if principal.role() != Role::Client => true,

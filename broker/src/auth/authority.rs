@@ -87,8 +87,9 @@ impl CertificateAuthority {
         now: Duration,
     ) -> Result<NewCertificate, AuthorityError> {
         let authority = self.load()?;
-        let renewed = authority.renew_with_hosts(certificate, added, longest, UNIX_EPOCH + now);
-        let renewed = renewed.map_err(|error| self.failed(error))?;
+        let renewed = authority
+            .renew_with_hosts(certificate, added, longest, UNIX_EPOCH + now)
+            .map_err(|error| self.failed(error))?;
         Ok(NewCertificate {
             certificate: renewed.certificate,
             peer_ca: authority.peer_ca().to_owned(),
@@ -116,8 +117,9 @@ impl CertificateAuthority {
             Role::Join => quorate_certs::Role::Join,
         };
         let now = UNIX_EPOCH + now;
-        let issued = authority.certify_request((role, name), request, lifetime, now);
-        let issued = issued.map_err(|error| self.failed(error))?;
+        let issued = authority
+            .certify_request((role, name), request, lifetime, now)
+            .map_err(|error| self.failed(error))?;
         Ok(NewCertificate {
             certificate: issued.certificate,
             peer_ca: authority.peer_ca().to_owned(),

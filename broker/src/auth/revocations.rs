@@ -59,8 +59,11 @@ impl Revocations {
         let principal = credential.principal;
         let name = format!("{}/{}", principal.role(), principal.name());
         let first = self.list.partition_point(|one| one.principal < name);
-        let own = self.list.iter().skip(first);
-        let mut own = own.take_while(|one| one.principal == name);
+        let mut own = self
+            .list
+            .iter()
+            .skip(first)
+            .take_while(|one| one.principal == name);
         let Some(found) = own.find(|one| one.refuses(credential)) else {
             return Ok(());
         };

@@ -148,7 +148,8 @@ fn renew(
 ) -> Result<(), RenewalError> {
     let renewed = authority.renew_with_hosts(&present(files)?.0, added, None, now)?;
     replace(&files.cert_file, &renewed.certificate)?;
-    let (file, until_s) = (files.cert_file.display(), renewed.not_after.as_secs());
+    let file = files.cert_file.display();
+    let until_s = renewed.not_after.as_secs();
     tracing::info!(%file, until_s, "renewed the certificate of this broker");
     Ok(())
 }

@@ -39,8 +39,10 @@ impl Readings<'_> {
             [first, .., last] => last - first,
             _ => 0,
         };
-        let closest = all.windows(majority).min_by_key(|group| spread(group));
-        let closest = closest.filter(|group| spread(group) <= AGREEMENT_MICROS)?;
+        let closest = all
+            .windows(majority)
+            .min_by_key(|group| spread(group))
+            .filter(|group| spread(group) <= AGREEMENT_MICROS)?;
         let center = *closest.get(majority / 2)?;
         all.retain(|time| near(*time, center));
         let upper = *all.get(all.len() / 2)?;
@@ -139,9 +141,10 @@ impl TimeSelector {
             }
         };
         let origin = wanted.wrapping_sub(monotonic);
-        let candidate = self.candidate.take();
-        let candidate =
-            candidate.filter(|candidate| near(candidate.origin.wrapping_add(monotonic), wanted));
+        let candidate = self
+            .candidate
+            .take()
+            .filter(|candidate| near(candidate.origin.wrapping_add(monotonic), wanted));
         let since = candidate.map_or(seen.monotonic, |candidate| candidate.since);
         let lasting = seen.monotonic.saturating_sub(since) >= CONFIRMATION;
         if !self.confirmed || lasting {

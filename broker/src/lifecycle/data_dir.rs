@@ -58,7 +58,8 @@ pub(crate) fn open_data(
     mode: InitMode,
     environment: &Environment,
 ) -> Result<(DataDir, bool), StartError> {
-    let (root, storage) = (&config.node.data_dir, &environment.storage);
+    let root = &config.node.data_dir;
+    let storage = &environment.storage;
     let failed = |source| StartError::Io {
         path: root.clone(),
         source,
@@ -102,7 +103,8 @@ pub(crate) fn starting_point(
     fresh: bool,
     environment: &Environment,
 ) -> Result<StartingPoint, StartError> {
-    let (storage, root) = (&environment.storage, &config.node.data_dir);
+    let storage = &environment.storage;
+    let root = &config.node.data_dir;
     let feature_levels = feature_levels(config, environment)?;
     let known = ClusterOrigin::load(storage, root).map_err(metadata::MetadataStartError::from)?;
     let mut seeds = config.peers.clone();
@@ -156,7 +158,8 @@ fn feature_levels(
     config: &Config,
     environment: &Environment,
 ) -> Result<RangeInclusive<u16>, StartError> {
-    let (dir, newest) = (&config.node.data_dir, environment.newest_level);
+    let dir = &config.node.data_dir;
+    let newest = environment.newest_level;
     let level = metadata::load_feature_level(environment.storage.as_ref(), dir);
     let failed = |source| StartError::Io {
         path: dir.clone(),
@@ -206,8 +209,7 @@ pub fn format(config: &Config, environment: &Environment) -> Result<(), StartErr
     if !is_listed(config) {
         return Err(StartError::NotListed(id));
     }
-    let used = DataDir::exists(&environment.storage, root);
-    let used = used.map_err(|source| StartError::Io {
+    let used = DataDir::exists(&environment.storage, root).map_err(|source| StartError::Io {
         path: root.clone(),
         source,
     });

@@ -108,7 +108,8 @@ impl MembershipFile {
 
     /// A failure is only logged: certificates in a read-only directory are a valid configuration.
     async fn save(&self, members: &KnownMembers) {
-        let (file, text) = (self.clone(), members.encode());
+        let file = self.clone();
+        let text = members.encode();
         let (done, written) = oneshot::channel::<()>();
         let write = move || {
             if let Err(error) = write_file(file.storage.as_ref(), &file.path, text.as_bytes()) {

@@ -28,7 +28,8 @@ pub(crate) fn log_recovery(
         .flat_map(|topic| &topic.partitions)
         .filter(|one| one.replicas.iter().any(|replica| replica.broker == here))
         .count();
-    let (open, unavailable) = (partitions.len(), wanted.saturating_sub(partitions.len()));
+    let open = partitions.len();
+    let unavailable = wanted.saturating_sub(partitions.len());
     tracing::info!(
         folder = %node.data_dir.display(),
         topics,

@@ -114,7 +114,8 @@ async fn start(
     let client = bind(CLIENTS, config.listeners.client, &environment)?;
     let peer = bind(PEERS, config.listeners.peer, &environment)?;
     let starting_point = starting_point(&config, mode, fresh, &environment)?;
-    let (tracker, stop) = (TaskTracker::new(), CancellationToken::new());
+    let tracker = TaskTracker::new();
+    let stop = CancellationToken::new();
     let certificates = load_certificates(&config, &environment)?;
     let startup = Startup {
         config,
@@ -140,7 +141,8 @@ async fn start(
     };
     startup.watch_certificates(certificates);
     let peers = startup.start_peers(peer.socket, &starting_point)?;
-    let (own_id, clock) = (startup.config.node.id, Arc::clone(&startup.clock));
+    let own_id = startup.config.node.id;
+    let clock = Arc::clone(&startup.clock);
     let clocks = ClockWatch::new(own_id, clock, peers.clone());
     startup.tracker.spawn(clocks.run(startup.stop.clone()));
     let used = !starting_point.fresh;
@@ -230,7 +232,8 @@ impl Startup {
         } = lower;
         let sessions = TaskTracker::new();
         let (report, exit) = watch::channel(None);
-        let (stop, data) = (self.stop.clone(), Arc::clone(&self.data));
+        let stop = self.stop.clone();
+        let data = Arc::clone(&self.data);
         let watch = FailureWatch {
             report,
             stop: stop.clone(),
@@ -249,7 +252,8 @@ impl Startup {
         self.spawn_until_stopped(Arc::clone(&service).follow_quotas());
         self.spawn_until_stopped(Arc::clone(&service).follow_delays());
         if let Some(log) = self.environment.audit.clone() {
-            let (status, stop) = (Arc::clone(&self.local_status), stop.clone());
+            let status = Arc::clone(&self.local_status);
+            let stop = stop.clone();
             self.tracker.spawn(watch_audit_log(log, status, stop));
         }
         self.spawn_until_stopped(Arc::clone(&service).follow_leaders());
@@ -331,11 +335,14 @@ impl Startup {
 
     /// Starts the tasks that validate, renew and reload the certificate.
     fn watch_certificates(&self, files: CertificateFiles) {
-        let (clock, status) = (Arc::clone(&self.clock), Arc::clone(&self.local_status));
-        let (tls, metrics) = (Arc::clone(&self.tls), Arc::clone(&self.metrics));
+        let clock = Arc::clone(&self.clock);
+        let status = Arc::clone(&self.local_status);
+        let tls = Arc::clone(&self.tls);
+        let metrics = Arc::clone(&self.metrics);
         let certificate = CertificateWatch::new(tls, clock, status, metrics);
         self.tracker.spawn(certificate.run(self.stop.clone()));
-        let (status, reload) = (Arc::clone(&self.local_status), Arc::clone(&self.reload));
+        let status = Arc::clone(&self.local_status);
+        let reload = Arc::clone(&self.reload);
         let renewal = files.renewal(self.clock(), &reload, self.environment.random_u64());
         self.tracker.spawn(renewal.run(self.stop.clone()));
         self.tracker
@@ -355,9 +362,10 @@ impl Startup {
             },
             timings: transport::Timings::of_peers(),
         };
-        let endpoint = PeerEndpoint::bind(config, self.parts(socket));
-        let endpoint = endpoint.map_err(StartError::PeerListen)?;
-        let (node, identity) = (&self.config.node, self.data.identity());
+        let endpoint =
+            PeerEndpoint::bind(config, self.parts(socket)).map_err(StartError::PeerListen)?;
+        let node = &self.config.node;
+        let identity = self.data.identity();
         let known = starting_point.origin.as_ref().map(ClusterOrigin::seeds);
         let config = peers::Config {
             cluster: node.cluster.clone(),

@@ -21,7 +21,8 @@ pub(crate) fn load_certificates(
     let authority = prepare_certificate(config, now)?;
     let cluster = TrustDomain::parse(&config.node.cluster)?;
     let in_use = config.tls.read()?;
-    let (crypto, clock) = (environment.crypto.clone(), Arc::clone(&environment.clock));
+    let crypto = environment.crypto.clone();
+    let clock = Arc::clone(&environment.clock);
     let tls = BrokerTls::load(&in_use, cluster, crypto, clock).map_err(BindError::from)?;
     Ok(CertificateFiles {
         files: config.tls.clone(),

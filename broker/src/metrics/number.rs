@@ -73,7 +73,8 @@ impl Gauge {
     fn add(&self, change: f64) {
         let changed = |bits| Some((f64::from_bits(bits) + change).to_bits());
         // The closure always returns `Some`, so the update cannot fail.
-        let (set, fetch) = (Ordering::Relaxed, Ordering::Relaxed);
+        let set = Ordering::Relaxed;
+        let fetch = Ordering::Relaxed;
         let _before = self.0.fetch_update(set, fetch, changed);
     }
 }

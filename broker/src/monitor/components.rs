@@ -59,7 +59,8 @@ impl Components {
         let states = states.borrow();
         let up = states.iter().filter(|(_, state)| state.state == Reach::Up);
         let ask = |broker| {
-            let (op, nothing) = (Op::PEER_FIGURES, Bytes::new());
+            let op = Op::PEER_FIGURES;
+            let nothing = Bytes::new();
             let asked = self
                 .peers
                 .request(broker, op, nothing, PEER_METRICS_TIMEOUT);
@@ -155,7 +156,8 @@ impl Components {
 
 impl TopicTotals {
     fn add(&mut self, partition: &Partition, now_micros: u64) {
-        let (status, lag) = (partition.describe(), partition.lag(now_micros));
+        let status = partition.describe();
+        let lag = partition.lag(now_micros);
         self.bytes = self.bytes.saturating_add(status.bytes.get());
         self.subscriptions = self.subscriptions.saturating_add(status.subscribers);
         self.lag_records = self.lag_records.max(lag.records);

@@ -107,7 +107,8 @@ impl DiskWatch {
 
     async fn space(&self) -> Option<io::Result<Space>> {
         let (sender, receiver) = oneshot::channel();
-        let (storage, dir) = (self.disk.storage.clone(), self.dir.clone());
+        let storage = self.disk.storage.clone();
+        let dir = self.dir.clone();
         let check = move || drop(sender.send(storage.space(&dir)));
         // Not on the background pool, where this would wait for the preallocation of logs.
         self.disk.storage.submit(IoPool::Read, Box::new(check));
@@ -134,7 +135,8 @@ impl DiskWatch {
             return;
         };
         service.refuse_publishing(state == DiskState::Full);
-        let (dir, free) = (self.dir.display(), space.free);
+        let dir = self.dir.display();
+        let free = space.free;
         match state {
             DiskState::Ample => {
                 tracing::info!(folder = %dir, free, free_percent, "disk has enough free space again")

@@ -65,8 +65,10 @@ impl ConsumerGroups {
         let start = Start::try_from(wanted.start)
             .map_err(|error| GroupError::new(ErrorCode::INVALID_ARGUMENT, error.to_string()))?;
         let topic = wanted.topic.as_str();
-        let led = self.led_in(topic).into_iter();
-        let led = led.map(|partition| (position(&partition, group), partition));
+        let led = self
+            .led_in(topic)
+            .into_iter()
+            .map(|partition| (position(&partition, group), partition));
         let led: Vec<_> = led
             .filter(|(known, _)| known.is_some() || !topic.is_empty())
             .collect();
@@ -133,7 +135,8 @@ impl ConsumerGroups {
         if code.is_ok() {
             return Ok(());
         }
-        let (label, name) = (spec.label(), code.name());
+        let label = spec.label();
+        let name = code.name();
         let detail = format!("{label}: the position was not changed: {name}");
         Err(GroupError::new(code, detail))
     }

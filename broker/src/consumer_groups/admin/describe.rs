@@ -98,7 +98,8 @@ impl ConsumerGroups {
         viewer: &Viewer<'_>,
     ) -> Result<GroupDescription, GroupError> {
         let mut group = self.describe_work(wanted, viewer).await?.group;
-        let (name, after) = (wanted.name.clone(), None);
+        let name = wanted.name.clone();
+        let after = None;
         let GroupMembers { members, more } = self
             .list_members(&ListGroupMembers { name, after }, viewer)
             .await?;
@@ -124,8 +125,10 @@ impl ConsumerGroups {
         viewer: &Viewer<'_>,
     ) -> Result<GroupWork, GroupError> {
         let group = self.group(wanted.name.as_str())?;
-        let after = wanted.after.as_ref();
-        let after = after.map(|last| (last.topic.as_str(), last.partition));
+        let after = wanted
+            .after
+            .as_ref()
+            .map(|last| (last.topic.as_str(), last.partition));
         let mut led = self.led_for(viewer, "");
         led.retain(|partition| after.is_none_or(|after| place(partition) > after));
         let lags = |partition| position(partition, &group).is_some_and(|at| at.lag > 0);
@@ -178,21 +181,24 @@ impl ConsumerGroups {
         viewer: &Viewer<'_>,
     ) -> Result<GroupMembers, GroupError> {
         let group = self.group(wanted.name.as_str())?;
-        let members = self.members_for(viewer, &group).await.into_iter();
-        let members = members.filter(|(joining, _)| Some(joining.member) > wanted.after);
-        let members = members.map(|(joining, connected)| {
-            let topics = joining
-                .topics
-                .as_slice()
-                .iter()
-                .filter(|topic| viewer.sees_topic(topic));
-            GroupMember {
-                id: joining.member,
-                client: Text::clipped(&joining.client),
-                topics: Bounded::clipped(topics.map(|topic| Text::clipped(topic))),
-                connected,
-            }
-        });
+        let members = self
+            .members_for(viewer, &group)
+            .await
+            .into_iter()
+            .filter(|(joining, _)| Some(joining.member) > wanted.after)
+            .map(|(joining, connected)| {
+                let topics = joining
+                    .topics
+                    .as_slice()
+                    .iter()
+                    .filter(|topic| viewer.sees_topic(topic));
+                GroupMember {
+                    id: joining.member,
+                    client: Text::clipped(&joining.client),
+                    topics: Bounded::clipped(topics.map(|topic| Text::clipped(topic))),
+                    connected,
+                }
+            });
         let mut members: Vec<_> = members.collect();
         members.sort_by_key(|member| member.id);
         let more = keep_page(&mut members, |member| bytes(&member.client, &member.topics));
@@ -259,7 +265,8 @@ fn bytes<const N: usize>(name: &Text<N>, topics: &[Text<128>]) -> usize {
 
 /// Truncates the items to one page. Returns whether any were removed.
 fn keep_page<T>(items: &mut Vec<T>, bytes: impl Fn(&T) -> usize) -> bool {
-    let (all, mut sum) = (items.len(), 0);
+    let all = items.len();
+    let mut sum = 0;
     let fitting = items.iter().take(PAGE).take_while(|item| {
         sum += bytes(item);
         sum <= PAGE_BYTES

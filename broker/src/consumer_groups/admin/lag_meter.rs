@@ -147,7 +147,8 @@ impl LagMeter {
                 "quorate_group_lag_seconds leaves out some positions until a later measurement has read their records"
             );
         }
-        let (partitions, took) = (led.len(), parts.clock.monotonic().saturating_sub(began));
+        let partitions = led.len();
+        let took = parts.clock.monotonic().saturating_sub(began);
         let reads = reads.count;
         tracing::trace!(partitions, reads, ?took, "measured the lag of groups");
     }

@@ -61,8 +61,10 @@ impl ConsumerGroups {
         viewer: &Viewer<'_>,
     ) -> Result<ParkedList, GroupError> {
         let group = self.group(wanted.name.as_str())?;
-        let after = wanted.after.as_ref();
-        let after = after.map(|(at, offset)| ((at.topic.as_str(), at.partition), *offset));
+        let after = wanted
+            .after
+            .as_ref()
+            .map(|(at, offset)| ((at.topic.as_str(), at.partition), *offset));
         let (mut records, mut total) = (Vec::new(), 0);
         for partition in self.led_for(viewer, wanted.topic.as_str()) {
             total += position(&partition, &group).map_or(0, |known| known.aside);
@@ -80,8 +82,9 @@ impl ConsumerGroups {
             let Some(cursor) = cursors.get(group.id) else {
                 continue;
             };
-            let offsets = cursor.aside_ranges();
-            let offsets = offsets.flat_map(|(from, to)| from.get().max(first)..to.get());
+            let offsets = cursor
+                .aside_ranges()
+                .flat_map(|(from, to)| from.get().max(first)..to.get());
             // Take one more than a page, to find out whether there are more.
             for offset in offsets.map(Offset::new).take(PAGE + 1 - records.len()) {
                 let failure = cursor.park_reason(offset);
@@ -138,7 +141,8 @@ impl ConsumerGroups {
         wanted: &DropParked,
     ) -> Result<GroupChanged, GroupError> {
         let group = self.group(wanted.name.as_str())?;
-        let (topic, number) = (wanted.at.topic.as_str(), wanted.at.partition);
+        let topic = wanted.at.topic.as_str();
+        let number = wanted.at.partition;
         let mut led = self.led_in(topic).into_iter();
         let Some(partition) = led.find(|partition| place(partition) == (topic, number)) else {
             let detail = format!("{topic}/{number}: this broker does not lead the partition");

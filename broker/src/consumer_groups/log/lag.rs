@@ -35,8 +35,9 @@ impl GroupPosition {
             lag = lag.saturating_sub(lost);
         }
         let parked = cursor.aside_ranges();
-        let removed = parked.take_while(|(from, _)| *from < log_start);
-        let removed = removed.map(|(from, to)| to.min(log_start).distance_from(from));
+        let removed = parked
+            .take_while(|(from, _)| *from < log_start)
+            .map(|(from, to)| to.min(log_start).distance_from(from));
         Self {
             next,
             lag,

@@ -46,8 +46,11 @@ pub(crate) async fn read(partition: &Partition, lease: &Lease) -> (LeaseResult, 
         bytes: 0,
     };
     for number in 0..READS_MAX {
-        let next = wanted.iter().map(|(from, to)| (*from.max(&leased.to), *to));
-        let next = next.filter(|(from, to)| from < to).map(|(from, _)| from);
+        let next = wanted
+            .iter()
+            .map(|(from, to)| (*from.max(&leased.to), *to))
+            .filter(|(from, to)| from < to)
+            .map(|(from, _)| from);
         let Some(next) = next.min().filter(|_| leased.bytes < bytes_max) else {
             break;
         };
@@ -141,8 +144,10 @@ fn parts(batch: &RecordBatch, wanted: &[(Offset, Offset)]) -> Vec<RecordBatch> {
 
 fn frames(lease: &Lease, leased: &LeasedBatches) -> (LeaseResult, Vec<Bytes>) {
     let from = lease.records.first().unwrap_or_default();
-    let sent = lease.records.iter();
-    let sent = sent.map(|(from, to)| (from, to.min(leased.to)));
+    let sent = lease
+        .records
+        .iter()
+        .map(|(from, to)| (from, to.min(leased.to)));
     let lend = Lend {
         assignment: lease.assignment,
         from,
@@ -164,7 +169,8 @@ fn frames(lease: &Lease, leased: &LeasedBatches) -> (LeaseResult, Vec<Bytes>) {
             pieces.push(bytes.freeze());
         }
     }
-    let (to, bytes) = (leased.to, u64::try_from(leased.bytes).unwrap_or(u64::MAX));
+    let to = leased.to;
+    let bytes = u64::try_from(leased.bytes).unwrap_or(u64::MAX);
     (LeaseResult::Sent { to, bytes }, pieces)
 }
 

@@ -107,7 +107,8 @@ async fn first_offset(partition: &Partition, group: &ConsumerGroup) -> Result<Of
 }
 
 fn too_many(partition: &Partition, group: &ConsumerGroup) -> ErrorCode {
-    let (partition, group) = (partition.spec().label(), &group.name);
+    let partition = partition.spec().label();
+    let group = &group.name;
     tracing::warn!(
         partition,
         group,

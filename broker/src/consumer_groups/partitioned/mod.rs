@@ -239,10 +239,8 @@ impl Strategy for PartitionedGroup {
             partition.retry_at = now + RETRY_DELAY;
         }
         let before = std::mem::replace(&mut partition.led.ownership, ownership);
-        let (next_owner, abandoned) = (
-            partition.next_owner.take(),
-            std::mem::take(&mut partition.abandoned),
-        );
+        let next_owner = partition.next_owner.take();
+        let abandoned = std::mem::take(&mut partition.abandoned);
         if before.generation != ownership.generation {
             partition.released =
                 abandoned && next_owner.is_some_and(|id| partition.is_owned_by(id));
@@ -419,8 +417,9 @@ impl PartitionedGroup {
             },
             None if target.is_none() => {}
             _ => {
-                let session = target.and_then(|target| self.members.get(target));
-                let session = session.map_or(Duration::ZERO, |member| member.joining.session);
+                let session = target
+                    .and_then(|target| self.members.get(target))
+                    .map_or(Duration::ZERO, |member| member.joining.session);
                 changes.push(CursorChange::Own {
                     generation: Generation::new(next_generation.saturating_add(1)),
                     member: target.unwrap_or_default(),

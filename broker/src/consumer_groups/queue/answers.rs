@@ -52,12 +52,12 @@ impl WorkQueue {
         request: u64,
         wanted: &ReceiptAnswers,
     ) -> Option<UnusedAnswers> {
-        let (id, key) = (
-            wanted.answers.member,
-            (wanted.answers.topic, wanted.answers.partition),
-        );
-        let partition = self.partitions.get(&key);
-        let partition = partition.filter(|partition| partition.is_loaded())?;
+        let id = wanted.answers.member;
+        let key = (wanted.answers.topic, wanted.answers.partition);
+        let partition = self
+            .partitions
+            .get(&key)
+            .filter(|partition| partition.is_loaded())?;
         let (valid, unused) = self.check_receipts(partition, wanted)?;
         let assigned = partition
             .members
@@ -105,7 +105,8 @@ impl WorkQueue {
         partition: &QueuePartition,
         wanted: &ReceiptAnswers,
     ) -> Option<(ValidAnswers, UnusedAnswers)> {
-        let (answers, id) = (&wanted.answers, wanted.answers.member);
+        let answers = &wanted.answers;
+        let id = wanted.answers.member;
         let (mut valid, mut unused) = (ValidAnswers::default(), UnusedAnswers::default());
         let has_receipt_lease =
             |record: &LentRecord| partition.receipt_lease_time(id, record).is_some();

@@ -72,8 +72,10 @@ impl WorkQueue {
         } = *lease;
         let load = self.loads.get_mut(&stream);
         let id = self.members.id_of(stream);
-        let partition = self.partitions.get_mut(&key);
-        let partition = partition.filter(|partition| partition.term == term);
+        let partition = self
+            .partitions
+            .get_mut(&key)
+            .filter(|partition| partition.term == term);
         let mut returned = 0;
         // If the member was disconnected, its next claim omits the records that it did not receive.
         if let (Some(id), Some(partition)) = (id, partition) {

@@ -17,8 +17,11 @@ impl WorkQueue {
         if self.ready.is_empty() {
             return;
         }
-        let candidates = self.loads.iter().filter(|(_, load)| load.capacity() > 0);
-        let candidates = candidates.map(|(stream, load)| (load.rank(), *stream));
+        let candidates = self
+            .loads
+            .iter()
+            .filter(|(_, load)| load.capacity() > 0)
+            .map(|(stream, load)| (load.rank(), *stream));
         let mut candidates: Vec<_> = candidates.collect();
         candidates.sort_unstable();
         let shares = u64::try_from(candidates.len() * 2).unwrap_or(u64::MAX);
@@ -36,8 +39,10 @@ impl WorkQueue {
 
     /// The partitions with records to lease, in the order in which they are tried for a member.
     fn ready_for(&self, stream: StreamNumber) -> Vec<PartitionKey> {
-        let member = self.members.id_of(stream);
-        let member = member.and_then(|id| self.members.get(id));
+        let member = self
+            .members
+            .id_of(stream)
+            .and_then(|id| self.members.get(id));
         let Some((member, load)) = member.zip(self.loads.get(&stream)) else {
             return Vec::new();
         };

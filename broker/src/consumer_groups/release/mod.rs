@@ -130,7 +130,8 @@ impl ReleaseRound<'_> {
 
     /// Checks that one of the groups with `release` may delete records of the partition. The error names one that may not.
     fn check_rights(&self, partition: &Partition) -> Result<(), (String, NoRelease)> {
-        let (rules, topic) = (self.metadata.access_rules(), partition.spec().name.as_str());
+        let rules = self.metadata.access_rules();
+        let topic = partition.spec().name.as_str();
         let ids: Vec<_> = partition.cursors().read().groups().collect();
         let groups = ids.iter().filter_map(|id| self.groups.get(id));
         let mut refusal = (String::new(), NoRelease::NoMember);
@@ -159,8 +160,9 @@ impl ReleaseRound<'_> {
             return None;
         }
         let range = (status.log_start, status.high_watermark);
-        let needs = cursors.groups();
-        let needs = needs.filter_map(|id| Some((id, FirstNeeded::of(cursors.get(id)?, range))));
+        let needs = cursors
+            .groups()
+            .filter_map(|id| Some((id, FirstNeeded::of(cursors.get(id)?, range))));
         needs.min_by_key(|(_, need)| need.offset)
     }
 

@@ -85,7 +85,8 @@ impl MemberProfile {
         });
         let defaults = GroupSettings::default();
         let inherited = |setting: GroupSetting| {
-            let (name, value) = (setting.name.as_str(), setting.value.as_str());
+            let name = setting.name.as_str();
+            let value = setting.value.as_str();
             let effect = match name {
                 "release" => topics().try_for_each(|topic| self.check_release(rules, group, topic)),
                 "dead_letter" => {

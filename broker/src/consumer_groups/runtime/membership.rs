@@ -66,9 +66,8 @@ impl ConsumerGroups {
             );
             return Err(GroupError::new(ErrorCode::INVALID_ARGUMENT, detail));
         }
-        let topics = TopicPatterns::new(join.topics.iter().map(|topic| topic.as_str()));
-        let topics =
-            topics.map_err(|detail| GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))?;
+        let topics = TopicPatterns::new(join.topics.iter().map(|topic| topic.as_str()))
+            .map_err(|detail| GroupError::new(ErrorCode::INVALID_ARGUMENT, detail))?;
         let metadata = &self.shared.parts.metadata;
         let group = metadata
             .consumer_group(params.group.as_str(), &join.settings, principal)
@@ -239,7 +238,8 @@ impl Membership {
     /// Reports that the member has closed its stream cleanly.
     pub(crate) async fn leave(mut self) {
         self.finished = true;
-        let (stream, finished) = (self.stream, true);
+        let stream = self.stream;
+        let finished = true;
         // If the dispatcher has ended, the member is gone already.
         let _ended = self
             .inputs
@@ -252,7 +252,8 @@ impl Membership {
 impl Drop for Membership {
     fn drop(&mut self) {
         if !self.finished {
-            let (stream, finished) = (self.stream, false);
+            let stream = self.stream;
+            let finished = false;
             // If the queue is full, the member's session expires instead.
             let _full = self
                 .inputs

@@ -255,7 +255,8 @@ impl ConsumerGroups {
     fn note_leaderships(&self) {
         let mut groups = BTreeSet::new();
         for partition in self.shared.parts.partitions.led() {
-            let (group, term) = (partition.spec().group, partition.leadership().borrow().term);
+            let group = partition.spec().group;
+            let term = partition.leadership().borrow().term;
             self.leading_since(group, term.get());
             groups.insert(group);
         }

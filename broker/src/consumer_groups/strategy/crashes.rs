@@ -48,8 +48,11 @@ impl Crashes {
 
     /// The Suspects frames to send to a member before it gets these records.
     pub(crate) fn notices(&self, records: &RangeSet) -> Vec<Suspects> {
-        let counts = self.by_count.iter().take_while(|set| !set.is_empty());
-        let counts = counts.map(|known| common(known, records));
+        let counts = self
+            .by_count
+            .iter()
+            .take_while(|set| !set.is_empty())
+            .map(|known| common(known, records));
         let counts: Vec<RangeSet> = counts.take_while(|set| !set.is_empty()).collect();
         let wait_ms = counts.iter().skip(1).fold(WAIT_MS, |wait, _| wait * 4);
         let notices = counts.iter().zip([false, true]).map(|(records, alone)| {

@@ -50,9 +50,8 @@ impl Session {
             let detail = "this principal may not act on behalf of another one";
             return Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail));
         }
-        let caller = Principal::named(caller, gateway.trust_domain());
-        let caller =
-            caller.map_err(|error| Refusal::new(ErrorCode::INVALID_ARGUMENT, error.to_string()))?;
+        let caller = Principal::named(caller, gateway.trust_domain())
+            .map_err(|error| Refusal::new(ErrorCode::INVALID_ARGUMENT, error.to_string()))?;
         Ok(self.with_caller(caller))
     }
 

@@ -234,7 +234,8 @@ impl Session {
                 self.connection.close(code, &detail);
                 let limit = &self.service.log_limits().protocol_errors;
                 if let Some(suppressed) = limit.due(self.monotonic()) {
-                    let (session, detail) = (self.params.id, printable(&detail));
+                    let session = self.params.id;
+                    let detail = printable(&detail);
                     let event = "client disconnected: protocol error";
                     tracing::warn!(%session, %code, detail, suppressed, "{event}");
                 }
@@ -254,7 +255,8 @@ impl Session {
 
     fn log_disconnected(&self, reason: &str) {
         if let Some(suppressed) = self.service.log_limits().disconnected.due(self.monotonic()) {
-            let (session, reason) = (self.params.id, printable(reason));
+            let session = self.params.id;
+            let reason = printable(reason);
             tracing::info!(%session, reason, suppressed, "client disconnected");
         }
     }

@@ -58,7 +58,8 @@ fn missing_partition(session: &Session, topic: TopicId, partition: PartitionId) 
     };
     let number = usize::try_from(partition.get()).unwrap_or(usize::MAX);
     let Some(assignment) = topic.partitions.get(number) else {
-        let (name, last) = (&topic.name, topic.partitions.len().saturating_sub(1));
+        let name = &topic.name;
+        let last = topic.partitions.len().saturating_sub(1);
         let detail = format!("topic {name} has partitions 0 to {last}, not {partition}");
         return Refusal::new(ErrorCode::UNKNOWN_PARTITION, detail);
     };
@@ -73,8 +74,10 @@ fn missing_partition(session: &Session, topic: TopicId, partition: PartitionId) 
             format!("{name} is not open on this broker yet; if this lasts, see the broker's log");
         return Refusal::new(ErrorCode::LEADER_NOT_READY, detail).retry_after_ms(50);
     }
-    let leader = session.service().leader_of(assignment.group);
-    let leader = leader.map(|(leader, _)| leader);
+    let leader = session
+        .service()
+        .leader_of(assignment.group)
+        .map(|(leader, _)| leader);
     let preferred = assignment.replicas.first().map(|replica| replica.broker);
     Refusal::new(
         ErrorCode::NOT_LEADER,

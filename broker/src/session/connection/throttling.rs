@@ -17,10 +17,8 @@ impl Service {
     /// Exchanges the delayed identities with the other brokers, which write to the same disks.
     /// Never returns.
     pub async fn follow_delays(self: Arc<Self>) {
-        let (mut here, mut elsewhere) = (
-            self.fairness().watch_delayed(),
-            self.metadata().watch_delayed(),
-        );
+        let mut here = self.fairness().watch_delayed();
+        let mut elsewhere = self.metadata().watch_delayed();
         let reporting = async {
             while here.changed().await.is_ok() {
                 let delayed = *here.borrow_and_update();

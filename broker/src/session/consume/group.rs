@@ -156,7 +156,8 @@ fn adapt_settings(
             // The next frame ends the stream.
             continue;
         };
-        let (member, rules) = (&membership.profile, topology.access_rules());
+        let member = &membership.profile;
+        let rules = topology.access_rules();
         let inherited = member.inherited(rules, group);
         // Suggested rules have to allow these too.
         let topics = member.topics.as_slice().iter().map(String::as_str);

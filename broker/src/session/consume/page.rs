@@ -85,7 +85,8 @@ pub(super) fn log_damage(session: &Session, partition: &Partition, error: &Parti
     }
     let line = &session.service().log_limits().unreadable;
     if let Some(suppressed) = line.due(session.monotonic()) {
-        let (session, partition) = (session.id(), partition.spec().label());
+        let session = session.id();
+        let partition = partition.spec().label();
         tracing::error!(%session, partition, %error, suppressed, "cannot read records from the partition's log");
     }
 }

@@ -267,7 +267,8 @@ impl SubscribeStream<'_> {
                     let detail = "a SUBSCRIBE stream has at most one filter";
                     return Err(StreamError::fault(ErrorCode::PROTOCOL_VIOLATION, detail));
                 }
-                let (next, now) = (self.cursor.next(), self.session.monotonic());
+                let next = self.cursor.next();
+                let now = self.session.monotonic();
                 self.filter = Some(SubscriptionFilter::new(filter, next, now));
                 Ok(None)
             }
@@ -413,7 +414,8 @@ impl SubscribeStream<'_> {
         let Some(marks) = &mut self.marks else {
             return Ok(None);
         };
-        let (due, next) = (marks.take_due(now), marks.next());
+        let due = marks.take_due(now);
+        let next = marks.next();
         let time = self.partition.later_than(self.session.now_micros());
         // A record that was committed meanwhile may have an earlier time than the mark.
         let sent_all = self.cursor.next() == *self.high_watermark.borrow();
@@ -434,7 +436,8 @@ impl SubscribeStream<'_> {
     }
 
     fn handle_sent(&self, page: PageSize, sent: SentPage) {
-        let (partition, service) = (&self.partition, self.session.service());
+        let partition = &self.partition;
+        let service = self.session.service();
         partition.meter().delivered.add(page.records, page.bytes);
         self.guard.handle_sent(sent.next, sent.appended_micros);
         if !self.cursor.had_caught_up() {

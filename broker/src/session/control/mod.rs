@@ -162,7 +162,8 @@ impl Control {
             self.note_interest(&request);
         }
         self.running += 1;
-        let (session, reply) = (Arc::clone(&self.session), self.reply.clone());
+        let session = Arc::clone(&self.session);
+        let reply = self.reply.clone();
         self.session.spawn(async move {
             let answer = requests::answer(&session, &request).await;
             // The queue holds a reply for each running request, so this fails only after a

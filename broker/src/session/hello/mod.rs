@@ -163,11 +163,13 @@ fn negotiate(
             batch_bytes_max,
         },
     )?;
-    let counted = service.newest_quotas().connect(connection.principal());
-    let counted = counted.map_err(|refusal| HelloReject {
-        retry_after_ms: u32::try_from(refusal.retry_after.as_millis()).unwrap_or(u32::MAX),
-        ..negotiation::reject(refusal.code, &refusal.detail)
-    })?;
+    let counted = service
+        .newest_quotas()
+        .connect(connection.principal())
+        .map_err(|refusal| HelloReject {
+            retry_after_ms: u32::try_from(refusal.retry_after.as_millis()).unwrap_or(u32::MAX),
+            ..negotiation::reject(refusal.code, &refusal.detail)
+        })?;
     Ok((agreement, counted))
 }
 
@@ -175,7 +177,8 @@ fn negotiate(
 fn close(service: &Service, connection: &Connection, code: ErrorCode, detail: &str) {
     let now = service.clock().monotonic();
     if let Some(suppressed) = service.log_limits().refused.due(now) {
-        let (principal, remote) = (connection.principal(), connection.remote());
+        let principal = connection.principal();
+        let remote = connection.remote();
         let detail = printable(detail);
         tracing::info!(%principal, %remote, %code, detail, suppressed, "client refused");
     }

@@ -383,7 +383,8 @@ impl ProduceStream<'_> {
         self.next = sequences.end();
         match draft {
             Ok(draft) => {
-                let (partition, header) = (self.partition.clone(), *header);
+                let partition = self.partition.clone();
+                let header = *header;
                 let early = header.level <= AckLevel::LEADER;
                 let now_micros = self.session.now_micros();
                 let append = async move {

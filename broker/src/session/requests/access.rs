@@ -72,8 +72,11 @@ pub(super) async fn try_rules(
 
 fn log_change(running: &Running<'_>, wanted: &ChangeAccessRules, changed: &AccessRulesChanged) {
     let (session, request) = (running.session, running.number);
-    let (id, principal, removed) = (session.id(), session.identity(), &*wanted.remove);
-    let (added, version) = (changed.added.len(), changed.version);
+    let id = session.id();
+    let principal = session.identity();
+    let removed = &*wanted.remove;
+    let added = changed.added.len();
+    let version = changed.version;
     tracing::info!(session = %id, request, %principal, added, ?removed, version, "access rules changed");
 }
 
@@ -82,8 +85,11 @@ pub(super) async fn end_trial(
     wanted: EndAccessTrial,
 ) -> Result<AccessTrialEnded, Refusal> {
     let ended = running.metadata.end_access_trial(wanted.keep).await?;
-    let (session, request, kept) = (running.session, running.number, wanted.keep);
-    let (id, principal) = (session.id(), session.identity());
+    let session = running.session;
+    let request = running.number;
+    let kept = wanted.keep;
+    let id = session.id();
+    let principal = session.identity();
     tracing::info!(session = %id, request, %principal, kept, "the trial of access rules was ended");
     Ok(ended)
 }
@@ -124,8 +130,11 @@ pub(super) async fn revoke(
     let revocation = &changed.revocation;
     if !wanted.dry_run {
         let (session, request) = (running.session, running.number);
-        let (id, by, undone) = (session.id(), session.identity(), wanted.undo);
-        let (principal, serial) = (revocation.principal.as_str(), revocation.serial.as_str());
+        let id = session.id();
+        let by = session.identity();
+        let undone = wanted.undo;
+        let principal = revocation.principal.as_str();
+        let serial = revocation.serial.as_str();
         tracing::info!(session = %id, request, %by, principal, serial, undone, "certificates revoked");
     }
     Ok(changed)

@@ -37,7 +37,8 @@ pub(super) async fn change(
     let (session, request) = (running.session, running.number);
     let changed = running.metadata.change_cluster(wanted).await?;
     if changed.changed && !wanted.dry_run {
-        let (kind, detail) = (wanted.kind, changed.detail.as_str());
+        let kind = wanted.kind;
+        let detail = changed.detail.as_str();
         tracing::info!(session = %session.id(), request, ?kind, detail, "cluster changed");
     }
     Ok(changed)

@@ -29,7 +29,9 @@ pub(super) async fn create(
         .metadata
         .create_gateway_token(wanted, author)
         .await?;
-    let (by, token, holder) = (session.identity(), &created.token.id, &wanted.principal);
+    let by = session.identity();
+    let token = &created.token.id;
+    let holder = &wanted.principal;
     tracing::info!(session = %session.id(), request, %by, %token, %holder, login = wanted.login, "gateway token created");
     Ok(created)
 }
@@ -48,7 +50,9 @@ pub(super) async fn withdraw(
         .metadata
         .withdraw_gateway_token(wanted.id.as_str())
         .await?;
-    let (by, token, holder) = (session.identity(), &withdrawn.id, &withdrawn.principal);
+    let by = session.identity();
+    let token = &withdrawn.id;
+    let holder = &withdrawn.principal;
     tracing::info!(session = %session.id(), request, %by, %token, %holder, "gateway token withdrawn");
     Ok(withdrawn)
 }

@@ -59,7 +59,8 @@ fn viewer(session: &Session) -> Viewer<'_> {
 
 /// A viewer for this group, if the client may see it.
 async fn viewer_of<'a>(session: &'a Session, name: &Text<128>) -> Result<Viewer<'a>, Refusal> {
-    let (viewer, group) = (viewer(session), groups(session).group(name.as_str())?);
+    let viewer = viewer(session);
+    let group = groups(session).group(name.as_str())?;
     if viewer.sees_all
         || viewer.shares_author(&group)
         || groups(session)
@@ -74,7 +75,8 @@ async fn viewer_of<'a>(session: &'a Session, name: &Text<128>) -> Result<Viewer<
 
 /// Refuses a change of a whole group, unless the client may consume all topics that the group does.
 async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Refusal> {
-    let (topology, manage) = (session.service().topology(), Permission::ManageGroup);
+    let topology = session.service().topology();
+    let manage = Permission::ManageGroup;
     session.check(Access::to(manage).in_group(&group.name))?;
     let is_own = |topic: &str| session.may(&topology, manage, topic);
     if is_own("*") {
@@ -99,7 +101,8 @@ async fn check_owner(session: &Session, group: &ConsumerGroup) -> Result<(), Ref
 /// A reset gives a group positions in a topic. In another team's group, these would lock that team
 /// out of changing it.
 async fn check_new_position(session: &Session, group: &ConsumerGroup) -> Result<(), Refusal> {
-    let (viewer, creator) = (viewer(session), group.authors.group.as_deref());
+    let viewer = viewer(session);
+    let creator = group.authors.group.as_deref();
     let is_of_a_team = creator.is_some_and(|name| name.starts_with("client/"));
     if !is_of_a_team
         || viewer.shares_author(group)
@@ -216,7 +219,8 @@ pub(super) async fn drop_parked(
     wanted: &DropParked,
 ) -> Result<GroupChanged, Refusal> {
     let (session, request) = (running.session, running.number);
-    let (group, topic) = (wanted.name.as_str(), wanted.at.topic.as_str());
+    let group = wanted.name.as_str();
+    let topic = wanted.at.topic.as_str();
     if topic.is_empty() {
         return Err(invalid("the records to drop have no topic"));
     }
@@ -269,7 +273,8 @@ pub(super) async fn change(
     }
     let changed = groups(session).change(wanted, &running.metadata).await?;
     if !wanted.dry_run {
-        let (group, kind) = (wanted.name.as_str(), wanted.kind);
+        let group = wanted.name.as_str();
+        let kind = wanted.kind;
         tracing::info!(session = %session.id(), request, group, ?kind, "consumer group changed");
     }
     Ok(changed)

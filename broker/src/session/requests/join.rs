@@ -62,15 +62,17 @@ pub(super) async fn create(
     if holder != BROKER {
         parse(session, holder)?;
     }
-    let (metadata, now_us) = (&running.metadata, session.now_micros());
+    let metadata = &running.metadata;
+    let now_us = session.now_micros();
     let id = metadata.new_join_token_id();
-    let issued = authority(session)?.certify(
-        (Role::Join, &token_name(id)),
-        wanted.signing_request.as_str(),
-        Some(valid),
-        Duration::from_micros(now_us),
-    );
-    let issued = issued.map_err(invalid)?;
+    let issued = authority(session)?
+        .certify(
+            (Role::Join, &token_name(id)),
+            wanted.signing_request.as_str(),
+            Some(valid),
+            Duration::from_micros(now_us),
+        )
+        .map_err(invalid)?;
     let expires_us = u64::try_from(issued.not_after.as_micros()).unwrap_or(u64::MAX);
     let token = JoinToken {
         id,
@@ -87,7 +89,8 @@ pub(super) async fn create(
     };
     let author = session.connection().credential();
     metadata.create_join_token(token, author, now_us).await?;
-    let (principal, token) = (session.identity(), token_name(id));
+    let principal = session.identity();
+    let token = token_name(id);
     tracing::info!(session = %session.id(), request, %principal, token, holder, "join token created");
     Ok(JoinTokenCreated {
         id,
@@ -115,7 +118,8 @@ pub(super) async fn withdraw(
     let (session, request) = (running.session, running.number);
     let metadata = &running.metadata;
     let used = metadata.withdraw_join_token(wanted.id).await?;
-    let (principal, token) = (session.identity(), token_name(wanted.id));
+    let principal = session.identity();
+    let token = token_name(wanted.id);
     tracing::info!(session = %session.id(), request, %principal, token, used, "join token withdrawn");
     Ok(JoinTokenWithdrawn { used: count(used) })
 }
@@ -130,7 +134,8 @@ pub(super) async fn join(
     let authority = authority(session)?;
     let signing_request = wanted.signing_request.as_str();
     let key = requested_key(signing_request).map_err(invalid)?;
-    let (metadata, now_us) = (&running.metadata, session.now_micros());
+    let metadata = &running.metadata;
+    let now_us = session.now_micros();
     let token = metadata.use_join_token(id, key, now_us).await?;
     if token.principal == BROKER {
         return Err(for_another_holder(&token));
@@ -138,13 +143,14 @@ pub(super) async fn join(
     let holder = parse(session, &token.principal)?;
     let lifetime = Duration::from_secs(token.lifetime_s.into());
     let now = metadata.time_of_joining(id, &holder).await?;
-    let issued = authority.certify(
-        (holder.role(), holder.name()),
-        signing_request,
-        (!lifetime.is_zero()).then_some(lifetime),
-        now,
-    );
-    let issued = issued.map_err(invalid)?;
+    let issued = authority
+        .certify(
+            (holder.role(), holder.name()),
+            signing_request,
+            (!lifetime.is_zero()).then_some(lifetime),
+            now,
+        )
+        .map_err(invalid)?;
     let token = token_name(id);
     tracing::info!(session = %session.id(), request, token, %holder, "a program joined the cluster");
     Ok(ClusterJoined {
@@ -172,8 +178,7 @@ pub(super) async fn renew_certificate(
     let longest = (wanted.lifetime_s > 0).then(|| Duration::from_secs(wanted.lifetime_s.into()));
     let shown = session.connection().credential();
     let now = running.metadata.time_of_renewal(shown).await?;
-    let renewed = authority.renew(&session.certificate(), longest, now);
-    let renewed = renewed.map_err(|error| {
+    let renewed = authority.renew(&session.certificate(), longest, now).map_err(|error| {
         tracing::warn!(session = %session.id(), request, %error, "cannot renew the certificate of a client");
         Refusal::new(ErrorCode::IDENTITY_REJECTED, error.to_string())
     })?;
@@ -181,7 +186,8 @@ pub(super) async fn renew_certificate(
         certificate: renewed.certificate.try_into().map_err(too_long)?,
         peer_ca: renewed.peer_ca.try_into().map_err(too_long)?,
     };
-    let (principal, until_s) = (session.identity(), renewed.not_after.as_secs());
+    let principal = session.identity();
+    let until_s = renewed.not_after.as_secs();
     tracing::info!(session = %session.id(), request, %principal, until_s, "renewed the certificate of a client");
     Ok(reply)
 }
@@ -201,8 +207,7 @@ pub(super) async fn join_as_broker(
 ) -> Result<BrokerJoined, Refusal> {
     let (session, request) = (running.session, running.number);
     let id = token_of(session)?;
-    let files = authority(session)?.files();
-    let files = files.map_err(invalid)?;
+    let files = authority(session)?.files().map_err(invalid)?;
     let metadata = &running.metadata;
     // An unusable address must not consume the token.
     if added_before(metadata, wanted)?.is_none() {
@@ -219,7 +224,8 @@ pub(super) async fn join_as_broker(
         return Err(for_another_holder(&token));
     }
     let new = add_broker(metadata, wanted).await?;
-    let (token, broker) = (token_name(id), new.get());
+    let token = token_name(id);
+    let broker = new.get();
     tracing::info!(session = %session.id(), request, token, broker, "a broker joined the cluster");
     let topology = metadata.topology();
     let member = |(id, broker): (&BrokerId, &BrokerRecord)| JoinedMember {

@@ -84,7 +84,9 @@ fn decode(
 
 async fn run(session: &Arc<Session>, request: &Request, wanted: ClientRequest) -> ReplyBody {
     let service = session.service();
-    let (spec, resource, topology) = (wanted.spec(), wanted.resource(), service.topology());
+    let spec = wanted.spec();
+    let resource = wanted.resource();
+    let topology = service.topology();
     let by_id = || Some(topology.topic(resource.topic_id?)?.name.as_str());
     let access = Access {
         permission: spec.permission,
@@ -145,7 +147,8 @@ async fn run(session: &Arc<Session>, request: &Request, wanted: ClientRequest) -
 
 async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes, Refusal> {
     use ClientRequest as R;
-    let (at, session) = (running, running.session);
+    let at = running;
+    let session = running.session;
     Ok(match request {
         R::Metadata(r, rpc) => rpc.reply(&topics::metadata(session, r).await?),
         R::CreateTopic(r, rpc) => rpc.reply(&topics::create(at, r).await?),

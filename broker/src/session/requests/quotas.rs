@@ -17,8 +17,11 @@ pub(super) async fn change(
     let (session, request) = (running.session, running.number);
     // The requester's next batch is subject to the change.
     session.service().newest_quotas();
-    let (id, by, removed) = (session.id(), session.identity(), wanted.remove);
-    let (name, limits) = (quota.principals.as_str(), limits(wanted));
+    let id = session.id();
+    let by = session.identity();
+    let removed = wanted.remove;
+    let name = quota.principals.as_str();
+    let limits = limits(wanted);
     tracing::info!(session = %id, request, %by, quota = name, limits, removed, "quota changed");
     Ok(quota)
 }

@@ -54,8 +54,11 @@ pub(super) async fn metadata(
         session.check(Access::to(Permission::Describe).on(name.as_str()))?;
     }
     if wanted.create {
-        let names = wanted.topics.iter().map(Text::as_str);
-        let names = names.filter(|name| !is_pattern(name));
+        let names = wanted
+            .topics
+            .iter()
+            .map(Text::as_str)
+            .filter(|name| !is_pattern(name));
         let topology = service.topology();
         let allowed = names.filter(|name| session.may(&topology, Permission::Create, name));
         let allowed: Vec<&str> = allowed.collect();
@@ -69,8 +72,9 @@ pub(super) async fn metadata(
         // The reply leaves out names without a topic.
         let names = wanted.topics.iter().map(Text::as_str);
         let (patterns, names): (Vec<_>, Vec<_>) = names.partition(|name| is_pattern(name));
-        let names = names.into_iter();
-        let names = names.filter_map(|name| TopicName::try_from(name).ok());
+        let names = names
+            .into_iter()
+            .filter_map(|name| TopicName::try_from(name).ok());
         let mut found: Vec<_> = names
             .filter_map(|name| topology.topic_named(&name))
             .collect();
@@ -102,7 +106,9 @@ pub(super) async fn create(
     let (session, request) = (running.session, running.number);
     let created = running.metadata.create_topic(wanted).await?;
     if created.created && !wanted.dry_run {
-        let (topic, id, partitions) = (wanted.name.as_str(), created.id, created.partitions);
+        let topic = wanted.name.as_str();
+        let id = created.id;
+        let partitions = created.partitions;
         tracing::info!(session = %session.id(), request, topic, %id, partitions, "topic created");
     }
     Ok(created)
@@ -141,7 +147,8 @@ pub(super) async fn delete(
         _ => error.into(),
     })?;
     if !wanted.dry_run {
-        let (topic, id) = (wanted.name.as_str(), deleted.id);
+        let topic = wanted.name.as_str();
+        let id = deleted.id;
         tracing::info!(session = %session.id(), request, topic, %id, "topic deleted");
     }
     Ok(deleted)
@@ -151,7 +158,9 @@ pub(super) async fn delete_records(
     running: &Running<'_>,
     wanted: &DeleteRecords,
 ) -> Result<RecordsDeleted, Refusal> {
-    let (session, request, name) = (running.session, running.number, wanted.name.as_str());
+    let session = running.session;
+    let request = running.number;
+    let name = wanted.name.as_str();
     running.metadata.require_feature_level(2).await?;
     let topology = session.service().topology();
     let valid = TopicName::try_from(name).map_err(invalid)?;
@@ -187,7 +196,8 @@ pub(super) async fn delete_records(
 
 pub(super) async fn list(session: &Session) -> TopicList {
     let service = session.service();
-    let (topology, leaders) = (service.topology(), service.metadata().leaders());
+    let topology = service.topology();
+    let leaders = service.metadata().leaders();
     let topics = topology.topics();
     let seen: Vec<_> = topics
         .filter(|topic| session.may_see(&topology, topic))
@@ -224,9 +234,10 @@ pub(super) async fn refresh<'a>(
 /// The refusal for a topic that does not exist, with the most similar names.
 fn unknown_topic(session: &Session, name: &str) -> Refusal {
     let topology = session.service().topology();
-    let known = topology.topics();
-    let known = known.filter(|topic| session.may_see(&topology, topic));
-    let known = known.map(|topic| topic.name.as_str());
+    let known = topology
+        .topics()
+        .filter(|topic| session.may_see(&topology, topic))
+        .map(|topic| topic.name.as_str());
     let similar = similar_names(name, known);
     let detail = match similar.is_empty() {
         true => format!("there is no topic {name}"),

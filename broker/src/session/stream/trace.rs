@@ -35,7 +35,8 @@ fn context(batch: &DraftBatch) -> Option<TraceContext> {
     if batch.attributes().codec != Codec::NONE {
         return None;
     }
-    let (count, time) = (batch.record_count(), batch.base_timestamp_us());
+    let count = batch.record_count();
+    let time = batch.base_timestamp_us();
     let first = records(batch.payload(), count, time).next()?.ok()?;
     let mut headers = first.headers();
     let (_, value) = headers.find(|(name, _)| *name == CONTEXT)?;

@@ -132,8 +132,11 @@ impl QueuePartition {
     /// When the next record may be due, or due times have to be persisted. `wall_start` is the Unix
     /// time at monotonic time 0.
     pub(super) fn next_delay_change(&self, wall_start: Duration) -> Option<Duration> {
-        let due = self.delayed.next_due().map(Duration::from_micros);
-        let due = due.map(|due| due.saturating_sub(wall_start));
+        let due = self
+            .delayed
+            .next_due()
+            .map(Duration::from_micros)
+            .map(|due| due.saturating_sub(wall_start));
         // The last block is rarely complete, and is no reason to wake up.
         let first = self
             .delayed

@@ -226,8 +226,10 @@ impl KeyOrder {
         let Some(Some(key)) = self.keys.get(&first) else {
             return;
         };
-        let later = self.by_key.range((*key, first.next())..);
-        let later = later.take_while(|(other, _)| other == key);
+        let later = self
+            .by_key
+            .range((*key, first.next())..)
+            .take_while(|(other, _)| other == key);
         for (_, offset) in later.take(usize::try_from(most).unwrap_or(usize::MAX)) {
             if alone.contains(*offset) || !free.contains(*offset) {
                 return;

@@ -224,8 +224,10 @@ impl QueuePartition {
     fn open_in(&self, from: Offset, to: Offset) -> RangeSet {
         let writing = self.writing.as_ref().map(|writing| &writing.done);
         let held = self.members.values().map(|leases| &leases.held);
-        let sets = [self.free.all(), &self.settling].into_iter();
-        let sets = sets.chain(writing).chain(held);
+        let sets = [self.free.all(), &self.settling]
+            .into_iter()
+            .chain(writing)
+            .chain(held);
         let failed = self
             .failed
             .waiting_in(from, to)

@@ -96,8 +96,10 @@ impl QueuePartition {
         let mut may_have = Vec::new();
         for (id, session_ms) in stored {
             // The member may have reconnected while the remainder of its session was being written.
-            let leases = self.members.get_mut(id);
-            let leases = leases.filter(|leases| stored_ms(leases.session) == *session_ms);
+            let leases = self
+                .members
+                .get_mut(id)
+                .filter(|leases| stored_ms(leases.session) == *session_ms);
             if let Some(leases) = leases {
                 leases.stored = true;
                 may_have.push(*id);

@@ -44,8 +44,7 @@ fn details(cursor: &GroupCursor) -> Vec<Bytes> {
         let runs = offset_runs(from, ranges.iter().copied(), usize::MAX);
         (from, Bounded::clipped(runs), Bounded::empty())
     });
-    let failed = failed.chunks(DETAILS_FAILED_MAX);
-    let failed = failed.map(|part| {
+    let failed = failed.chunks(DETAILS_FAILED_MAX).map(|part| {
         (
             Offset::ZERO,
             Bounded::empty(),

@@ -314,7 +314,8 @@ impl Dispatcher {
                 }
             }
         }
-        let (partitions, group) = (&parts.partitions, self.group.id);
+        let partitions = &parts.partitions;
+        let group = self.group.id;
         let cursor = |(topic, partition): PartitionKey| {
             let partition = partitions.get(topic, partition)?;
             partition.cursors().read().get(group).cloned()
@@ -412,7 +413,8 @@ impl Dispatcher {
         joining: Joining,
         frames: mpsc::Sender<Bytes>,
     ) -> Result<StreamNumber, JoinRefusal> {
-        let (member, client) = (joining.member, joining.client.clone());
+        let member = joining.member;
+        let client = joining.client.clone();
         let stream = self.strategy.join(now, joining)?;
         self.refresh();
         self.frames.insert(stream, frames);

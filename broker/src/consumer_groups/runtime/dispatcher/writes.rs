@@ -27,7 +27,8 @@ impl Dispatcher {
         };
         self.log_failures(&partition, &changes);
         self.groups.note_sessions(&partition, term, &changes);
-        let (group, parts) = (Arc::clone(&self.group), &self.groups.shared.parts);
+        let group = Arc::clone(&self.group);
+        let parts = &self.groups.shared.parts;
         let settled = SettledRecords::before(&parts.metrics, &partition, &group, &changes);
         let cluster = (parts.metadata.feature_level(), parts.clock.now_micros());
         self.writes.spawn(async move {
@@ -47,7 +48,8 @@ impl Dispatcher {
     }
 
     fn log_failures(&mut self, partition: &Partition, changes: &[CursorChange]) {
-        let (spec, mut has_failures) = (partition.spec(), false);
+        let spec = partition.spec();
+        let mut has_failures = false;
         for change in changes {
             match change {
                 CursorChange::Fail {
@@ -58,7 +60,8 @@ impl Dispatcher {
                     ..
                 } => {
                     if let Some(suppressed) = self.parked_lines.sample(self.now()) {
-                        let (group, partition) = (&self.group.name, spec.label());
+                        let group = &self.group.name;
+                        let partition = spec.label();
                         let suppressed = (suppressed > 0).then_some(suppressed);
                         tracing::warn!(group, partition, %offset, attempts, reason, suppressed, "record set aside");
                     }
@@ -99,7 +102,8 @@ impl Dispatcher {
             } = written;
             let now = self.now();
             if let Err(code) = result {
-                let (group, code) = (&self.group.name, code.name());
+                let group = &self.group.name;
+                let code = code.name();
                 let partition = self.partition(partition).map(|known| known.spec().label());
                 tracing::debug!(
                     group,
