@@ -4,6 +4,7 @@ pub(crate) mod broker;
 pub(crate) mod data_dir;
 pub(crate) mod error;
 pub(crate) mod membership_file;
+mod raft_config;
 mod recovery_log;
 mod reload;
 mod start;

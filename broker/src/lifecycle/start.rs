@@ -37,6 +37,7 @@ use crate::lifecycle::data_dir::open_data;
 use crate::lifecycle::data_dir::starting_point;
 use crate::lifecycle::error::StartError;
 use crate::lifecycle::membership_file::MembershipFile;
+use crate::lifecycle::raft_config::replication_config;
 use crate::lifecycle::recovery_log::log_recovery;
 use crate::lifecycle::reload::Reloader;
 use crate::lifecycle::tls::load_certificates;
@@ -75,8 +76,6 @@ use crate::transport::Socket;
 /// The configuration keys of the listeners' addresses.
 const CLIENTS: &str = "listeners.client";
 const PEERS: &str = "listeners.peer";
-/// In-memory topics may use the broker's memory divided by this.
-const MEMORY_TOPICS_SHARE: u64 = 2;
 /// Time between two runs of retention.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -571,27 +570,6 @@ fn bind(
     let socket = (environment.sockets)(address).map_err(failed)?;
     let address = socket.local_addr().map_err(failed)?;
     Ok(BoundSocket { socket, address })
-}
-
-fn replication_config(
-    raft: &config::RaftConfig,
-    memory: ByteSize,
-) -> replication::ReplicationConfig {
-    let ticks = |time: Duration| {
-        let ticks = time.as_micros() / raft.tick.as_micros().max(1);
-        usize::try_from(ticks).unwrap_or(usize::MAX).max(1)
-    };
-    let default = replication::ReplicationConfig::default();
-    let memory_topics = ByteSize::new(memory.get() / MEMORY_TOPICS_SHARE);
-    replication::ReplicationConfig {
-        tick: raft.tick,
-        heartbeat_ticks: ticks(raft.heartbeat),
-        election_ticks: ticks(raft.election_min),
-        election_spread_ticks: ticks(raft.election_max.saturating_sub(raft.election_min)),
-        append_bytes_max: raft.append_bytes_max,
-        memory_bytes_max: default.memory_bytes_max.min(memory_topics),
-        ..default
-    }
 }
 
 fn log_ready(startup: &Startup, addresses: ListenAddresses, took: Duration) {
