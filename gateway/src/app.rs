@@ -16,20 +16,20 @@ use crate::access::LoginLinks;
 use crate::access::Logouts;
 use crate::access::RateLimiter;
 use crate::access::Tokens;
-use crate::caller_clients::CallerClients;
+use crate::clients::caller_clients::CallerClients;
+use crate::clients::producer_cache::ProducerCache;
+use crate::clients::queue_members::QueueMembers;
+use crate::clients::totals_cache::Totals;
+use crate::clients::totals_cache::TotalsCache;
 use crate::clock::GatewayClock;
 use crate::config::Limits;
+use crate::feeds::topic_feeds::TopicFeeds;
 use crate::host::AccessChange;
 use crate::host::Caller;
 use crate::host::Host;
-use crate::live::TopicFeeds;
 use crate::problem::Problem;
-use crate::producer_cache::ProducerCache;
-use crate::queue_members::QueueMembers;
-use crate::rest::BodyBudget;
-use crate::rest::PageSlots;
-use crate::totals_cache::Totals;
-use crate::totals_cache::TotalsCache;
+use crate::request::body::BodyBudget;
+use crate::response::page_slots::PageSlots;
 
 /// The state of the router; clones share it.
 #[derive(Clone, Debug)]

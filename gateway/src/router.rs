@@ -14,9 +14,9 @@ use crate::dashboard;
 use crate::live;
 use crate::problem;
 use crate::problem::Problem;
-use crate::request_log;
-use crate::request_log::RequestLog;
 use crate::rest;
+use crate::routes::request_log;
+use crate::routes::request_log::RequestLog;
 
 /// All paths. Of the layers, the one added last sees a request first.
 pub(crate) fn router(app: App, origins: AllowedOrigins) -> Router {
@@ -24,7 +24,6 @@ pub(crate) fn router(app: App, origins: AllowedOrigins) -> Router {
     rest::routes()
         .merge(live::routes())
         .merge(dashboard::routes())
-        .merge(access::routes())
         .into_router(&app)
         .fallback(unknown_path)
         .method_not_allowed_fallback(unknown_method)

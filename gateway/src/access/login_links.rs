@@ -25,7 +25,7 @@ impl LoginLinks {
 
     /// Uses up the link and returns its principal; `None` if the link is unknown, used or expired.
     /// `now` is the time since the Unix epoch.
-    pub(super) fn redeem(&self, token: &str, now: Duration) -> io::Result<Option<String>> {
+    pub(crate) fn redeem(&self, token: &str, now: Duration) -> io::Result<Option<String>> {
         let Some(dir) = &self.dir else {
             return Ok(None);
         };

@@ -30,7 +30,7 @@ impl Logouts {
     }
 
     /// Ends a login durably, and forgets those that have expired. `now` is the Unix time. Blocks on the disk.
-    pub(super) fn add(&self, login: &str, now: Duration) -> io::Result<()> {
+    pub(crate) fn add(&self, login: &str, now: Duration) -> io::Result<()> {
         let unset = || io::Error::other("gateway.login_dir is not set");
         let dir = self.dir.as_deref().ok_or_else(unset)?;
         files::make_private_dir(dir)?;

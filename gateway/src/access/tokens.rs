@@ -48,7 +48,7 @@ pub enum TokensError {
     },
 }
 
-pub(super) type Hash = [u8; 32];
+pub(crate) type Hash = [u8; 32];
 type Callers = BTreeMap<Hash, Caller>;
 
 /// The tokens of one file.
@@ -200,7 +200,7 @@ fn unhex(text: &str) -> Option<Hash> {
 }
 
 /// The hash as lower-case hexadecimal digits.
-pub(super) fn hex(hash: &Hash) -> String {
+pub(crate) fn hex(hash: &Hash) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -213,7 +213,7 @@ fn issue_time(token: &str) -> Option<Duration> {
 }
 
 /// The SHA-256 of a token.
-pub(super) fn hash(token: &str) -> Hash {
+pub(crate) fn hash(token: &str) -> Hash {
     let mut hash = Hash::default();
     let digest = digest::digest(&digest::SHA256, token.as_bytes());
     for (to, from) in hash.iter_mut().zip(digest.as_ref()) {

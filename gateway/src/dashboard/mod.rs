@@ -6,6 +6,7 @@
 mod administration;
 mod files;
 mod groups;
+mod login;
 mod pulse;
 mod snapshot;
 
@@ -17,4 +18,5 @@ pub(crate) fn routes() -> Routes {
         .merge(groups::routes())
         .merge(administration::routes())
         .merge(pulse::routes())
+        .merge(login::routes())
 }

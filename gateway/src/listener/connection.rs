@@ -1,6 +1,7 @@
 //! Serves one connection: TLS handshake, client certificate, then HTTP requests one after another.
 
 use std::io;
+use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::access::ConnectionInfo;
+use crate::host::Caller;
 use crate::host::Host;
 use crate::listener::lingering_close::LingeringStream;
 use crate::listener::lingering_close::RequestBody;
@@ -34,6 +35,16 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest headers of a request.
 const HEADER_BYTES_MAX: usize = 16 << 10;
+
+/// What is known about the client side of a connection.
+#[derive(Clone, Debug)]
+pub(crate) struct ConnectionInfo {
+    /// The client's address.
+    pub(crate) address: IpAddr,
+    /// The caller that the client certificate names, or why it names none; `None`: no certificate
+    /// was sent.
+    pub(crate) certificate: Option<Arc<Result<Caller, String>>>,
+}
 
 /// Serves accepted connections; shared by all of them.
 pub(crate) struct ConnectionHandler {

@@ -11,6 +11,7 @@ mod write_timeout;
 
 pub(crate) use crate::listener::acceptor::Acceptor;
 pub(crate) use crate::listener::connection::ConnectionHandler;
+pub(crate) use crate::listener::connection::ConnectionInfo;
 pub(crate) use crate::listener::tls::GatewayTls;
 
 pub use crate::listener::tls::GatewayCertificate;

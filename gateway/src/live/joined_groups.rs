@@ -14,12 +14,12 @@ use quorate::ErrorCode;
 use quorate::Group;
 use quorate::GroupRecord;
 
-use crate::live::event_format::EventFormat;
+use crate::feeds::event_format::EventFormat;
 use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::reply_writer::ReplyWriter;
 use crate::problem::Problem;
-use crate::settlement::Settle;
+use crate::request::settlement::Settle;
 
 /// Groups that one WebSocket may join.
 const GROUPS_MAX: usize = 16;

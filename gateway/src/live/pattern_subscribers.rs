@@ -14,10 +14,10 @@ use quorate::ErrorCode;
 use quorate::Start;
 use quorate::TopicsSubscription;
 
-use crate::live::event_format::EventFormat;
-use crate::live::follower::EventWriter;
-use crate::live::follower::MissingRange;
-use crate::live::positions::Positions;
+use crate::feeds::event_format::EventFormat;
+use crate::feeds::follower::EventWriter;
+use crate::feeds::follower::MissingRange;
+use crate::feeds::positions::Positions;
 use crate::live::reply_writer::ReplyWriter;
 use crate::live::reply_writer::SocketEventWriter;
 use crate::live::reply_writer::SubscriptionName;

@@ -16,13 +16,14 @@ use quorate_protocol::Access;
 use quorate_protocol::Permission;
 
 use crate::app::App;
+use crate::clients::producer_cache::is_outdated;
+use crate::feeds::event_format::EventFormat;
+use crate::feeds::follower::FollowStart;
+use crate::feeds::follower::Follower;
+use crate::feeds::notifier::Notifier;
 use crate::host::Caller;
-use crate::live::event_format::EventFormat;
-use crate::live::follower::FollowStart;
-use crate::live::follower::Follower;
 use crate::live::joined_groups::StoredAck;
 use crate::live::message_id;
-use crate::live::notifier::Notifier;
 use crate::live::pattern_subscribers::PatternSubscriber;
 use crate::live::pattern_subscribers::is_pattern;
 use crate::live::reply_writer::ReplyWriter;
@@ -36,7 +37,6 @@ use crate::live::request::Subscribe;
 use crate::live::subscribers::Subscriber;
 use crate::live::subscribers::Subscribers;
 use crate::problem::Problem;
-use crate::producer_cache::is_outdated;
 
 /// How many requests may wait for brokers to store something. At the limit, no further request is read.
 const UNANSWERED_MAX: usize = 1_024;

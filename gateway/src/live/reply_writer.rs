@@ -15,11 +15,11 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::clock::GatewayClock;
-use crate::live::follower::EventWriter;
-use crate::live::follower::MissingRange;
+use crate::feeds::follower::EventWriter;
+use crate::feeds::follower::MissingRange;
+use crate::feeds::positions::Positions;
 use crate::live::frame;
 use crate::live::frame::Opcode;
-use crate::live::positions::Positions;
 use crate::live::request::RequestId;
 use crate::problem::Problem;
 

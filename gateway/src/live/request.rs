@@ -9,21 +9,21 @@ use quorate::Start;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::json::BYTE_ORDER_MARK;
-use crate::json::CONTENT_TYPE;
-use crate::json::JSON;
-use crate::json::compact;
-use crate::json::is_shallow;
-use crate::json::null_as_default;
-use crate::json::present;
-use crate::json::time_to_live;
-use crate::live::ordered_reader::order_wait;
+use crate::feeds::ordered_reader::order_wait;
 use crate::live::pattern_subscribers::is_pattern;
-use crate::rest::RecordHeaders;
-use crate::rest::with_ttl;
-use crate::settlement::Nack;
-use crate::settlement::Reject;
-use crate::settlement::Settle;
+use crate::request::json::BYTE_ORDER_MARK;
+use crate::request::json::CONTENT_TYPE;
+use crate::request::json::JSON;
+use crate::request::json::compact;
+use crate::request::json::is_shallow;
+use crate::request::json::null_as_default;
+use crate::request::json::present;
+use crate::request::json::time_to_live;
+use crate::request::message::RecordHeaders;
+use crate::request::message::with_ttl;
+use crate::request::settlement::Nack;
+use crate::request::settlement::Reject;
+use crate::request::settlement::Settle;
 
 /// The longest client id and request id, in bytes.
 const NAME_BYTES_MAX: usize = 256;

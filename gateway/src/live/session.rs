@@ -17,6 +17,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::app::App;
+use crate::feeds::notifier::Notifier;
 use crate::host::AccessChange;
 use crate::host::Caller;
 use crate::live::close_reason;
@@ -24,7 +25,6 @@ use crate::live::close_reason::CloseReason;
 use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::message_assembler::ClientMessage;
-use crate::live::notifier::Notifier;
 use crate::live::pending_requests::PendingRequests;
 use crate::live::reply_writer::ReplyWriter;
 use crate::live::request;
@@ -36,7 +36,7 @@ use crate::live::socket_timer::SocketTimer;
 use crate::live::socket_timer::TimerEvent;
 use crate::live::subscribers::Subscribers;
 use crate::problem::Problem;
-use crate::quota::StreamPace;
+use crate::routes::quota::StreamPace;
 
 /// How many bytes may wait for the client, in addition to one event.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;

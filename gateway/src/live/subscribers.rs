@@ -8,8 +8,9 @@ use std::task::Poll;
 use quorate::ErrorCode;
 
 use crate::config::Limits;
-use crate::live::feed::FeedEnd;
-use crate::live::follower::Follower;
+use crate::feeds::feed::FeedEnd;
+use crate::feeds::follower::Follower;
+use crate::feeds::ring::QueueLimit;
 use crate::live::joined_groups::JoinedGroups;
 use crate::live::pattern_subscribers::PatternSubscribers;
 use crate::live::pattern_subscribers::is_pattern;
@@ -17,7 +18,6 @@ use crate::live::reply_writer::ReplyWriter;
 use crate::live::reply_writer::SocketEventWriter;
 use crate::live::reply_writer::SubscriptionName;
 use crate::live::request::SlowPolicy;
-use crate::live::ring::QueueLimit;
 use crate::problem::Problem;
 
 /// The most subscriptions of one WebSocket.

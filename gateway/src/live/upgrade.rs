@@ -13,12 +13,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper_util::rt::TokioIo;
 
-use crate::access::list_items;
 use crate::app::App;
 use crate::host::Caller;
 use crate::live::session::Session;
 use crate::problem::Problem;
-use crate::quota;
+use crate::request::headers::list_items;
+use crate::routes::quota;
 
 /// The constant that the RFC appends to the client's key.
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";

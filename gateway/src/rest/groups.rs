@@ -29,11 +29,11 @@ use serde::Serialize;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::rest::body;
-use crate::rest::body::DOCUMENT_BYTES_MAX;
-use crate::rest::parameters::GroupPath;
-use crate::rest::parameters::QueryParameters;
-use crate::rest::settings::Settings;
+use crate::request::body;
+use crate::request::body::DOCUMENT_BYTES_MAX;
+use crate::request::parameters::GroupPath;
+use crate::request::parameters::QueryParameters;
+use crate::request::settings::Settings;
 use crate::routes::Guard;
 use crate::routes::Routes;
 

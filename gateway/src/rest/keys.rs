@@ -22,10 +22,10 @@ use quorate_protocol::rpc;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::rest::body;
+use crate::request::body;
+use crate::request::message::RecordFields;
 use crate::rest::etag::ETag;
 use crate::rest::etag::ETagList;
-use crate::rest::message::RecordFields;
 use crate::routes::Guard;
 use crate::routes::Routes;
 

@@ -23,13 +23,13 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::problem::ProblemDetails;
-use crate::rest::body;
-use crate::rest::message::PublishRequest;
-use crate::rest::message::RequestDefaults;
-use crate::rest::message::TRACEPARENT;
-use crate::rest::message::TRACESTATE;
-use crate::rest::parameters::QueryParameters;
-use crate::rest::parameters::TopicPath;
+use crate::request::body;
+use crate::request::message::PublishRequest;
+use crate::request::message::RequestDefaults;
+use crate::request::message::TRACEPARENT;
+use crate::request::message::TRACESTATE;
+use crate::request::parameters::QueryParameters;
+use crate::request::parameters::TopicPath;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// Version 00 of a trace context has 55 bytes; later versions may be longer.

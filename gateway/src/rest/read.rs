@@ -16,10 +16,11 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::live;
 use crate::problem::Problem;
-use crate::rest::parameters::QueryParameters;
-use crate::rest::parameters::TopicPath;
+use crate::request::parameters::QueryParameters;
+use crate::request::parameters::TopicPath;
+use crate::request::read_range::ReadRange;
+use crate::response::sse;
 use crate::rest::publish;
-use crate::rest::read_range::ReadRange;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
@@ -82,7 +83,7 @@ async fn read(
     headers: HeaderMap,
     QueryParameters(range): QueryParameters<ReadRange>,
 ) -> Result<Response, Problem> {
-    if live::wants_events(&headers) {
+    if sse::wants_events(&headers) {
         return live::events(&app, &caller, &topic, &headers, range).await;
     }
     let read = range.apply(app.client_for(&caller).read(&topic))?;

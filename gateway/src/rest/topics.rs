@@ -19,10 +19,10 @@ use serde::Serialize;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::rest::body;
-use crate::rest::body::DOCUMENT_BYTES_MAX;
-use crate::rest::parameters::TopicPath;
-use crate::rest::settings::Settings;
+use crate::request::body;
+use crate::request::body::DOCUMENT_BYTES_MAX;
+use crate::request::parameters::TopicPath;
+use crate::request::settings::Settings;
 use crate::routes::Guard;
 use crate::routes::Routes;
 

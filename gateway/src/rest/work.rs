@@ -18,17 +18,17 @@ use serde::Deserialize;
 use serde::Serialize;
 
 use crate::app::App;
+use crate::clients::queue_members::MemberKey;
+use crate::clients::queue_members::TakenRecord;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::queue_members::MemberKey;
-use crate::queue_members::TakenRecord;
-use crate::rest::body;
-use crate::rest::body::DOCUMENT_BYTES_MAX;
-use crate::rest::parameters::GroupPath;
+use crate::request::body;
+use crate::request::body::DOCUMENT_BYTES_MAX;
+use crate::request::parameters::GroupPath;
+use crate::request::settlement::Settle;
 use crate::rest::work_stream;
 use crate::routes::Guard;
 use crate::routes::Routes;
-use crate::settlement::Settle;
 
 /// Records in one response.
 const RECORDS_MAX: usize = 1_000;

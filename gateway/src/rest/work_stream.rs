@@ -15,13 +15,13 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::app::App;
+use crate::clients::queue_members::with_ready;
 use crate::host::Caller;
-use crate::live;
-use crate::live::SseChunks;
 use crate::problem::Problem;
-use crate::queue_members::with_ready;
-use crate::rest::parameters::GroupPath;
-use crate::rest::parameters::QueryParameters;
+use crate::request::parameters::GroupPath;
+use crate::request::parameters::QueryParameters;
+use crate::response::sse;
+use crate::response::sse::SseChunks;
 use crate::rest::work::Take;
 use crate::rest::work::TakenView;
 
@@ -60,7 +60,7 @@ pub(super) async fn stream(
     headers: HeaderMap,
     QueryParameters(wanted): QueryParameters<StreamParameters>,
 ) -> Result<Response, Problem> {
-    if !live::wants_events(&headers) {
+    if !sse::wants_events(&headers) {
         let detail = format!(
             "GET sends records as server-sent events: add the header `{}: text/event-stream`, or take records with POST",
             header::ACCEPT
@@ -80,16 +80,16 @@ pub(super) async fn stream(
             () = stop.cancelled() => return,
             withdrawn = watching.access_withdrawn(&caller, &member.topics) => withdrawn,
         };
-        live::send_failure(&sender, &withdrawn).await;
+        sse::send_failure(&sender, &withdrawn).await;
     });
-    Ok(live::event_stream(SseChunks(receiver)))
+    Ok(sse::event_stream(SseChunks(receiver)))
 }
 
 async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
     let inherited: Vec<_> = group.inherited().iter().map(InheritedView::from).collect();
     if !inherited.is_empty() {
         let mut out = Vec::new();
-        live::write_sse_event(&mut out, Some("inherited"), &inherited);
+        sse::write_sse_event(&mut out, Some("inherited"), &inherited);
         if sender.send(Bytes::from(out)).await.is_err() {
             return;
         }
@@ -108,7 +108,7 @@ async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
         let ended = match next {
             Some(Ok(first)) => {
                 for taken in with_ready(group, first, max).await {
-                    live::write_sse_event(&mut out, None, &TakenView::from(&taken));
+                    sse::write_sse_event(&mut out, None, &TakenView::from(&taken));
                 }
                 false
             }
@@ -125,11 +125,11 @@ async fn send_all(group: &mut Group, max: usize, sender: mpsc::Sender<Bytes>) {
 /// Returns whether the stream ends with the error.
 fn write_error(out: &mut Vec<u8>, error: Error) -> bool {
     let Some(gap) = error.gap() else {
-        live::write_failure(out, &Problem::from(error));
+        sse::write_failure(out, &Problem::from(error));
         return true;
     };
     let (from, to) = (gap.from.get(), gap.to.get());
     let missing = json!({"partition": gap.partition.get(), "from": from, "to": to});
-    live::write_sse_event(out, Some("gap"), &missing);
+    sse::write_sse_event(out, Some("gap"), &missing);
     false
 }

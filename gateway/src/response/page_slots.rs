@@ -34,7 +34,7 @@ impl Default for PageSlots {
 }
 
 impl PageSlots {
-    pub(super) async fn acquire(&self) -> Result<PageSlot, Problem> {
+    pub(crate) async fn acquire(&self) -> Result<PageSlot, Problem> {
         let slot = Arc::clone(&self.0).acquire_owned();
         match tokio::time::timeout(SLOT_TIMEOUT, slot).await {
             Ok(Ok(slot)) => Ok(PageSlot { _held: slot }),
@@ -45,12 +45,12 @@ impl PageSlots {
 
 /// The right to hold one page in memory.
 #[derive(Debug)]
-pub(super) struct PageSlot {
+pub(crate) struct PageSlot {
     _held: OwnedSemaphorePermit,
 }
 
 impl PageSlot {
-    pub(super) fn body(self, text: Vec<u8>) -> axum::body::Body {
+    pub(crate) fn body(self, text: Vec<u8>) -> axum::body::Body {
         axum::body::Body::new(PageBody {
             text: text.into(),
             _slot: self,

@@ -16,8 +16,8 @@ use quorate::Subscribe;
 use quorate::Subscription;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::live::feeds::TopicFeeds;
-use crate::live::positions::Positions;
+use crate::feeds::positions::Positions;
+use crate::feeds::topic_feeds::TopicFeeds;
 use crate::problem::Problem;
 
 /// The longest wait for a silent partition that a client may ask for, in milliseconds.
@@ -26,7 +26,7 @@ const WAIT_MS_MAX: u64 = 60_000;
 const PREFETCH_BYTES: usize = 1 << 20;
 
 /// Checks a client's `ordered_within_ms`. `None`: it wants no order.
-pub(super) fn order_wait(millis: Option<u64>) -> Result<Option<Duration>, String> {
+pub(crate) fn order_wait(millis: Option<u64>) -> Result<Option<Duration>, String> {
     match millis {
         None | Some(0) => Ok(None),
         Some(millis @ ..=WAIT_MS_MAX) => Ok(Some(Duration::from_millis(millis))),

@@ -21,13 +21,13 @@ use serde::de::Visitor;
 use serde_json::value::RawValue;
 
 use crate::clock::since_1970;
-use crate::json::CONTENT_TYPE;
-use crate::json::JSON;
-use crate::json::compact;
-use crate::json::null_as_default;
-use crate::json::present;
-use crate::json::time_to_live;
 use crate::problem::Problem;
+use crate::request::json::CONTENT_TYPE;
+use crate::request::json::JSON;
+use crate::request::json::compact;
+use crate::request::json::null_as_default;
+use crate::request::json::present;
+use crate::request::json::time_to_live;
 
 /// The most messages of one request.
 const MESSAGES_MAX: usize = 10_000;
@@ -37,18 +37,18 @@ const HEADERS_MAX: usize = 256;
 const TTL_MS_MAX: u64 = 100 * 365 * 86_400_000;
 
 /// The headers of a W3C trace context, both of requests and of records.
-pub(super) const TRACEPARENT: &str = "traceparent";
-pub(super) const TRACESTATE: &str = "tracestate";
+pub(crate) const TRACEPARENT: &str = "traceparent";
+pub(crate) const TRACESTATE: &str = "tracestate";
 
 /// Values that the request's headers set for all its records.
 #[derive(Debug, Default)]
 pub(crate) struct RequestDefaults {
     /// Record i gets the UUIDv5 of this key and i, unless it has an id of its own.
-    pub(super) idempotency_key: Option<MessageId>,
+    pub(crate) idempotency_key: Option<MessageId>,
     /// Added to every record that has no trace context of its own.
-    pub(super) traceparent: Option<Bytes>,
+    pub(crate) traceparent: Option<Bytes>,
     /// What tracing systems add to `traceparent`. Without that header it has no meaning.
-    pub(super) tracestate: Option<Bytes>,
+    pub(crate) tracestate: Option<Bytes>,
 }
 
 /// The body `{"records":[..]}`.
@@ -61,7 +61,7 @@ pub(crate) struct PublishRequest {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct RecordFields {
+pub(crate) struct RecordFields {
     key: Option<String>,
     key_base64: Option<String>,
     #[serde(default, deserialize_with = "null_as_default")]
@@ -118,7 +118,7 @@ impl PublishRequest {
 
 impl RecordFields {
     /// The message, for a request that names its key in the path.
-    pub(super) fn value_of_key(self) -> Result<Message, String> {
+    pub(crate) fn value_of_key(self) -> Result<Message, String> {
         if self.key.is_some() || self.key_base64.is_some() || self.partition.is_some() {
             return Err("the path names the key, which chooses the partition".to_owned());
         }

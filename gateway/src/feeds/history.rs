@@ -20,9 +20,9 @@ use quorate::Subscribe;
 use quorate::Subscription;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::live::feed::TopicFeed;
-use crate::live::feeds::TopicFeeds;
-use crate::live::positions::Positions;
+use crate::feeds::feed::TopicFeed;
+use crate::feeds::positions::Positions;
+use crate::feeds::topic_feeds::TopicFeeds;
 
 /// How many bytes are received ahead of the reader, in addition to one batch.
 const PREFETCH_BYTES: usize = 64 << 10;

@@ -14,12 +14,12 @@ const NOT_FOLLOWED: u64 = u64::MAX;
 
 /// The next offset per partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Positions {
+pub(crate) struct Positions {
     next: Vec<u64>,
 }
 
 impl Positions {
-    pub(super) fn new(known: &BTreeMap<PartitionId, Offset>) -> Self {
+    pub(crate) fn new(known: &BTreeMap<PartitionId, Offset>) -> Self {
         let mut positions = Self::default();
         for (partition, offset) in known {
             positions.set(partition.get(), offset.get());
@@ -40,7 +40,7 @@ impl Positions {
     /// Takes the records `from..to` of a partition. Returns the offset of the first record that was
     /// not taken before, or `None` if there is none.
     #[inline]
-    pub(super) fn take(&mut self, partition: u32, from: u64, to: u64) -> Option<u64> {
+    pub(crate) fn take(&mut self, partition: u32, from: u64, to: u64) -> Option<u64> {
         let next = self.next.get_mut(index(partition))?;
         if *next >= to {
             return None;
@@ -51,13 +51,13 @@ impl Positions {
     }
 
     /// Whether any record of a partition before offset `to` has not been taken yet.
-    pub(super) fn wants(&self, partition: u32, to: u64) -> bool {
+    pub(crate) fn wants(&self, partition: u32, to: u64) -> bool {
         let next = self.next.get(index(partition));
         next.is_some_and(|next| *next < to)
     }
 
     /// The smaller offset of both in each partition.
-    pub(super) fn min(mut self, other: &Self) -> Self {
+    pub(crate) fn min(mut self, other: &Self) -> Self {
         for (next, other) in self.next.iter_mut().zip(&other.next) {
             *next = (*next).min(*other);
         }
@@ -66,7 +66,7 @@ impl Positions {
 
     /// Advances to `other` in the partitions where it is further. Returns the skipped records as
     /// (partition, from, to).
-    pub(super) fn skip_to(&mut self, other: &Self) -> Vec<(u32, u64, u64)> {
+    pub(crate) fn skip_to(&mut self, other: &Self) -> Vec<(u32, u64, u64)> {
         let ends = other.iter();
         ends.filter_map(|(partition, to)| {
             let from = self.take(partition, 0, to)?;
@@ -76,19 +76,19 @@ impl Positions {
     }
 
     /// Whether no followed partition is behind `other`.
-    pub(super) fn is_at_or_after(&self, other: &Self) -> bool {
+    pub(crate) fn is_at_or_after(&self, other: &Self) -> bool {
         let mut both = self.next.iter().zip(&other.next);
         both.all(|(next, other)| next >= other)
     }
 
     /// The followed partitions with their next offsets.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (u32, u64)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, u64)> {
         let all = (0_u32..).zip(self.next.iter().copied());
         all.filter(|(_, next)| *next != NOT_FOLLOWED)
     }
 
     /// The positions in the form that a subscription resumes from.
-    pub(super) fn to_map(&self) -> BTreeMap<PartitionId, Offset> {
+    pub(crate) fn to_map(&self) -> BTreeMap<PartitionId, Offset> {
         let pairs = self.iter();
         pairs
             .map(|(partition, next)| (PartitionId::new(partition), Offset::new(next)))

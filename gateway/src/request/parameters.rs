@@ -6,18 +6,17 @@ use axum::extract::Query;
 use axum::http::request::Parts;
 use serde::de::DeserializeOwned;
 
-use crate::app::App;
 use crate::problem::Problem;
 
 /// The `{name}` of a topic in a path.
 #[derive(Debug)]
 pub(crate) struct TopicPath(pub(crate) String);
 
-impl FromRequestParts<App> for TopicPath {
+impl<S: Send + Sync> FromRequestParts<S> for TopicPath {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
-        let name = Path::<String>::from_request_parts(parts, app).await;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let name = Path::<String>::from_request_parts(parts, state).await;
         let Path(name) = name.map_err(|error| Problem::invalid(error.body_text()))?;
         Ok(Self(name))
     }
@@ -30,11 +29,11 @@ const GROUP_NAME_BYTES_MAX: usize = 128;
 #[derive(Debug)]
 pub(crate) struct GroupPath(pub(crate) String);
 
-impl FromRequestParts<App> for GroupPath {
+impl<S: Send + Sync> FromRequestParts<S> for GroupPath {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
-        let TopicPath(name) = TopicPath::from_request_parts(parts, app).await?;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let TopicPath(name) = TopicPath::from_request_parts(parts, state).await?;
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         // A request would carry only the beginning of a longer name, which may name another group.
         if name.len() > GROUP_NAME_BYTES_MAX || !name.chars().all(allowed) {
@@ -50,11 +49,11 @@ impl FromRequestParts<App> for GroupPath {
 #[derive(Debug)]
 pub(crate) struct QueryParameters<T>(pub(crate) T);
 
-impl<T: DeserializeOwned> FromRequestParts<App> for QueryParameters<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParameters<T> {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
-        let query = Query::<T>::from_request_parts(parts, app).await;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let query = Query::<T>::from_request_parts(parts, state).await;
         let Query(parameters) = query.map_err(|error| Problem::invalid(error.body_text()))?;
         Ok(Self(parameters))
     }

@@ -8,12 +8,12 @@ use std::str::FromStr;
 
 use quorate::TopicId;
 
-use crate::live::positions::Positions;
+use crate::feeds::positions::Positions;
 
 /// The id of an event, for writing.
-pub(super) struct EventId<'a> {
-    pub(super) topic_hash: u32,
-    pub(super) next: &'a Positions,
+pub(crate) struct EventId<'a> {
+    pub(crate) topic_hash: u32,
+    pub(crate) next: &'a Positions,
 }
 
 impl fmt::Display for EventId<'_> {
@@ -27,14 +27,14 @@ impl fmt::Display for EventId<'_> {
 
 /// The id that a reader has sent back.
 #[derive(Debug, Clone)]
-pub(super) struct LastEventId {
+pub(crate) struct LastEventId {
     topic_hash: Option<u32>,
-    pub(super) next: Positions,
+    pub(crate) next: Positions,
 }
 
 impl LastEventId {
     /// Whether the id is known to come from another topic than this one.
-    pub(super) fn is_foreign_to(&self, topic: TopicId) -> bool {
+    pub(crate) fn is_foreign_to(&self, topic: TopicId) -> bool {
         self.topic_hash.is_some_and(|hash| hash != topic.hash32())
     }
 }

@@ -10,12 +10,12 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::json::CONTENT_TYPE;
-use crate::json::JSON;
+use crate::request::json::CONTENT_TYPE;
+use crate::request::json::JSON;
 
 /// The format of encoded records. A topic has a separate feed for each format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum EventFormat {
+pub(crate) enum EventFormat {
     /// Events of a WebSocket.
     Socket,
     /// Server-sent events.
@@ -60,7 +60,7 @@ enum Payload<'a> {
 impl EventFormat {
     /// Encodes a record. For [`EventFormat::Socket`] the JSON object lacks its closing brace, so
     /// that each subscriber can append its own members.
-    pub(super) fn encode(self, record: &Record) -> Vec<u8> {
+    pub(crate) fn encode(self, record: &Record) -> Vec<u8> {
         // Serializing strings, numbers and raw JSON cannot fail.
         match self {
             Self::Stream => serde_json::to_vec(&RecordView(record)).unwrap_or_default(),

@@ -19,12 +19,12 @@ use quorate::Receipt;
 use quorate_protocol::Access;
 use quorate_protocol::Permission;
 
-use crate::caller_clients::CallerClients;
+use crate::clients::caller_clients::CallerClients;
+use crate::clients::producer_owners::ProducerChoice;
+use crate::clients::producer_owners::ProducerOwners;
 use crate::clock::GatewayClock;
 use crate::host::Caller;
 use crate::host::Host;
-use crate::producer_owners::ProducerChoice;
-use crate::producer_owners::ProducerOwners;
 
 /// Largest number of topics with open producers, counted for each principal; beyond it, the least
 /// recently used ones are closed.

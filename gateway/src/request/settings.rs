@@ -5,24 +5,24 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::json::whole;
+use crate::request::json::whole;
 
 /// Settings by name.
 #[derive(Deserialize)]
 #[serde(try_from = "BTreeMap<String, Value>")]
-pub(super) struct Settings(Vec<(String, Setting)>);
+pub(crate) struct Settings(Vec<(String, Setting)>);
 
 /// A number in the unit of its key, `true` or `false`, or text, which may have a unit.
-pub(super) struct Setting(String);
+pub(crate) struct Setting(String);
 
 impl Setting {
-    pub(super) fn into_text(self) -> String {
+    pub(crate) fn into_text(self) -> String {
         self.0
     }
 }
 
 impl Settings {
-    pub(super) fn contains_key(&self, name: &str) -> bool {
+    pub(crate) fn contains_key(&self, name: &str) -> bool {
         self.0.iter().any(|(given, _)| given == name)
     }
 }

@@ -23,7 +23,7 @@ use crate::host::Caller;
 use crate::host::QuotaConnection;
 use crate::host::QuotaTurns;
 use crate::problem::Problem;
-use crate::unread_body::discard_body;
+use crate::request::unread_body::discard_body;
 
 /// Runs a request that publishes records, or gets some in one response.
 pub(crate) async fn run_counted(

@@ -17,19 +17,19 @@ use quorate::Record;
 use quorate::Start;
 use quorate::TopicId;
 
-use crate::live::event_format::EventFormat;
-use crate::live::event_id::LastEventId;
-use crate::live::feed::FeedEnd;
-use crate::live::feed::FeedListener;
-use crate::live::feeds::TopicFeeds;
-use crate::live::history::HistoryReader;
-use crate::live::history::HistorySubscription;
-use crate::live::history::resuming;
-use crate::live::notifier::Notifier;
-use crate::live::ordered_reader::OrderedReader;
-use crate::live::positions::Positions;
-use crate::live::ring::QueueLimit;
-use crate::live::ring::RingContent;
+use crate::feeds::event_format::EventFormat;
+use crate::feeds::event_id::LastEventId;
+use crate::feeds::feed::FeedEnd;
+use crate::feeds::feed::FeedListener;
+use crate::feeds::history::HistoryReader;
+use crate::feeds::history::HistorySubscription;
+use crate::feeds::history::resuming;
+use crate::feeds::notifier::Notifier;
+use crate::feeds::ordered_reader::OrderedReader;
+use crate::feeds::positions::Positions;
+use crate::feeds::ring::QueueLimit;
+use crate::feeds::ring::RingContent;
+use crate::feeds::topic_feeds::TopicFeeds;
 use crate::problem::Problem;
 
 /// How many records are read from the log before checking whether the ring holds the rest.
@@ -37,7 +37,7 @@ const RING_CHECK_INTERVAL: u32 = 256;
 
 /// Where a follower starts.
 #[derive(Debug, Clone)]
-pub(super) enum FollowStart {
+pub(crate) enum FollowStart {
     /// At this start in the given partitions, or in all partitions if none is given.
     At(Start, Vec<u32>),
     /// At the positions that an earlier stream had reached.
@@ -46,11 +46,11 @@ pub(super) enum FollowStart {
 
 /// A range of offsets whose records are missing; `to` is exclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct MissingRange {
-    pub(super) partition: u32,
-    pub(super) from: u64,
-    pub(super) to: u64,
-    pub(super) reason: GapReason,
+pub(crate) struct MissingRange {
+    pub(crate) partition: u32,
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+    pub(crate) reason: GapReason,
 }
 
 impl From<&Gap> for MissingRange {
@@ -66,7 +66,7 @@ impl From<&Gap> for MissingRange {
 
 /// Writes events in the format of one kind of subscriber. `next` are the follower's positions after
 /// the event.
-pub(super) trait EventWriter {
+pub(crate) trait EventWriter {
     /// `event` is the result of [`EventFormat::encode`].
     fn write_event(&self, out: &mut Vec<u8>, event: &[u8], next: &Positions);
     fn write_gap(&self, out: &mut Vec<u8>, missing: MissingRange, next: &Positions);
@@ -76,7 +76,7 @@ pub(super) trait EventWriter {
 
 /// A subscriber's position in a topic, and the source of its next events.
 #[derive(Debug)]
-pub(super) struct Follower {
+pub(crate) struct Follower {
     feeds: Arc<TopicFeeds>,
     format: EventFormat,
     listener: FeedListener,
@@ -105,7 +105,7 @@ enum RecordSource {
 impl Follower {
     /// Starts to follow a topic. `notifier` is notified when there are new events. With `ordered_within`, the events of
     /// all partitions come in the order of their times.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         feeds: &Arc<TopicFeeds>,
         (topic, format): (&str, EventFormat),
         start: FollowStart,
@@ -188,19 +188,19 @@ impl Follower {
         })
     }
 
-    pub(super) fn topic_id(&self) -> TopicId {
+    pub(crate) fn topic_id(&self) -> TopicId {
         self.listener.feed.id
     }
 
     /// The offsets of the next records.
-    pub(super) const fn next(&self) -> &Positions {
+    pub(crate) const fn next(&self) -> &Positions {
         &self.next
     }
 
     /// Writes all available events until `out` has `bytes_max` bytes. Ready when no more events
     /// will ever follow. Pending until `notifier` is notified, the log has more records, or there
     /// is space in `out` again.
-    pub(super) fn poll_write(
+    pub(crate) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
         writer: &impl EventWriter,
@@ -374,7 +374,7 @@ impl Follower {
 
     /// Whether more events wait for the subscriber than `limit` allows. Always `false` before the
     /// follower has reached the end of the topic, and if it is ordered by time.
-    pub(super) fn is_lagging(&self, limit: QueueLimit) -> bool {
+    pub(crate) fn is_lagging(&self, limit: QueueLimit) -> bool {
         match self.source {
             RecordSource::Ring(index) => {
                 let state = self.listener.feed.state();
@@ -386,7 +386,7 @@ impl Follower {
     }
 
     /// Skips all waiting events and reports them as missing.
-    pub(super) fn skip_to_latest(&mut self, writer: &impl EventWriter, out: &mut Vec<u8>) {
+    pub(crate) fn skip_to_latest(&mut self, writer: &impl EventWriter, out: &mut Vec<u8>) {
         let state = self.listener.feed.state();
         let skipped = self.next.skip_to(state.ring.end_positions());
         self.source = RecordSource::Ring(state.ring.end_index());
@@ -403,7 +403,7 @@ impl Follower {
 
     /// Closes the history subscription while the subscriber accepts no data, so that other readers
     /// can use its permit.
-    pub(super) fn pause(&mut self) {
+    pub(crate) fn pause(&mut self) {
         if matches!(self.source, RecordSource::Log { .. }) {
             self.source = RecordSource::Paused;
         }

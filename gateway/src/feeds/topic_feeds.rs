@@ -22,15 +22,15 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::GatewayClock;
 use crate::config::Limits;
-use crate::live::event_format::EventFormat;
-use crate::live::feed::FeedEnd;
-use crate::live::feed::FeedListener;
-use crate::live::feed::TopicFeed;
-use crate::live::notifier::Notifier;
-use crate::live::positions::Positions;
-use crate::live::ring::EventRing;
-use crate::live::ring::QueueLimit;
-use crate::live::ring::RingContent;
+use crate::feeds::event_format::EventFormat;
+use crate::feeds::feed::FeedEnd;
+use crate::feeds::feed::FeedListener;
+use crate::feeds::feed::TopicFeed;
+use crate::feeds::notifier::Notifier;
+use crate::feeds::positions::Positions;
+use crate::feeds::ring::EventRing;
+use crate::feeds::ring::QueueLimit;
+use crate::feeds::ring::RingContent;
 use crate::problem::Problem;
 
 /// How many records are taken from a subscription at a time.
@@ -91,7 +91,7 @@ impl TopicFeeds {
     }
 
     /// Reserves one of the `gateway.connections_max` WebSockets.
-    pub(super) fn reserve_socket(&self) -> Result<OwnedSemaphorePermit, Problem> {
+    pub(crate) fn reserve_socket(&self) -> Result<OwnedSemaphorePermit, Problem> {
         let permit = Arc::clone(&self.sockets).try_acquire_owned();
         permit.map_err(|_| {
             Problem::overloaded(

@@ -1,30 +1,24 @@
-//! Registers routes. Each one has a guard, which is checked before its handler runs.
+//! The guard of a route: authenticates and authorizes the caller before the handler runs.
 
-use axum::Router;
 use axum::extract::FromRequestParts;
 use axum::extract::RawPathParams;
 use axum::extract::Request;
 use axum::extract::State;
-use axum::handler::Handler;
 use axum::http::request::Parts;
-use axum::middleware;
 use axum::middleware::Next;
 use axum::response::Response;
-use axum::routing::MethodFilter;
-use axum::routing::MethodRouter;
-use axum::routing::on;
 use quorate::QuotaLimit;
 use quorate_protocol::Access;
 use quorate_protocol::Permission;
 use quorate_protocol::Rpc;
 
-use crate::access::authenticate;
 use crate::app::App;
 use crate::host::Caller;
-use crate::live;
 use crate::problem::Problem;
-use crate::quota;
-use crate::unread_body::discard_body;
+use crate::request::unread_body::discard_body;
+use crate::response::sse;
+use crate::routes::authenticate::authenticate;
+use crate::routes::quota;
 
 /// The callers that may use a route.
 #[derive(Clone, Copy, Debug)]
@@ -101,13 +95,13 @@ impl Guard {
 
 /// What the `{name}` in a path names, and so what the permission is needed on.
 #[derive(Clone, Copy, Debug)]
-enum Named {
+pub(super) enum Named {
     Topic,
     Group,
 }
 
 impl Named {
-    fn in_path(path: &str) -> Option<Self> {
+    pub(super) fn in_path(path: &str) -> Option<Self> {
         let (collection, _) = path.split_once("/{name}")?;
         Some(if collection.ends_with("/groups") {
             Self::Group
@@ -117,76 +111,7 @@ impl Named {
     }
 }
 
-/// Routes with their guards. There is no other way into the router.
-#[derive(Debug, Default)]
-pub(crate) struct Routes(Vec<Route>);
-
-#[derive(Debug)]
-struct Route {
-    path: &'static str,
-    guard: Guard,
-    handler: MethodRouter<App>,
-    sends_events: bool,
-}
-
-macro_rules! methods {
-    ($($name:ident: $filter:ident,)+) => {$(
-        pub(crate) fn $name<T: 'static>(mut self, path: &'static str, guard: Guard, handler: impl Handler<T, App>) -> Self {
-            let handler = on(MethodFilter::$filter, handler);
-            self.0.push(Route { path, guard, handler, sends_events: false });
-            self
-        }
-    )+};
-}
-
-impl Routes {
-    methods! {
-        get: GET,
-        post: POST,
-        put: PUT,
-        patch: PATCH,
-        delete: DELETE,
-    }
-
-    /// A GET that may answer with server-sent events. Its passing failures are reported as events.
-    pub(crate) fn events<T: 'static>(
-        self,
-        path: &'static str,
-        guard: Guard,
-        handler: impl Handler<T, App>,
-    ) -> Self {
-        let mut routes = self.get(path, guard, handler);
-        if let Some(route) = routes.0.last_mut() {
-            route.sends_events = true;
-        }
-        routes
-    }
-
-    pub(crate) fn merge(mut self, other: Self) -> Self {
-        self.0.extend(other.0);
-        self
-    }
-
-    pub(crate) fn into_router(self, app: &App) -> Router<App> {
-        self.0.into_iter().fold(Router::new(), |router, route| {
-            let guard = (
-                app.clone(),
-                route.guard,
-                Named::in_path(route.path),
-                route.sends_events,
-            );
-            let mut handler = route
-                .handler
-                .route_layer(middleware::from_fn_with_state(guard, enforce));
-            if route.sends_events {
-                handler = handler.route_layer(middleware::from_fn(live::report_failure));
-            }
-            router.route(route.path, handler)
-        })
-    }
-}
-
-async fn enforce(
+pub(super) async fn enforce(
     State((app, guard, named, sends_events)): State<(App, Guard, Option<Named>, bool)>,
     request: Request,
     next: Next,
@@ -203,7 +128,7 @@ async fn enforce(
         return Err(refusal);
     }
     parts.extensions.insert(caller.clone());
-    let follows = sends_events && live::wants_events(&parts.headers);
+    let follows = sends_events && sse::wants_events(&parts.headers);
     let request = Request::from_parts(parts, body);
     match guard {
         Guard::Needs(Need {
@@ -222,7 +147,7 @@ async fn authorize(
     (need, named): (Need, Option<Named>),
     parts: &mut Parts,
 ) -> Result<(), Problem> {
-    let follows = need.permission == Permission::Read && live::wants_events(&parts.headers);
+    let follows = need.permission == Permission::Read && sse::wants_events(&parts.headers);
     let (permission, action) = match follows {
         true => (Permission::Subscribe, Permission::Subscribe.name()),
         false => (need.permission, need.action),

@@ -23,7 +23,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::caller_clients::CallerClients;
+use crate::clients::caller_clients::CallerClients;
 use crate::clock::GatewayClock;
 use crate::problem::Problem;
 

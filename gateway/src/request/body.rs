@@ -15,12 +15,12 @@ use serde::de::DeserializeOwned;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::Semaphore;
 
-use crate::json::BYTE_ORDER_MARK;
-use crate::json::is_shallow;
 use crate::problem::Problem;
+use crate::request::json::BYTE_ORDER_MARK;
+use crate::request::json::is_shallow;
 
 /// The largest body of a request that publishes no records.
-pub(super) const DOCUMENT_BYTES_MAX: usize = 64 << 10;
+pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 /// How long a body may take to arrive.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Memory for the bodies of all requests together.

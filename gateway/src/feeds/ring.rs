@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use quorate::GapReason;
 
-use crate::live::positions::Positions;
+use crate::feeds::positions::Positions;
 
 /// One event, or a range of missing records, of one partition.
 #[derive(Debug)]
@@ -32,9 +32,9 @@ pub(super) enum RingContent {
 
 /// How much a ring may keep, or how much may wait for a follower.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct QueueLimit {
-    pub(super) entries: usize,
-    pub(super) bytes: usize,
+pub(crate) struct QueueLimit {
+    pub(crate) entries: usize,
+    pub(crate) bytes: usize,
 }
 
 /// The memory that an entry takes in addition to its event, in bytes.

@@ -12,12 +12,12 @@ use axum::response::Response;
 use quorate::ErrorCode;
 use serde::Deserialize;
 
-use crate::access::tokens::hash;
-use crate::access::tokens::hex;
+use crate::access::hash;
+use crate::access::hex;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::rest::QueryParameters;
+use crate::request::parameters::QueryParameters;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
@@ -35,7 +35,7 @@ const PREVIEWERS: [&str; 8] = [
     "whatsapp/",
 ];
 
-pub(crate) fn routes() -> Routes {
+pub(super) fn routes() -> Routes {
     Routes::default().get("/login", Guard::Public, login).post(
         "/logout",
         Guard::Authenticated,

@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 
 /// Set when there may be new events. Several notifications before the task polls count as one.
 #[derive(Debug, Default)]
-pub(super) struct Notifier {
+pub(crate) struct Notifier {
     notified: AtomicBool,
     waker: Mutex<Option<Waker>>,
 }
 
 impl Notifier {
-    pub(super) fn notify(&self) {
+    pub(crate) fn notify(&self) {
         if self.notified.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -26,7 +26,7 @@ impl Notifier {
     }
 
     /// Ready if `notify` was called since the last poll.
-    pub(super) fn poll_notified(&self, cx: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_notified(&self, cx: &Context<'_>) -> Poll<()> {
         {
             let mut kept = self.waker.lock();
             match kept.as_mut() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::json::null_as_default;
+use crate::request::json::null_as_default;
 
 /// What a client has done with its records.
 #[derive(Debug, Deserialize)]

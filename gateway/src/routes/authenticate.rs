@@ -1,29 +1,17 @@
 //! Authenticates the sender of a request: by its bearer token, else its login cookie, else its
 //! client certificate.
 
-use std::net::IpAddr;
-use std::sync::Arc;
-
 use axum::http::HeaderMap;
-use axum::http::HeaderName;
 use axum::http::header;
 use axum::http::request::Parts;
 
-use crate::access::tokens::hash;
-use crate::access::tokens::hex;
+use crate::access::hash;
+use crate::access::hex;
 use crate::app::App;
 use crate::host::Caller;
+use crate::listener::ConnectionInfo;
 use crate::problem::Problem;
-
-/// What is known about the client side of a connection.
-#[derive(Clone, Debug)]
-pub(crate) struct ConnectionInfo {
-    /// The client's address.
-    pub(crate) address: IpAddr,
-    /// The caller that the client certificate names, or why it names none; `None`: no certificate
-    /// was sent.
-    pub(crate) certificate: Option<Arc<Result<Caller, String>>>,
-}
+use crate::request::headers::list_items;
 
 /// The sender of a request, if its credentials are valid and it is within its rate of requests.
 pub(crate) fn authenticate(parts: &Parts, app: &App) -> Result<Caller, Problem> {
@@ -68,14 +56,6 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
             "the Authorization header must be `Bearer TOKEN`",
         )),
     }
-}
-
-/// The items of a header that holds a comma-separated list.
-pub(crate) fn list_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    let values = headers.get_all(name).iter();
-    values
-        .flat_map(|value| value.to_str().unwrap_or_default().split(','))
-        .map(str::trim)
 }
 
 fn by_token(token: &str, app: &App) -> Result<Caller, Problem> {

@@ -27,7 +27,7 @@ pub(crate) struct ReadRange {
 
 impl ReadRange {
     /// Sets these parameters on `read`.
-    pub(super) fn apply(self, mut read: Read) -> Result<Read, Problem> {
+    pub(crate) fn apply(self, mut read: Read) -> Result<Read, Problem> {
         let starts = [
             self.from.is_some(),
             self.cursor.is_some(),

@@ -14,8 +14,8 @@ use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 use tokio::time::interval;
 
-use crate::live::notifier::Notifier;
-use crate::live::ring::EventRing;
+use crate::feeds::notifier::Notifier;
+use crate::feeds::ring::EventRing;
 
 /// Listeners are notified in groups of at least this size, one group per `GROUP_INTERVAL`.
 const GROUP_MIN: usize = 32;
@@ -52,7 +52,7 @@ pub(super) struct FeedState {
 
 /// Why a feed has ended.
 #[derive(Debug, Clone)]
-pub(super) enum FeedEnd {
+pub(crate) enum FeedEnd {
     /// The feed had no listeners. The next listener opens a new feed.
     Unused,
     /// The gateway is shutting down.

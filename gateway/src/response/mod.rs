@@ -1,0 +1,4 @@
+//! Writes the bodies of successful responses: JSON and server-sent events.
+
+pub(crate) mod page_slots;
+pub(crate) mod sse;

@@ -1,0 +1,124 @@
+//! Writes responses of server-sent events.
+//!
+//! A browser's `EventSource` reconnects after the end of a stream, but never after a status other
+//! than 200. Problems that may pass are therefore reported in a stream.
+
+use std::pin::Pin;
+use std::task::Context;
+use std::task::Poll;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::HeaderMap;
+use axum::http::StatusCode;
+use axum::http::header;
+use axum::middleware::Next;
+use axum::response::IntoResponse;
+use axum::response::Response;
+use bytes::Bytes;
+use futures_core::Stream;
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use crate::problem::Problem;
+
+/// How long a reader may take nothing before its history subscription is closed.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The shortest time after which a reader should reconnect when a stream has failed.
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
+
+pub(crate) const LAST_EVENT_ID: &str = "last-event-id";
+
+/// Whether a request asks for server-sent events.
+pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
+    let accepted = headers.get(header::ACCEPT);
+    let text = accepted.and_then(|value| value.to_str().ok());
+    text.is_some_and(|text| text.contains("text/event-stream"))
+}
+
+/// The layer around requests for events: reports a problem that may pass in an event stream.
+///
+/// A reader that is refused because of a limit gets the status 429, unless it had been accepted
+/// before.
+pub(crate) async fn report_failure(request: Request, next: Next) -> Response {
+    if !wants_events(request.headers()) {
+        return next.run(request).await;
+    }
+    let query = request.uri().query().unwrap_or_default();
+    let resumes = request.headers().contains_key(LAST_EVENT_ID) || query.contains("lastEventId=");
+    let response = next.run(request).await;
+    let problem = response.extensions().get::<Problem>().filter(|problem| {
+        let is_limit = problem.status() == StatusCode::TOO_MANY_REQUESTS;
+        problem.is_retryable() && (resumes || !is_limit)
+    });
+    let Some(problem) = problem else {
+        return response;
+    };
+    let mut events = Vec::new();
+    write_failure(&mut events, problem);
+    let mut reported = with_headers(Body::from(events));
+    // Outer layers log it.
+    reported.extensions_mut().insert(problem.clone());
+    reported
+}
+
+/// A response of server-sent events.
+pub(crate) fn event_stream(chunks: SseChunks) -> Response {
+    with_headers(Body::from_stream(chunks))
+}
+
+fn with_headers(body: Body) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE.as_str(), "text/event-stream"),
+        (header::CACHE_CONTROL.as_str(), "no-store"),
+        // nginx buffers responses unless this header forbids it.
+        ("x-accel-buffering", "no"),
+    ];
+    (headers, body).into_response()
+}
+
+/// Ends a stream with a problem, unless its reader takes nothing.
+pub(crate) async fn send_failure(sender: &mpsc::Sender<Bytes>, problem: &Problem) {
+    let mut out = Vec::new();
+    write_failure(&mut out, problem);
+    // A reader that misses it connects again, and is refused.
+    let _missed = sender
+        .send_timeout(Bytes::from(out), STALL_TIMEOUT)
+        .await
+        .is_err();
+}
+
+/// Writes the last events of a stream that failed: one in two names. Version 0.1.0 knew `error` only,
+/// which browsers also pass to the handler of broken connections.
+pub(crate) fn write_failure(out: &mut Vec<u8>, problem: &Problem) {
+    if problem.is_retryable() {
+        let wait = problem.retry_after().unwrap_or_default();
+        let wait = wait.max(RECONNECT_TIME).as_millis();
+        out.extend_from_slice(format!("retry: {wait}\n").as_bytes());
+    }
+    write_sse_event(out, Some("failed"), &problem.details());
+    write_sse_event(out, Some("error"), &problem.details());
+}
+
+/// Writes an event, with or without a name.
+pub(crate) fn write_sse_event(out: &mut Vec<u8>, event: Option<&str>, data: &impl Serialize) {
+    if let Some(event) = event {
+        out.extend_from_slice(format!("event: {event}\n").as_bytes());
+    }
+    // Serializing strings and numbers cannot fail.
+    let data = serde_json::to_string(data).unwrap_or_default();
+    out.extend_from_slice(format!("data: {data}\n\n").as_bytes());
+}
+
+/// The response body as a stream of chunks.
+pub(crate) struct SseChunks(pub(crate) mpsc::Receiver<Bytes>);
+
+impl Stream for SseChunks {
+    type Item = Result<Bytes, std::convert::Infallible>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_recv(cx).map(|chunk| chunk.map(Ok))
+    }
+}
