@@ -41,25 +41,32 @@ pub(crate) struct Problem {
     retry_after: Option<Duration>,
 }
 
-/// The JSON of a problem below `/v1`, and of each failed message.
+/// An error below `/v1`, or the error of one message (RFC 9457).
 #[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ProblemDetails<'a> {
+    /// A URI that identifies the error code.
     r#type: String,
     title: &'static str,
     status: u16,
     detail: &'a str,
+    #[cfg_attr(test, schemars(pattern("^QRT-[0-9A-F]{4}$")))]
     code: String,
     retryable: bool,
+    #[cfg_attr(test, schemars(extend("enum" = ["not_applied", "applied", "unknown"])))]
     outcome: &'static str,
     retry_after_ms: Option<u64>,
 }
 
+/// An error outside `/v1`.
 #[derive(Serialize)]
-struct UnversionedError<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct UnversionedError<'a> {
     error: ErrorFields<'a>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ErrorFields<'a> {
     code: &'static str,
     message: &'a str,

@@ -15,15 +15,21 @@ use crate::live;
 use crate::problem;
 use crate::problem::Problem;
 use crate::rest;
+use crate::routes::Routes;
 use crate::routes::request_log;
 use crate::routes::request_log::RequestLog;
 
-/// All paths. Of the layers, the one added last sees a request first.
-pub(crate) fn router(app: App, origins: AllowedOrigins) -> Router {
-    let log = Arc::new(RequestLog::new(app.clock()));
+/// The route table.
+pub(crate) fn routes() -> Routes {
     rest::routes()
         .merge(live::routes())
         .merge(dashboard::routes())
+}
+
+/// Of the layers, the one added last sees a request first.
+pub(crate) fn router(app: App, origins: AllowedOrigins) -> Router {
+    let log = Arc::new(RequestLog::new(app.clock()));
+    routes()
         .into_router(&app)
         .fallback(unknown_path)
         .method_not_allowed_fallback(unknown_method)

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::response::Response;
+use axum::routing::MethodFilter;
 use quorate_json::HistoryView;
 use quorate_json::QuotaListView;
 use quorate_json::RuleView;
@@ -25,17 +26,20 @@ struct RulesResponse<'a> {
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .get(
+        .undocumented(
+            MethodFilter::GET,
             "/dashboard/quotas",
             Guard::request(rpc::LIST_QUOTAS),
             quotas,
         )
-        .get(
+        .undocumented(
+            MethodFilter::GET,
             "/dashboard/rules",
             Guard::request(rpc::LIST_ACCESS_RULES),
             rules,
         )
-        .get(
+        .undocumented(
+            MethodFilter::GET,
             "/dashboard/history",
             Guard::request(rpc::CLUSTER_HISTORY),
             history,

@@ -12,6 +12,7 @@ use axum::http::StatusCode;
 use axum::http::header;
 use axum::response::IntoResponse;
 use axum::response::Response;
+use axum::routing::MethodFilter;
 
 use crate::problem::Problem;
 use crate::routes::Guard;
@@ -109,11 +110,14 @@ pub(super) fn routes() -> Routes {
     let index = async move |headers: HeaderMap| page.response(&headers);
     let file =
         async move |Path((version, name)): Path<(String, String)>| files.file(&version, &name);
-    Routes::default().get("/", Guard::Public, index).get(
-        "/dashboard/{version}/{*name}",
-        Guard::Public,
-        file,
-    )
+    Routes::default()
+        .undocumented(MethodFilter::GET, "/", Guard::Public, index)
+        .undocumented(
+            MethodFilter::GET,
+            "/dashboard/{version}/{*name}",
+            Guard::Public,
+            file,
+        )
 }
 
 /// Links that preload all modules; without them a browser finds each module only after loading the

@@ -8,6 +8,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::response::Response;
+use axum::routing::MethodFilter;
 use quorate::Admin;
 use quorate::Error;
 use quorate::ErrorCode;
@@ -72,7 +73,8 @@ pub(super) fn routes() -> Routes {
     let last = Arc::<Snapshots<GroupLines>>::default();
     let groups =
         async move |State(app): State<App>, caller: Caller| groups(&app, &caller, &last).await;
-    Routes::default().get(
+    Routes::default().undocumented(
+        MethodFilter::GET,
         "/dashboard/groups",
         Guard::request(rpc::LIST_GROUP_PAGE),
         groups,

@@ -9,6 +9,7 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use axum::response::Redirect;
 use axum::response::Response;
+use axum::routing::MethodFilter;
 use quorate::ErrorCode;
 use serde::Deserialize;
 
@@ -36,11 +37,9 @@ const PREVIEWERS: [&str; 8] = [
 ];
 
 pub(super) fn routes() -> Routes {
-    Routes::default().get("/login", Guard::Public, login).post(
-        "/logout",
-        Guard::Authenticated,
-        logout,
-    )
+    Routes::default()
+        .undocumented(MethodFilter::GET, "/login", Guard::Public, login)
+        .undocumented(MethodFilter::POST, "/logout", Guard::Authenticated, logout)
 }
 
 #[derive(Deserialize)]

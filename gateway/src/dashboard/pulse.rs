@@ -8,6 +8,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::response::Response;
+use axum::routing::MethodFilter;
 use quorate::Error;
 use quorate_json::ClusterView;
 use quorate_json::TopicView;
@@ -73,7 +74,12 @@ pub(super) fn routes() -> Routes {
     let last = Arc::<PulseSnapshots>::default();
     let pulse =
         async move |State(app): State<App>, caller: Caller| pulse(&app, &caller, &last).await;
-    Routes::default().get("/dashboard/pulse", Guard::Authenticated, pulse)
+    Routes::default().undocumented(
+        MethodFilter::GET,
+        "/dashboard/pulse",
+        Guard::Authenticated,
+        pulse,
+    )
 }
 
 async fn pulse(app: &App, caller: &Caller, last: &PulseSnapshots) -> Result<Response, Problem> {

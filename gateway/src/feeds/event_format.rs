@@ -23,10 +23,12 @@ pub(crate) enum EventFormat {
 }
 
 #[derive(Serialize)]
-struct EventObject<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct EventObject<'a> {
     r#type: &'static str,
     topic: &'a str,
     message: EventMessage<'a>,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     ts: String,
     partition: u32,
     offset: u64,
@@ -35,12 +37,16 @@ struct EventObject<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<quorate_json::HeadersView<'static>>"))]
     headers: Option<Value>,
+    /// Only with `ordered_within_ms`, and only if true: a later record of another partition was
+    /// sent before this one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     late: bool,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct EventMessage<'a> {
     id: Option<String>,
     #[serde(flatten)]
@@ -48,10 +54,12 @@ struct EventMessage<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 enum Payload<'a> {
     #[serde(rename = "payload")]
     Json(Option<&'a RawValue>),
     #[serde(rename = "payload")]
+    #[cfg_attr(test, schemars(skip))]
     Text(&'a str),
     #[serde(rename = "payload_base64")]
     Bytes(String),

@@ -24,17 +24,22 @@ use crate::live::request::RequestId;
 use crate::problem::Problem;
 
 #[derive(Serialize)]
-struct SocketMessage<'a, T> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct SocketMessage<'a, T> {
     r#type: &'static str,
+    /// The client's id of a request; the reply repeats it.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("type" = ["string", "number"])))]
     request_id: Option<&'a RawValue>,
     #[serde(flatten)]
     content: T,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     ts: String,
 }
 
 #[derive(Serialize)]
-struct AckContent<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct AckContent<'a> {
     topic: &'a str,
     status: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,35 +49,47 @@ struct AckContent<'a> {
 }
 
 #[derive(Serialize)]
-struct PublishReceipt {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct PublishReceipt {
     id: String,
     partition: u32,
     offset: Option<u64>,
     term: Option<u64>,
+    #[cfg_attr(test, schemars(extend("enum" = ["quorum", "quorum-memory", "leader", "none"])))]
     level: &'static str,
     duplicate: bool,
 }
 
 #[derive(Serialize)]
-struct ErrorContent<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct ErrorContent<'a> {
     error: ErrorText<'a>,
+    #[cfg_attr(test, schemars(pattern("^QRT-[0-9A-F]{4}$")))]
     qrt: String,
     retryable: bool,
+    #[cfg_attr(test, schemars(extend("enum" = ["not_applied", "applied", "unknown"])))]
     outcome: &'static str,
     #[serde(flatten)]
     subscription: Option<&'a SubscriptionName>,
+    /// The next offset of each partition.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(
+        test,
+        schemars(with = "Option<std::collections::BTreeMap<String, u64>>")
+    )]
     resume: Option<Map<String, Value>>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ErrorText<'a> {
     code: &'static str,
     message: &'a str,
 }
 
 #[derive(Serialize)]
-struct InfoContent<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct InfoContent<'a> {
     msg: &'static str,
     #[serde(flatten)]
     subscription: Option<&'a SubscriptionName>,
@@ -82,7 +99,9 @@ struct InfoContent<'a> {
 
 /// The content of messages about a consumer group.
 #[derive(Serialize)]
-struct GroupContent<'a, T> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct GroupContent<'a, T> {
+    /// The consumer group. In an error: the client is no longer a member of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<&'a str>,
     #[serde(flatten)]
@@ -90,14 +109,18 @@ struct GroupContent<'a, T> {
 }
 
 #[derive(Serialize)]
-struct GroupAck {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct GroupAck {
     status: &'static str,
+    /// Settings of the group that the request did not ask for, or that have no effect for this
+    /// caller.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     inherited: Vec<InheritedView>,
 }
 
 #[derive(Serialize)]
-struct GroupGap<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct GroupGap<'a> {
     msg: &'static str,
     topic: &'a str,
     #[serde(flatten)]
@@ -106,15 +129,18 @@ struct GroupGap<'a> {
 
 /// A range of missing records, as JSON; `to` is exclusive.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct GapContent {
     partition: u32,
     from: u64,
     to: u64,
+    #[cfg_attr(test, schemars(extend("enum" = ["retention", "slow", "data_loss", "unexplained"])))]
     reason: &'static str,
 }
 
 /// The topic and client id that identify a subscription on its WebSocket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct SubscriptionName {
     pub(super) topic: String,
     pub(super) client_id: String,

@@ -62,6 +62,7 @@ pub(super) struct Subscribe {
 /// What happens to a subscriber that does not keep up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) enum SlowPolicy {
     /// The connection is closed. The client receives the positions from which it can resume.
     #[default]
@@ -103,50 +104,77 @@ struct RequestIdOnly {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RequestFields {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct RequestFields {
     r#type: String,
     topic: Option<String>,
+    /// Identifies a subscription on its connection.
     client_id: Option<String>,
+    /// Start with the last N records. Default 0: start with new records.
     last_n: Option<u64>,
+    /// Where a subscription starts, instead of last_n: earliest, latest, offset:N, time:T or
+    /// last:N. Where a new group starts: earliest (the default), latest or time:T.
     from: Option<String>,
+    /// The partitions to follow; default: all.
     #[serde(default, deserialize_with = "null_as_default")]
     partitions: Vec<u32>,
     policy: Option<SlowPolicy>,
+    /// Orders the events of all partitions by time, and waits at most this many milliseconds, up to
+    /// 60,000, for a partition whose leader does not respond. Default 0: no order.
     ordered_within_ms: Option<u64>,
     ack: Option<AckField>,
     message: Option<MessageFields>,
     group: Option<String>,
+    /// Names, in which `*` stands for any characters.
     #[serde(default, deserialize_with = "null_as_default")]
     topics: Vec<String>,
+    /// The maximum number of unsettled records, 1 to 1,000. Default: 100.
     max: Option<usize>,
+    /// Records to redeliver.
     #[serde(default, deserialize_with = "null_as_default")]
     nack: Vec<Nack>,
+    /// Records to park.
     #[serde(default, deserialize_with = "null_as_default")]
     reject: Vec<Reject>,
+    /// Receipts of records that the client still works on.
     #[serde(default, deserialize_with = "null_as_default")]
     extend: Vec<String>,
+    /// The client's id of a request; the reply repeats it.
     #[serde(rename = "request_id")]
+    #[cfg_attr(test, schemars(with = "Option<serde_json::Value>", extend("type" = ["string", "number"])))]
     _request_id: Option<serde::de::IgnoredAny>,
 }
 
 /// `ack` of a publish is a level, `ack` of a settle lists receipts.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "ack must be text, or a list of receipts")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 enum AckField {
+    /// The ack level.
+    #[cfg_attr(test, schemars(extend("enum" = ["quorum", "leader", "none"])))]
     Level(String),
+    /// Receipts of records that are done.
     Receipts(Vec<String>),
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(extend("required" = ["payload"])))]
 struct MessageFields {
+    /// A message whose id was published before is not stored again.
+    #[cfg_attr(test, schemars(extend("format" = "uuid")))]
     id: Option<String>,
+    /// Any JSON value.
     #[serde(default, deserialize_with = "present")]
     payload: Option<Box<RawValue>>,
     key: Option<String>,
+    /// Subscriptions, consumer groups and key lookups do not return the message after this many
+    /// milliseconds, counted by the gateway's clock. Stored as the header quorate-expires.
     #[serde(default, deserialize_with = "time_to_live")]
     ttl_ms: Option<u64>,
     #[serde(default, deserialize_with = "null_as_default")]
+    #[cfg_attr(test, schemars(with = "Option<quorate_json::HeadersView<'static>>"))]
     headers: RecordHeaders,
 }
 

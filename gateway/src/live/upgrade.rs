@@ -26,7 +26,11 @@ const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The subprotocol that is confirmed to clients that offer it.
 const SUBPROTOCOL: &str = "quorate";
 
-/// Handles `GET /ws`.
+/// Opens a WebSocket: many subscriptions and messages on one connection.
+///
+/// The client sends `SocketRequest`, the gateway `SocketMessage`, each as JSON in a text message.
+///
+/// * status 101: The connection is now a WebSocket.
 pub(super) async fn socket(
     State(app): State<App>,
     caller: Caller,

@@ -1,10 +1,13 @@
 //! Reads JSON request bodies, with limits on size, memory and time.
 
+use std::convert::Infallible;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::body::HttpBody;
+use axum::extract::FromRequest;
 use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::http::header;
@@ -56,28 +59,42 @@ pub(crate) struct ReceivedBody {
     _budget: OwnedSemaphorePermit,
 }
 
-/// Reads the JSON document of a request, at most `bytes_max` long.
-pub(crate) async fn json<T: DeserializeOwned>(
-    request: Request,
-    budget: &BodyBudget,
-    bytes_max: usize,
-) -> Result<T, Problem> {
-    let (parts, body) = request.into_parts();
-    if !is_json(&parts.headers) {
-        return Err(Problem::media_type(
-            "send JSON with the header `Content-Type: application/json`",
-        ));
+/// A request whose body is a `T` in JSON. The handler decides when the body is read.
+#[derive(Debug)]
+pub(crate) struct JsonBody<T>(Request, PhantomData<fn() -> T>);
+
+impl<T, S: Send + Sync> FromRequest<S> for JsonBody<T> {
+    type Rejection = Infallible;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Infallible> {
+        Ok(Self(request, PhantomData))
     }
-    if let Some(encoding) = content_encoding(&parts.headers) {
-        return Err(Problem::media_type(format!(
-            "the body has the Content-Encoding `{encoding}`: send it without compression"
-        )));
+}
+
+impl<T: DeserializeOwned> JsonBody<T> {
+    pub(crate) fn headers(&self) -> &HeaderMap {
+        self.0.headers()
     }
-    let reading = receive(body, budget, bytes_max);
-    let received = tokio::time::timeout(ARRIVAL_TIMEOUT, reading)
-        .await
-        .map_err(|_| Problem::slow("the body did not arrive within 30 s"))??;
-    parse(&received.bytes)
+
+    /// Reads and parses the body, which may have at most `bytes_max` bytes.
+    pub(crate) async fn read(self, budget: &BodyBudget, bytes_max: usize) -> Result<T, Problem> {
+        let (parts, body) = self.0.into_parts();
+        if !is_json(&parts.headers) {
+            return Err(Problem::media_type(
+                "send JSON with the header `Content-Type: application/json`",
+            ));
+        }
+        if let Some(encoding) = content_encoding(&parts.headers) {
+            return Err(Problem::media_type(format!(
+                "the body has the Content-Encoding `{encoding}`: send it without compression"
+            )));
+        }
+        let reading = receive(body, budget, bytes_max);
+        let received = tokio::time::timeout(ARRIVAL_TIMEOUT, reading)
+            .await
+            .map_err(|_| Problem::slow("the body did not arrive within 30 s"))??;
+        parse(&received.bytes)
+    }
 }
 
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
@@ -153,8 +170,6 @@ async fn receive(
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use futures_util::stream;
 
     use super::*;
@@ -170,7 +185,8 @@ mod tests {
             .header("content-type", "application/json")
             .body(Body::from_stream(slowly));
         let budget = BodyBudget::default();
-        let read = json::<Vec<u8>>(request.unwrap(), &budget, 1 << 20).await;
+        let body = JsonBody::<Vec<u8>>(request.unwrap(), PhantomData);
+        let read = body.read(&budget, 1 << 20).await;
         assert_eq!(read.unwrap_err().status(), 408);
         assert_eq!(budget.bytes.available_permits(), BUDGET_BYTES);
     }

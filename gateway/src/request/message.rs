@@ -51,32 +51,50 @@ pub(crate) struct RequestDefaults {
     pub(crate) tracestate: Option<Bytes>,
 }
 
-/// The body `{"records":[..]}`.
+/// The messages to publish, in order.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct PublishRequest {
     #[serde(deserialize_with = "bounded_list")]
     records: Vec<RecordFields>,
 }
 
+/// One message.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(extend("nullable" = true)))]
 pub(crate) struct RecordFields {
     key: Option<String>,
     key_base64: Option<String>,
     #[serde(default, deserialize_with = "null_as_default")]
+    #[cfg_attr(test, schemars(with = "Option<quorate_json::HeadersView<'static>>"))]
     headers: RecordHeaders,
+    #[cfg_attr(test, schemars(extend("format" = "uuid")))]
     id: Option<String>,
     partition: Option<u32>,
+    /// The record is stored only if it gets this offset; otherwise its error has the status 409 and
+    /// the code QRT-040E.
     expect_end: Option<u64>,
+    /// Subscriptions, consumer groups and key lookups do not return the message after this many
+    /// milliseconds, counted by the gateway's clock. Stored as the header quorate-expires.
     #[serde(default, deserialize_with = "time_to_live")]
     ttl_ms: Option<u64>,
-    /// `Some(None)`: the member is `null`, which asks for a message without a value.
+    /// Required unless there is value_base64. A string is stored as its text, any other value as
+    /// compact JSON. In a list of records, null publishes a tombstone.
     #[serde(default, deserialize_with = "present")]
     value: Option<Option<Box<RawValue>>>,
     #[serde(default, deserialize_with = "present")]
     value_base64: Option<Option<String>>,
 }
+
+/// The new message of the key in the path.
+#[derive(Debug, Deserialize)]
+#[serde(transparent)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(extend("without" = ["key", "key_base64", "partition", "expect_end"])))]
+pub(crate) struct KeyValue(pub(crate) RecordFields);
 
 /// Headers in the order of the text.
 #[derive(Debug, Default)]

@@ -11,18 +11,29 @@ const RECORDS_MAX: u32 = 10_000;
 /// The parameters of `GET /v1/topics/{name}/records`, named like the options of `quorate read`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ReadRange {
+    /// The partition; default 0.
     pub(crate) partition: Option<u32>,
+    /// earliest, latest, offset:N, time:T or last:N; T is RFC 3339 or -1h.
     pub(crate) from: Option<String>,
+    /// tail, offset:N or time:T, exclusive.
     pub(crate) until: Option<String>,
+    /// The maximum number of records; default 1000.
+    #[cfg_attr(test, schemars(range(min = 1, max = RECORDS_MAX)))]
     pub(crate) limit: Option<u32>,
+    /// The value `next` of the previous page.
     pub(crate) cursor: Option<String>,
+    /// The last N records; the same as from=last:N.
     pub(crate) last_n: Option<u64>,
-    /// For event streams only.
-    pub(crate) ordered_within_ms: Option<u64>,
-    /// The header `Last-Event-ID`, as replacements for a browser's `EventSource` send it.
+    /// The same as Last-Event-ID, for clients that cannot send the header. The header takes
+    /// precedence.
     #[serde(rename = "lastEventId")]
     pub(crate) last_event_id: Option<String>,
+    /// With text/event-stream only. Orders the events of all partitions by time, and waits at most
+    /// this many milliseconds, up to 60,000, for a partition whose leader does not respond. Default
+    /// 0: no order.
+    pub(crate) ordered_within_ms: Option<u64>,
 }
 
 impl ReadRange {

@@ -7,19 +7,21 @@ use serde_json::Value;
 
 use crate::request::json::whole;
 
-/// Settings by name.
+/// The settings of a topic.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(crate) struct TopicSettingsBody(pub(crate) Settings);
+
+/// The settings of a consumer group.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(crate) struct GroupSettingsBody(pub(crate) Settings);
+
+/// Names and values. A value is a number in the unit of its name, `true` or `false`, or text, which
+/// may have a unit.
 #[derive(Deserialize)]
 #[serde(try_from = "BTreeMap<String, Value>")]
-pub(crate) struct Settings(Vec<(String, Setting)>);
-
-/// A number in the unit of its key, `true` or `false`, or text, which may have a unit.
-pub(crate) struct Setting(String);
-
-impl Setting {
-    pub(crate) fn into_text(self) -> String {
-        self.0
-    }
-}
+pub(crate) struct Settings(Vec<(String, String)>);
 
 impl Settings {
     pub(crate) fn contains_key(&self, name: &str) -> bool {
@@ -40,7 +42,7 @@ impl TryFrom<BTreeMap<String, Value>> for Settings {
                 Value::Null | Value::Array(_) | Value::Object(_) => None,
             };
             match text {
-                Some(text) => Ok((name, Setting(text))),
+                Some(text) => Ok((name, text)),
                 None => Err(format!(
                     "`{name}` is {value}: give a whole number from 0, true, false or a string, or leave the setting out"
                 )),
@@ -51,7 +53,7 @@ impl TryFrom<BTreeMap<String, Value>> for Settings {
 }
 
 impl IntoIterator for Settings {
-    type Item = (String, Setting);
+    type Item = (String, String);
     type IntoIter = std::vec::IntoIter<Self::Item>;
 
     fn into_iter(self) -> Self::IntoIter {

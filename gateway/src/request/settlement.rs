@@ -6,17 +6,21 @@ use serde::Deserialize;
 
 use crate::request::json::null_as_default;
 
-/// What a client has done with its records.
+/// The outcomes of delivered records, by their receipts.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Settle {
+    /// Receipts of records that are done.
     #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) ack: Vec<String>,
+    /// Records to redeliver.
     #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) nack: Vec<Nack>,
+    /// Records to park.
     #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) reject: Vec<Reject>,
-    /// Records that the client still works on.
+    /// Receipts of records that the client still works on.
     #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) extend: Vec<String>,
 }
@@ -31,11 +35,13 @@ impl Settle {
     }
 }
 
-/// A record to deliver again.
+/// A record to redeliver.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Nack {
     pub(crate) receipt: String,
+    /// The wait before the next attempt. Default: the group's backoff.
     delay_ms: Option<u64>,
     why: Option<String>,
 }
@@ -52,9 +58,10 @@ impl Nack {
     }
 }
 
-/// A record to set aside.
+/// A record to park.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Reject {
     pub(crate) receipt: String,
     why: Option<String>,

@@ -7,13 +7,16 @@ use std::task::Context;
 use std::task::Poll;
 use std::time::Duration;
 
+use axum::http::header;
 use bytes::Bytes;
 use hyper::body::Frame;
 use hyper::body::SizeHint;
+use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::Semaphore;
 
 use crate::problem::Problem;
+use crate::response::json_response::JsonResponse;
 
 /// Largest number of pages that are read or sent at a time; each takes some MiB.
 const PAGES_MAX: usize = 32;
@@ -50,11 +53,18 @@ pub(crate) struct PageSlot {
 }
 
 impl PageSlot {
-    pub(crate) fn body(self, text: Vec<u8>) -> axum::body::Body {
-        axum::body::Body::new(PageBody {
+    /// A response that holds this slot until it is sent.
+    pub(crate) fn respond<T: Serialize>(self, page: T) -> Result<JsonResponse<T>, Problem> {
+        let text =
+            serde_json::to_vec(&page).map_err(|error| Problem::internal(error.to_string()))?;
+        let body = axum::body::Body::new(PageBody {
             text: text.into(),
             _slot: self,
-        })
+        });
+        Ok(JsonResponse::raw((
+            [(header::CONTENT_TYPE, "application/json")],
+            body,
+        )))
     }
 }
 

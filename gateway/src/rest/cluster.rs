@@ -15,6 +15,9 @@ pub(super) fn routes() -> Routes {
     Routes::default().get("/v1/cluster", Guard::request(rpc::CLUSTER_STATUS), cluster)
 }
 
+/// Returns the state of brokers and partitions, and alarms.
+///
+/// * status 200: The cluster as this broker sees it.
 async fn cluster(State(app): State<App>, caller: Caller) -> Result<Json<ClusterView>, Problem> {
     let admin = app.admin_for(&caller);
     let status = admin.cluster_status().await?;

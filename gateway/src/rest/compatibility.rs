@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::extract::Request;
 use axum::extract::State;
 use axum::http::StatusCode;
 use quorate::Storage;
@@ -16,8 +15,8 @@ use serde::Serialize;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body;
 use crate::request::body::DOCUMENT_BYTES_MAX;
+use crate::request::body::JsonBody;
 use crate::request::parameters::TopicPath;
 use crate::routes::Guard;
 use crate::routes::Routes;
@@ -36,28 +35,34 @@ pub(super) fn routes() -> Routes {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct NewTopic {
     name: String,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct TopicChange {
+    #[cfg_attr(test, schemars(extend("enum" = ["created", "deleted"])))]
     status: &'static str,
     topic: String,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct TopicList {
     topics: Vec<TopicEntry>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct TopicEntry {
     name: String,
     subscribers: u64,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ClusterSummary {
     uptime_sec: u64,
     topics: usize,
@@ -65,22 +70,27 @@ struct ClusterSummary {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Stats {
     topics: BTreeMap<String, TopicCounts>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct TopicCounts {
     messages: u64,
     subscribers: u64,
 }
 
+/// Creates a topic (compatibility endpoint).
+///
+/// * status 201: The topic was created.
 async fn create(
     State(app): State<App>,
     caller: Caller,
-    request: Request,
+    body: JsonBody<NewTopic>,
 ) -> Result<(StatusCode, Json<TopicChange>), Problem> {
-    let NewTopic { name } = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let NewTopic { name } = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let spec = rpc::CREATE_TOPIC.spec;
     app.authorize(
         &caller,
@@ -101,6 +111,9 @@ async fn create(
     Ok((StatusCode::CREATED, Json(changed)))
 }
 
+/// Deletes a topic (compatibility endpoint).
+///
+/// * status 200: The topic was deleted.
 async fn remove(
     State(app): State<App>,
     caller: Caller,
@@ -111,6 +124,9 @@ async fn remove(
     Ok(Json(TopicChange { status, topic }))
 }
 
+/// Lists topics (compatibility endpoint).
+///
+/// * status 200: All topics.
 async fn list(State(app): State<App>, caller: Caller) -> Result<Json<TopicList>, Problem> {
     let line = |topic: TopicSummary| TopicEntry {
         name: topic.name,
@@ -121,7 +137,11 @@ async fn list(State(app): State<App>, caller: Caller) -> Result<Json<TopicList>,
     Ok(Json(TopicList { topics }))
 }
 
-/// Needs no login, so it uses cached totals: it queries the cluster at most once a second.
+/// Returns basic totals of the cluster. Needs no login.
+///
+/// The totals are cached, so the cluster is queried at most once a second.
+///
+/// * status 200: The cluster responds.
 async fn health(State(app): State<App>) -> Result<Json<ClusterSummary>, Problem> {
     let totals = app.totals().await?;
     Ok(Json(ClusterSummary {
@@ -131,6 +151,9 @@ async fn health(State(app): State<App>) -> Result<Json<ClusterSummary>, Problem>
     }))
 }
 
+/// Returns, for each topic, the messages committed since its creation and its live subscribers.
+///
+/// * status 200: The counts of each topic.
 async fn stats(State(app): State<App>, caller: Caller) -> Result<Json<Stats>, Problem> {
     let counts = |topic: TopicSummary| {
         let (messages, subscribers) = (topic.records, topic.subscribers);

@@ -1,13 +1,11 @@
-//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups, and lists and drops what they have parked.
+//! Creates, lists, describes, changes, resets, redrives and deletes consumer groups, and lists and
+//! drops what they have parked.
 
 use std::str::FromStr;
 
 use axum::Json;
-use axum::extract::Request;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::IntoResponse;
-use axum::response::Response;
 use quorate::AsideRecords;
 use quorate::ConfigureGroup;
 use quorate::ConfiguredGroup;
@@ -29,11 +27,12 @@ use serde::Serialize;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body;
 use crate::request::body::DOCUMENT_BYTES_MAX;
+use crate::request::body::JsonBody;
 use crate::request::parameters::GroupPath;
 use crate::request::parameters::QueryParameters;
-use crate::request::settings::Settings;
+use crate::request::settings::GroupSettingsBody;
+use crate::response::json_response::JsonResponse;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
@@ -84,8 +83,9 @@ pub(super) fn routes() -> Routes {
 
 /// Other parameters are ignored: programs may send them.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct DescriptionQuery {
-    /// Whether an answer may leave out partitions without a leader.
+    /// Leave out partitions without a leader instead of responding with 503.
     partial: Option<bool>,
 }
 
@@ -96,6 +96,9 @@ impl DescriptionQuery {
     }
 }
 
+/// Lists all consumer groups.
+///
+/// * status 200: The groups, sorted by name.
 async fn list(
     State(app): State<App>,
     caller: Caller,
@@ -107,6 +110,9 @@ async fn list(
     Ok(Json(view))
 }
 
+/// Describes a consumer group, its members and its position in each partition.
+///
+/// * status 200: The group.
 async fn describe(
     State(app): State<App>,
     caller: Caller,
@@ -119,51 +125,63 @@ async fn describe(
     Ok(Json(view))
 }
 
-/// Repeating the request is harmless: it answers 201 first, then 200. If the group exists with other settings, it answers 409.
+/// Creates a consumer group before its first member joins. Repeating the request has no effect.
+///
+/// If the group exists with other settings, the status is 409.
+///
+/// * status 200: The group already existed with these settings.
+/// * status 201: The group was created.
 async fn create(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
-    request: Request,
-) -> Result<Response, Problem> {
+    body: JsonBody<GroupSettingsBody>,
+) -> Result<(StatusCode, JsonResponse<ConfiguredGroupView<'static>>), Problem> {
     let wanted = app.admin_for(&caller).create_group(&group);
-    let group = configure(&app, wanted, request).await?;
+    let group = configure(&app, wanted, body).await?;
     let status = match group.changed {
         true => StatusCode::CREATED,
         false => StatusCode::OK,
     };
-    Ok((status, Json(ConfiguredGroupView::from(&group))).into_response())
+    Ok((status, JsonResponse::new(ConfiguredGroupView::from(&group))))
 }
 
-/// Changes the settings that the body names.
+/// Changes the settings of a consumer group that the body names. Its members may be connected.
+///
+/// * status 200: The settings.
 async fn alter(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
-    request: Request,
-) -> Result<Response, Problem> {
+    body: JsonBody<GroupSettingsBody>,
+) -> Result<JsonResponse<ConfiguredGroupView<'static>>, Problem> {
     let wanted = app.admin_for(&caller).alter_group(&group);
-    let group = configure(&app, wanted, request).await?;
-    Ok(Json(ConfiguredGroupView::from(&group)).into_response())
+    let group = configure(&app, wanted, body).await?;
+    Ok(JsonResponse::new(ConfiguredGroupView::from(&group)))
 }
 
 async fn configure(
     app: &App,
     mut wanted: ConfigureGroup,
-    request: Request,
+    body: JsonBody<GroupSettingsBody>,
 ) -> Result<ConfiguredGroup, Problem> {
-    let settings: Settings = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let GroupSettingsBody(settings) = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     for (name, value) in settings {
-        wanted = wanted.set(&name, &value.into_text());
+        wanted = wanted.set(&name, &value);
     }
     Ok(wanted.await?)
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct AsideQuery {
+    /// Only this topic.
     topic: Option<String>,
+    /// Only the records after this one: TOPIC/PARTITION@OFFSET.
     after: Option<String>,
+    /// The maximum number of records in the page.
+    #[cfg_attr(test, schemars(range(min = 1, max = AsideRecords::PAGE_MAX), extend("default" = AsideRecords::PAGE_MAX)))]
     limit: Option<usize>,
 }
 
@@ -172,13 +190,15 @@ fn address(field: &str, text: &str) -> Result<RecordAddress, Problem> {
         .map_err(|problem| Problem::invalid(format!("`{field}`: {problem}")))
 }
 
-/// Lists the records that the group has parked.
+/// Lists the records that a consumer group has parked.
+///
+/// * status 200: A page of the records.
 async fn aside(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
     QueryParameters(wanted): QueryParameters<AsideQuery>,
-) -> Result<Response, Problem> {
+) -> Result<JsonResponse<AsideView<'static>>, Problem> {
     let topic = named(wanted.topic.as_deref())?;
     let after = wanted
         .after
@@ -189,23 +209,28 @@ async fn aside(
     let aside = admin
         .list_aside_page(&group, topic, after.as_ref(), limit)
         .await?;
-    Ok(Json(AsideView::new(&group, &aside)).into_response())
+    Ok(JsonResponse::new(AsideView::new(&group, &aside)))
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct RecordsToDrop {
+    /// Each record as TOPIC/PARTITION@OFFSET.
+    #[cfg_attr(test, schemars(length(min = 1)))]
     records: Vec<String>,
 }
 
-/// Counts records as done that the group has parked.
+/// Marks parked records of a consumer group as done. If one is not parked, none is dropped.
+///
+/// * status 200: How many records were dropped.
 async fn drop_aside(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
-    request: Request,
-) -> Result<Response, Problem> {
-    let wanted: RecordsToDrop = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    body: JsonBody<RecordsToDrop>,
+) -> Result<JsonResponse<DropView<'static>>, Problem> {
+    let wanted = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let mut records = Vec::new();
     for text in &wanted.records {
         let record = address("records", text)?;
@@ -217,19 +242,22 @@ async fn drop_aside(
         records.push(record);
     }
     let records = app.admin_for(&caller).drop_aside(&group, &records).await?;
-    Ok(Json(DropView {
+    Ok(JsonResponse::new(DropView {
         name: &group,
         records,
-    })
-    .into_response())
+    }))
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct GroupDeletion {
     group: String,
     deleted: bool,
 }
 
+/// Deletes a consumer group and its positions. Its members are stopped.
+///
+/// * status 200: The group was deleted.
 async fn remove(
     State(app): State<App>,
     caller: Caller,
@@ -240,23 +268,29 @@ async fn remove(
     Ok(Json(GroupDeletion { group, deleted }))
 }
 
-/// Named like the options of `quorate group reset`.
+/// The fields are named like the options of `quorate group reset`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct NewPosition {
+    /// Where the group continues: earliest, latest, offset:N, time:T or last:N.
     to: String,
+    /// Only this topic. Default: all topics that the group has consumed.
     topic: Option<String>,
+    /// Only return the positions, change nothing.
     dry_run: Option<bool>,
 }
 
-/// Lets the group continue at another position.
+/// Moves a consumer group to another position. Its members may be connected.
+///
+/// * status 200: The positions that were moved, or would be.
 async fn reset(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
-    request: Request,
+    body: JsonBody<NewPosition>,
 ) -> Result<Json<ResetView>, Problem> {
-    let wanted: NewPosition = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let wanted = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let topic = named(wanted.topic.as_deref())?;
     app.authorize(&caller, RESET, changing(&group, topic))?;
     let to = Start::from_str(&wanted.to)
@@ -291,16 +325,22 @@ fn named(topic: Option<&str>) -> Result<Option<&str>, Problem> {
     }
 }
 
-/// Named like the options of `quorate group redrive`.
+/// The fields are named like the options of `quorate group redrive`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct RecordsAside {
+    /// Publish the dead letters of the group to the topics that they came from. Other groups of
+    /// these topics get the copies too.
     dead_letters: Option<bool>,
+    /// Only this topic. Default: all topics that the group has consumed.
     topic: Option<String>,
+    /// Only count the records, change nothing.
     dry_run: Option<bool>,
 }
 
-/// Brokers of version 0.2 do not authorize callers, so the permissions for the topics are also checked here.
+/// Brokers of version 0.2 do not authorize callers, so the permissions for the topics are also
+/// checked here.
 async fn redrive_letters(
     app: &App,
     caller: &Caller,
@@ -321,14 +361,16 @@ async fn redrive_letters(
     Ok(if dry_run { letters.dry_run() } else { letters }.await?)
 }
 
-/// Delivers the records again that the group has parked, or its dead letters.
+/// Redelivers the records that a consumer group has parked, or its dead letters.
+///
+/// * status 200: How many records are redelivered, or would be.
 async fn redrive(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
-    request: Request,
-) -> Result<Response, Problem> {
-    let wanted: RecordsAside = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    body: JsonBody<RecordsAside>,
+) -> Result<JsonResponse<RedriveView<'static>>, Problem> {
+    let wanted = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let topic = named(wanted.topic.as_deref())?;
     app.authorize(&caller, REDRIVE, changing(&group, topic))?;
     let dry_run = wanted.dry_run.unwrap_or_default();
@@ -342,5 +384,7 @@ async fn redrive(
         (false, true) => admin.count_aside(&group, topic).await?,
         (false, false) => admin.redrive_group(&group, topic).await?,
     };
-    Ok(Json(RedriveView::new(&group, dry_run, records)).into_response())
+    Ok(JsonResponse::new(RedriveView::new(
+        &group, dry_run, records,
+    )))
 }

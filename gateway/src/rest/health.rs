@@ -5,6 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header;
 use axum::response::IntoResponse;
+use axum::response::Response;
 use quorate_protocol::rpc;
 use serde::Serialize;
 
@@ -29,7 +30,9 @@ pub(super) fn routes() -> Routes {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct HealthStatus {
+    #[cfg_attr(test, schemars(extend("enum" = ["ok", "failed"])))]
     status: &'static str,
     reasons: Vec<String>,
 }
@@ -42,8 +45,13 @@ fn response(healthy: bool, reasons: Vec<String>) -> (StatusCode, Json<HealthStat
     (code, Json(HealthStatus { status, reasons }))
 }
 
+/// Checks whether the broker makes progress.
+///
 /// Fails only if a restart is the only remedy.
-async fn live(State(app): State<App>) -> impl IntoResponse {
+///
+/// * status 200: The check passed.
+/// * status 503: The check failed, with the reasons.
+async fn live(State(app): State<App>) -> (StatusCode, Json<HealthStatus>) {
     let health = app.host().health();
     let reasons = match health.live {
         true => Vec::new(),
@@ -52,12 +60,22 @@ async fn live(State(app): State<App>) -> impl IntoResponse {
     response(health.live, reasons)
 }
 
-async fn ready(State(app): State<App>) -> impl IntoResponse {
+/// Checks whether the broker can serve clients now.
+///
+/// * status 200: The check passed.
+/// * status 503: The check failed, with the reasons.
+async fn ready(State(app): State<App>) -> (StatusCode, Json<HealthStatus>) {
     readiness(&app)
 }
 
-/// Also waits until the broker has caught up, so that an update of the cluster does not stop the next one too early.
-async fn synced(State(app): State<App>) -> impl IntoResponse {
+/// Checks whether the broker can serve clients now, and all replicas have been in sync since its
+/// start.
+///
+/// A rolling update waits for this check, so that it does not stop the next broker too early.
+///
+/// * status 200: The check passed.
+/// * status 503: The check failed, with the reasons.
+async fn synced(State(app): State<App>) -> (StatusCode, Json<HealthStatus>) {
     match app.host().was_in_sync() {
         true => readiness(&app),
         false => {
@@ -78,6 +96,10 @@ fn readiness(app: &App) -> (StatusCode, Json<HealthStatus>) {
     response(health.live && health.ready, health.reasons)
 }
 
-async fn metrics(State(app): State<App>) -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, OPEN_METRICS)], app.host().metrics())
+/// Returns the metrics of this broker, for Prometheus.
+///
+/// * status 200: The metrics.
+/// * content `application/openmetrics-text`: The OpenMetrics text format.
+async fn metrics(State(app): State<App>) -> Response {
+    ([(header::CONTENT_TYPE, OPEN_METRICS)], app.host().metrics()).into_response()
 }

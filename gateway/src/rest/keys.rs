@@ -1,15 +1,11 @@
 //! The newest message of a key in a compacted topic, with conditions on its ETag.
 
-use axum::Json;
 use axum::extract::Path;
-use axum::extract::Request;
 use axum::extract::State;
 use axum::extract::rejection::PathRejection;
 use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::http::header;
-use axum::response::IntoResponse;
-use axum::response::Response;
 use quorate::ErrorCode;
 use quorate::Message;
 use quorate::Receipt;
@@ -22,8 +18,9 @@ use quorate_protocol::rpc;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body;
-use crate::request::message::RecordFields;
+use crate::request::body::JsonBody;
+use crate::request::message::KeyValue;
+use crate::response::json_response::JsonResponse;
 use crate::rest::etag::ETag;
 use crate::rest::etag::ETagList;
 use crate::routes::Guard;
@@ -60,12 +57,19 @@ fn topic_and_key(path: KeyPath) -> Result<(String, String), Problem> {
     Ok(names)
 }
 
+/// Reads the newest message of a key in a compacted topic.
+///
+/// * request header `If-None-Match`: ETags, also weak ones, or `*`: if the newest message matches,
+///   the response is 304, without a body.
+/// * status 200: The message.
+/// * status 304: The message is the one that If-None-Match names.
+/// * response header `ETag`: Identifies the message, also among topics of the same name.
 async fn newest(
     State(app): State<App>,
     caller: Caller,
     path: KeyPath,
     headers: HeaderMap,
-) -> Result<Response, Problem> {
+) -> Result<JsonResponse<RecordView<'static>>, Problem> {
     let (topic, key) = topic_and_key(path)?;
     let slot = app.page_slots().acquire().await?;
     let Some(record) = app.client_for(&caller).get(&topic, key).await? else {
@@ -76,38 +80,51 @@ async fn newest(
     let tag = ETag::new(record.offset, record.timestamp);
     let known = ETagList::of(&headers, &header::IF_NONE_MATCH);
     let is_known = known.is_some_and(|known| known.matches_weakly(tag));
-    let tag = tag.to_string();
+    let etag = [(header::ETAG, tag.to_string())];
     if is_known {
-        return Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, tag)]).into_response());
+        return Ok(JsonResponse::raw((StatusCode::NOT_MODIFIED, etag)));
     }
-    let json = serde_json::to_vec(&RecordView(&record))
-        .map_err(|error| Problem::internal(error.to_string()))?;
-    let kind = (header::CONTENT_TYPE, "application/json".to_owned());
-    Ok(([kind, (header::ETAG, tag)], slot.body(json)).into_response())
+    Ok(slot.respond(RecordView(&record))?.with_headers(etag))
 }
 
+/// Publishes a new message of a key.
+///
+/// * request header `If-Match`: ETags or offsets in quotes, of which the newest message of the key
+///   must have one, or `*` for any message; otherwise the status is 412.
+/// * request header `If-None-Match`: `*`: the key must have no message; otherwise the status is
+///   412.
+/// * status 200: The receipt of the message.
+/// * response header `ETag`: Identifies the message, also among topics of the same name.
 async fn change(
     State(app): State<App>,
     caller: Caller,
     path: KeyPath,
-    request: Request,
-) -> Result<Response, Problem> {
+    body: JsonBody<KeyValue>,
+) -> Result<JsonResponse<ReceiptView<'static>>, Problem> {
     let (topic, key) = topic_and_key(path)?;
-    let expected = expected(request.headers())?;
+    let expected = expected(body.headers())?;
     let bytes_max = app.limits().body_bytes_max;
-    let fields: RecordFields = body::json(request, app.body_budget(), bytes_max).await?;
+    let KeyValue(fields) = body.read(app.body_budget(), bytes_max).await?;
     let message = fields.value_of_key().map_err(Problem::invalid)?;
     publish(&app, &caller, &topic, &key, message, &expected)
         .await
         .map(with_etag)
 }
 
+/// Deletes a key by publishing a tombstone.
+///
+/// * request header `If-Match`: ETags or offsets in quotes, of which the newest message of the key
+///   must have one, or `*` for any message; otherwise the status is 412.
+/// * request header `If-None-Match`: `*`: the key must have no message; otherwise the status is
+///   412.
+/// * status 200: The receipt of the tombstone.
+/// * response header `ETag`: Identifies the message, also among topics of the same name.
 async fn remove(
     State(app): State<App>,
     caller: Caller,
     path: KeyPath,
     headers: HeaderMap,
-) -> Result<Response, Problem> {
+) -> Result<JsonResponse<ReceiptView<'static>>, Problem> {
     let (topic, key) = topic_and_key(path)?;
     let expected = expected(&headers)?;
     publish(&app, &caller, &topic, &key, Message::empty(), &expected)
@@ -162,10 +179,10 @@ async fn publish(
     Err(Problem::overloaded("other writers keep changing this key"))
 }
 
-fn with_etag(receipt: Receipt) -> Response {
+fn with_etag(receipt: Receipt) -> JsonResponse<ReceiptView<'static>> {
     let stored = receipt.offset.zip(receipt.timestamp);
     let tag = stored.map(|(offset, time)| [(header::ETAG, ETag::new(offset, time).to_string())]);
-    (tag, Json(ReceiptView::from(&receipt))).into_response()
+    JsonResponse::new(ReceiptView::from(&receipt)).with_headers(tag)
 }
 
 /// What a change expects as the newest message of its key.

@@ -2,6 +2,7 @@
 
 use axum::http::header;
 use axum::response::IntoResponse;
+use axum::response::Response;
 
 use crate::routes::Guard;
 use crate::routes::Routes;
@@ -12,6 +13,10 @@ pub(super) fn routes() -> Routes {
     Routes::default().get("/openapi.json", Guard::Authenticated, document)
 }
 
-async fn document() -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, "application/json")], DOCUMENT)
+/// Returns this document.
+///
+/// * status 200: The description of every path.
+/// * content `application/json`: An OpenAPI 3.1 document.
+async fn document() -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], DOCUMENT).into_response()
 }

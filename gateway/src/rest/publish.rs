@@ -1,13 +1,9 @@
 //! Publishes one or more messages, each with its own result.
 
-use axum::Json;
-use axum::extract::Request;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::HeaderValue;
 use axum::http::StatusCode;
-use axum::response::IntoResponse;
-use axum::response::Response;
 use bytes::Bytes;
 use quorate::AckLevel;
 use quorate::Error;
@@ -23,13 +19,14 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::problem::ProblemDetails;
-use crate::request::body;
+use crate::request::body::JsonBody;
 use crate::request::message::PublishRequest;
 use crate::request::message::RequestDefaults;
 use crate::request::message::TRACEPARENT;
 use crate::request::message::TRACESTATE;
 use crate::request::parameters::QueryParameters;
 use crate::request::parameters::TopicPath;
+use crate::response::json_response::JsonResponse;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// Version 00 of a trace context has 55 bytes; later versions may be longer.
@@ -39,40 +36,55 @@ const TRACESTATE_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct PublishParameters {
+    /// The ack level; default: the topic's level.
+    #[cfg_attr(test, schemars(extend("enum" = ["quorum", "leader", "none"])))]
     ack: Option<String>,
 }
 
 #[derive(Serialize)]
-struct PublishResponse<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct PublishResponse<'a> {
     results: Vec<PublishResult<'a>>,
 }
 
 #[derive(Serialize)]
 #[serde(untagged)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 enum PublishResult<'a> {
     Receipt(ReceiptView<'a>),
     Failed { error: ProblemDetails<'a> },
 }
 
-/// Answers 200 if all messages were published and 207 if only some were. If none was, the response
-/// is the first failure, so that no caller mistakes it for a success.
+/// Publishes messages, in order.
+///
+/// If no message was published, the response is the first error, so that no caller mistakes it for
+/// a success.
+///
+/// * request header `Idempotency-Key`: A UUID, bare or in quotes. If the request is repeated with
+///   the same key, no message is stored twice.
+/// * request header `traceparent`: A W3C trace context. It is added to every message that has none
+///   of its own.
+/// * request header `tracestate`: Added together with traceparent.
+/// * status 200: All messages were published: one receipt per message.
+/// * status 207: Only some were published: one receipt or error per message.
 pub(super) async fn publish(
     State(app): State<App>,
     caller: Caller,
     TopicPath(topic): TopicPath,
     QueryParameters(parameters): QueryParameters<PublishParameters>,
-    request: Request,
-) -> Result<Response, Problem> {
+    body: JsonBody<PublishRequest>,
+) -> Result<(StatusCode, JsonResponse<PublishResponse<'static>>), Problem> {
     let ack = parameters.ack.map(|level| level.parse::<AckLevel>());
     let ack = ack.transpose().map_err(Problem::invalid)?;
     let defaults = RequestDefaults {
-        idempotency_key: idempotency_key(request.headers())?,
-        traceparent: traceparent(request.headers()),
-        tracestate: tracestate(request.headers()),
+        idempotency_key: idempotency_key(body.headers())?,
+        traceparent: traceparent(body.headers()),
+        tracestate: tracestate(body.headers()),
     };
     let bytes_max = app.limits().body_bytes_max;
-    let publication: PublishRequest = body::json(request, app.body_budget(), bytes_max).await?;
+    let publication = body.read(app.body_budget(), bytes_max).await?;
     let messages = publication.messages(&defaults)?;
     let results = publish_detached(app, caller, topic, ack, messages).await?;
     let results: Vec<Result<Receipt, Problem>> = results
@@ -90,7 +102,7 @@ pub(super) async fn publish(
         _ => StatusCode::MULTI_STATUS,
     };
     let results = results.iter().map(publish_result).collect();
-    Ok((status, Json(PublishResponse { results })).into_response())
+    Ok((status, JsonResponse::new(PublishResponse { results })))
 }
 
 /// Publishes all messages or none, even if the caller disconnects in the meantime.

@@ -1,11 +1,7 @@
 //! Reads a partition's history page by page, and deletes its beginning.
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use axum::http::header;
-use axum::response::IntoResponse;
-use axum::response::Response;
 use quorate_json::DeletedRecordsView;
 use quorate_json::PageView;
 use quorate_protocol::Permission;
@@ -19,6 +15,7 @@ use crate::problem::Problem;
 use crate::request::parameters::QueryParameters;
 use crate::request::parameters::TopicPath;
 use crate::request::read_range::ReadRange;
+use crate::response::json_response::JsonResponse;
 use crate::response::sse;
 use crate::rest::publish;
 use crate::routes::Guard;
@@ -45,20 +42,28 @@ pub(super) fn routes() -> Routes {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct DeleteParameters {
+    /// The first records to keep: latest (delete all), offset:N, time:T or last:N; T is RFC 3339 or
+    /// -30d.
+    #[cfg_attr(test, schemars(required))]
     before: Option<String>,
+    /// Only this partition.
     partition: Option<u32>,
+    /// Only report what would be deleted.
     #[serde(default)]
     dry_run: bool,
 }
 
-/// Deletes the records before a position.
+/// Deletes the oldest records of a topic.
+///
+/// * status 200: The deleted offsets of each partition.
 async fn delete(
     State(app): State<App>,
     caller: Caller,
     TopicPath(topic): TopicPath,
     QueryParameters(wanted): QueryParameters<DeleteParameters>,
-) -> Result<Response, Problem> {
+) -> Result<JsonResponse<DeletedRecordsView<'static>>, Problem> {
     let before = wanted.before.ok_or_else(|| {
         Problem::invalid("`before` is missing: the first records that stay, such as -30d or latest")
     })?;
@@ -73,24 +78,33 @@ async fn delete(
         request = request.dry_run();
     }
     let deleted = request.await?;
-    Ok(Json(DeletedRecordsView::new(&topic, !wanted.dry_run, &deleted)).into_response())
+    let view = DeletedRecordsView::new(&topic, !wanted.dry_run, &deleted);
+    Ok(JsonResponse::new(view))
 }
 
+/// Reads a page of a partition's history. With `Accept: text/event-stream`, follows the topic as
+/// server-sent events.
+///
+/// * request header `Last-Event-ID`: With text/event-stream: the `id` of the last event that the
+///   client received. The stream continues after it. An id of a topic that was deleted and created
+///   again gets 409.
+/// * status 200: The records, and the cursor of the next page.
+/// * content `text/event-stream`: Unnamed events hold a Record each. Other events are named
+///   caught_up, gap or failed. The last event of a failed stream holds a Problem; it is sent as
+///   failed and again as error. To resume, send the last `id` as Last-Event-ID.
 async fn read(
     State(app): State<App>,
     caller: Caller,
     TopicPath(topic): TopicPath,
     headers: HeaderMap,
     QueryParameters(range): QueryParameters<ReadRange>,
-) -> Result<Response, Problem> {
+) -> Result<JsonResponse<PageView<'static>>, Problem> {
     if sse::wants_events(&headers) {
-        return live::events(&app, &caller, &topic, &headers, range).await;
+        let events = live::events(&app, &caller, &topic, &headers, range).await?;
+        return Ok(JsonResponse::raw(events));
     }
     let read = range.apply(app.client_for(&caller).read(&topic))?;
     let slot = app.page_slots().acquire().await?;
     let page = read.await?;
-    let text = serde_json::to_vec(&PageView::from(&page))
-        .map_err(|error| Problem::internal(error.to_string()))?;
-    let kind = [(header::CONTENT_TYPE, "application/json")];
-    Ok((kind, slot.body(text)).into_response())
+    slot.respond(PageView::from(&page))
 }

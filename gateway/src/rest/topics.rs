@@ -1,11 +1,8 @@
 //! Lists, describes, creates, changes and deletes topics.
 
 use axum::Json;
-use axum::extract::Request;
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::IntoResponse;
-use axum::response::Response;
 use quorate::CreateTopic;
 use quorate::ErrorCode;
 use quorate::TopicDescription;
@@ -19,10 +16,10 @@ use serde::Serialize;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body;
 use crate::request::body::DOCUMENT_BYTES_MAX;
+use crate::request::body::JsonBody;
 use crate::request::parameters::TopicPath;
-use crate::request::settings::Settings;
+use crate::request::settings::TopicSettingsBody;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
@@ -47,11 +44,17 @@ pub(super) fn routes() -> Routes {
         )
 }
 
+/// Lists all topics.
+///
+/// * status 200: The topics, sorted by name.
 async fn list(State(app): State<App>, caller: Caller) -> Result<Json<TopicsView>, Problem> {
     let topics = app.visible_topics(&caller).await?;
     Ok(Json(TopicsView::from(topics.as_slice())))
 }
 
+/// Describes a topic and its partitions.
+///
+/// * status 200: The topic.
 async fn describe(
     State(app): State<App>,
     caller: Caller,
@@ -62,11 +65,15 @@ async fn describe(
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Deleted {
     topic: String,
     deleted: bool,
 }
 
+/// Deletes a topic and its records.
+///
+/// * status 200: The topic was deleted.
 async fn remove(
     State(app): State<App>,
     caller: Caller,
@@ -77,24 +84,28 @@ async fn remove(
     Ok(Json(Deleted { topic, deleted }))
 }
 
-/// Creates a topic. Repeating the request is harmless: it answers 201 first, then 200. If the topic
-/// exists with other settings, it answers 409.
+/// Creates a topic. Repeating the request has no effect.
+///
+/// If the topic exists with other settings, the status is 409.
+///
+/// * status 201: The topic was created.
+/// * status 200: The topic already existed with these settings.
 async fn create(
     State(app): State<App>,
     caller: Caller,
     TopicPath(topic): TopicPath,
-    request: Request,
-) -> Result<Response, Problem> {
-    let settings: Settings = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    body: JsonBody<TopicSettingsBody>,
+) -> Result<(StatusCode, Json<CreatedView>), Problem> {
+    let TopicSettingsBody(settings) = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let has_replicas = settings.contains_key("replicas");
     let mut wanted = app.admin_for(&caller).create_topic(&topic);
     for (name, value) in settings {
-        wanted = wanted.set(&format!("topic.{name}"), &value.into_text());
+        wanted = wanted.set(&format!("topic.{name}"), &value);
     }
     match wanted.clone().await {
         Ok(created) => {
             let view = CreatedView::from(&created);
-            Ok((StatusCode::CREATED, Json(view)).into_response())
+            Ok((StatusCode::CREATED, Json(view)))
         }
         Err(error) if error.code() == ErrorCode::ALREADY_EXISTS => {
             // The caller gets only settings that it has named itself.
@@ -102,23 +113,25 @@ async fn create(
             if !is_same(&wanted, has_replicas, &found) {
                 return Err(error.into());
             }
-            Ok(Json(CreatedView::existing(&found)).into_response())
+            Ok((StatusCode::OK, Json(CreatedView::existing(&found))))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-/// Changes the settings that the body names.
+/// Changes settings, partitions or replicas of a topic. Settings that the body omits are unchanged.
+///
+/// * status 200: The topic after the change.
 async fn alter(
     State(app): State<App>,
     caller: Caller,
     TopicPath(topic): TopicPath,
-    request: Request,
+    body: JsonBody<TopicSettingsBody>,
 ) -> Result<Json<AlteredView>, Problem> {
-    let settings: Settings = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let TopicSettingsBody(settings) = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
     let mut wanted = app.admin_for(&caller).alter_topic(&topic);
     for (name, value) in settings {
-        wanted = wanted.set(&name, &value.into_text());
+        wanted = wanted.set(&name, &value);
     }
     Ok(Json(AlteredView::from(&wanted.await?)))
 }

@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::Request;
 use axum::extract::State;
-use axum::response::IntoResponse;
-use axum::response::Response;
 use quorate::LoanReceipt;
 use quorate_json::InheritedView;
 use quorate_json::RecordView;
@@ -22,21 +19,25 @@ use crate::clients::queue_members::MemberKey;
 use crate::clients::queue_members::TakenRecord;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body;
 use crate::request::body::DOCUMENT_BYTES_MAX;
+use crate::request::body::JsonBody;
 use crate::request::parameters::GroupPath;
 use crate::request::settlement::Settle;
+use crate::response::json_response::JsonResponse;
 use crate::rest::work_stream;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
 /// Records in one response.
-const RECORDS_MAX: usize = 1_000;
+pub(super) const RECORDS_MAX: usize = 1_000;
+pub(super) const RECORDS_DEFAULT: u64 = 10;
 /// The body of `settle`: enough for the records of one response, each with a reason.
 const ANSWERS_BYTES_MAX: usize = 2 << 20;
+const WAIT_DEFAULT_MS: u64 = 10_000;
 const WAIT_MAX_MS: u64 = 60_000;
-const HOLD_MIN_MS: u64 = 1_000;
-const HOLD_MAX_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+pub(super) const HOLD_DEFAULT_MS: u64 = 60_000;
+pub(super) const HOLD_MIN_MS: u64 = 1_000;
+pub(super) const HOLD_MAX_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -57,19 +58,31 @@ pub(super) fn routes() -> Routes {
         )
 }
 
-/// Which records a caller wants.
+/// Which records of a work queue to take.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Take {
+    /// Names, in which `*` stands for any characters.
+    #[cfg_attr(test, schemars(length(min = 1, max = 64)))]
     pub(super) topics: Vec<String>,
+    /// The maximum number of records.
+    #[cfg_attr(test, schemars(extend("default" = RECORDS_DEFAULT), range(min = 1, max = RECORDS_MAX)))]
     pub(super) max: Option<usize>,
+    /// How long to wait for the first record.
+    #[cfg_attr(test, schemars(extend("default" = WAIT_DEFAULT_MS), range(max = WAIT_MAX_MS)))]
     pub(super) wait_ms: Option<u64>,
+    /// The lease time: a record that is not settled within it is redelivered.
+    #[cfg_attr(test, schemars(extend("default" = HOLD_DEFAULT_MS), range(min = HOLD_MIN_MS, max = HOLD_MAX_MS)))]
     pub(super) hold_ms: Option<u64>,
+    /// `key` keeps the records of each key in order.
+    #[cfg_attr(test, schemars(extend("enum" = ["none", "key"], "default" = "none")))]
     pub(super) order: Option<String>,
 }
 
 impl Take {
-    /// Checks everything but the wait. Returns the member that gets the records, and how many the caller wants at once.
+    /// Checks everything but the wait. Returns the member that gets the records, and how many the
+    /// caller wants at once.
     pub(super) fn check(
         self,
         app: &App,
@@ -98,9 +111,9 @@ impl Take {
             }
         };
         let max = self.max.map(|max| u64::try_from(max).unwrap_or(u64::MAX));
-        let max = between("max", max, 10, (1, 1_000))?;
+        let max = between("max", max, RECORDS_DEFAULT, (1, 1_000))?;
         let hold = (HOLD_MIN_MS, HOLD_MAX_MS);
-        let hold = between("hold_ms", self.hold_ms, 60_000, hold)?;
+        let hold = between("hold_ms", self.hold_ms, HOLD_DEFAULT_MS, hold)?;
         let mut topics = self.topics;
         // Their order is the priority, if the group has that setting.
         let mut named = BTreeSet::new();
@@ -116,13 +129,25 @@ impl Take {
     }
 }
 
+/// A record of a work queue that is leased to the caller.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(extend("without" = ["late"])))]
 pub(super) struct TakenView<'a> {
     #[serde(flatten)]
     record: RecordView<'a>,
+    /// How many times the record was delivered, this time included.
+    #[cfg_attr(test, schemars(range(min = 1)))]
     attempt: u32,
+    /// The same in every delivery of this record, and unique to it: an id for a message about the
+    /// record, or a unique key in a database.
+    #[cfg_attr(test, schemars(extend("format" = "uuid")))]
     derived_id: String,
+    /// With partition and offset, identifies the record. A topic that is created again has another
+    /// id.
+    #[cfg_attr(test, schemars(extend("format" = "uuid")))]
     topic_id: String,
+    /// Identifies this delivery when it is settled.
     receipt: String,
 }
 
@@ -139,10 +164,14 @@ impl<'a> From<&'a TakenRecord> for TakenView<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct TakenRecords<'a> {
     records: Vec<TakenView<'a>>,
+    /// Only without records: one for each named topic that does not exist.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// Settings of the group that the request did not ask for, or that have no effect for this
+    /// caller.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     inherited: Vec<InheritedView>,
 }
@@ -164,14 +193,17 @@ fn between(
     }
 }
 
+/// Takes records of a work queue. Each comes with a receipt by which it is settled.
+///
+/// * status 200: The records; none if none arrived in time.
 async fn take(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
-    request: Request,
-) -> Result<Response, Problem> {
-    let wanted: Take = body::json(request, app.body_budget(), DOCUMENT_BYTES_MAX).await?;
-    let wait = between("wait_ms", wanted.wait_ms, 10_000, (0, WAIT_MAX_MS))?;
+    body: JsonBody<Take>,
+) -> Result<JsonResponse<TakenRecords<'static>>, Problem> {
+    let wanted = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let wait = between("wait_ms", wanted.wait_ms, WAIT_DEFAULT_MS, (0, WAIT_MAX_MS))?;
     let (member, max) = wanted.check(&app, &caller, group)?;
     let wait = Duration::from_millis(wait);
     let (taken, inherited) = tokio::select! {
@@ -185,17 +217,18 @@ async fn take(
         false => Vec::new(),
     };
     let inherited = inherited.iter().map(InheritedView::from).collect();
-    Ok(Json(TakenRecords {
+    Ok(JsonResponse::new(TakenRecords {
         records,
         warnings,
         inherited,
-    })
-    .into_response())
+    }))
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct SettledView {
     settled: u64,
+    /// Receipts of records that were already settled or redelivered.
     lost: Vec<String>,
 }
 
@@ -203,7 +236,8 @@ fn receipt(text: &str) -> Result<LoanReceipt, Problem> {
     text.parse::<LoanReceipt>().map_err(Problem::invalid)
 }
 
-/// Refuses answers for records of topics that the caller may not use, unless the brokers do. Receipts name topics by their ids.
+/// Refuses answers for records of topics that the caller may not use, unless the brokers do.
+/// Receipts name topics by their ids.
 async fn authorize_answers(app: &App, caller: &Caller, answers: &Settle) -> Result<(), Problem> {
     if app.host().brokers_know_callers() || app.check_following(caller, "*").is_ok() {
         return Ok(());
@@ -224,13 +258,16 @@ async fn authorize_answers(app: &App, caller: &Caller, answers: &Settle) -> Resu
     Ok(())
 }
 
+/// Settles records by their receipts. Any gateway of the cluster accepts them.
+///
+/// * status 200: What was settled.
 async fn settle(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
-    request: Request,
+    body: JsonBody<Settle>,
 ) -> Result<Json<SettledView>, Problem> {
-    let answers: Settle = body::json(request, app.body_budget(), ANSWERS_BYTES_MAX).await?;
+    let answers = body.read(app.body_budget(), ANSWERS_BYTES_MAX).await?;
     authorize_answers(&app, &caller, &answers).await?;
     let mut settling = app.client_for(&caller).settle(&group);
     for text in &answers.ack {

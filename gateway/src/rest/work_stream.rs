@@ -1,4 +1,5 @@
-//! Records of a work queue as server-sent events. The stream is a member of the group of its own, and ends its membership with it.
+//! Records of a work queue as server-sent events. The stream is a member of the group of its own,
+//! and ends its membership with it.
 
 use std::time::Duration;
 
@@ -28,13 +29,23 @@ use crate::rest::work::TakenView;
 /// How often an idle stream sends a comment to show that it is alive.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Which records a caller wants. A query string has no lists, so commas separate the topics.
+/// The query of an event stream of a work queue. A query string has no lists, so commas separate
+/// the topics.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct StreamParameters {
+    /// Names and patterns, separated by commas.
+    #[cfg_attr(test, schemars(required))]
     topics: Option<String>,
+    /// The maximum number of unsettled records.
+    #[cfg_attr(test, schemars(extend("default" = super::work::RECORDS_DEFAULT), range(min = 1, max = super::work::RECORDS_MAX)))]
     max: Option<usize>,
+    /// The lease time: a record that is not settled within it is redelivered.
+    #[cfg_attr(test, schemars(extend("default" = super::work::HOLD_DEFAULT_MS), range(min = super::work::HOLD_MIN_MS, max = super::work::HOLD_MAX_MS)))]
     hold_ms: Option<u64>,
+    /// `key` keeps the records of each key in order.
+    #[cfg_attr(test, schemars(extend("enum" = ["none", "key"], "default" = "none")))]
     order: Option<String>,
 }
 
@@ -52,7 +63,13 @@ impl From<StreamParameters> for Take {
     }
 }
 
-/// Sends each record as an event until the caller ends the connection. At most `max` are without an answer at a time.
+/// Takes records of a work queue as server-sent events, with `Accept: text/event-stream`.
+///
+/// * status 200: One event for each record, until the connection ends. Its unsettled records are
+///   then redelivered.
+/// * content `text/event-stream`: Unnamed events hold a TakenRecord each. Other events are named
+///   inherited, gap or failed. The last event of a failed stream holds a Problem; it is sent as
+///   failed and again as error.
 pub(super) async fn stream(
     State(app): State<App>,
     caller: Caller,

@@ -4,6 +4,8 @@ mod authenticate;
 mod guard;
 pub(crate) mod quota;
 pub(crate) mod request_log;
+#[cfg_attr(test, path = "tests/signature.rs")]
+mod signature;
 
 use axum::Router;
 use axum::handler::Handler;
@@ -16,6 +18,7 @@ use crate::app::App;
 use crate::response::sse;
 use crate::routes::guard::Named;
 use crate::routes::guard::enforce;
+use crate::routes::signature::Documented;
 
 pub(crate) use crate::routes::guard::Guard;
 
@@ -29,14 +32,18 @@ struct Route {
     guard: Guard,
     handler: MethodRouter<App>,
     sends_events: bool,
+    /// The method and the signature of the handler, if the route is in the OpenAPI document.
+    documented: Option<(&'static str, signature::Signature)>,
 }
 
 macro_rules! methods {
     ($($name:ident: $filter:ident,)+) => {$(
-        pub(crate) fn $name<T: 'static>(mut self, path: &'static str, guard: Guard, handler: impl Handler<T, App>) -> Self {
-            let handler = on(MethodFilter::$filter, handler);
-            self.0.push(Route { path, guard, handler, sends_events: false });
-            self
+        pub(crate) fn $name<T: 'static, H>(self, path: &'static str, guard: Guard, handler: H) -> Self
+        where
+            H: Handler<T, App> + Documented<T>,
+        {
+            self.undocumented(MethodFilter::$filter, path, guard, handler)
+                .with_last(|route| route.documented = Some((stringify!($name), H::signature())))
         }
     )+};
 }
@@ -50,18 +57,40 @@ impl Routes {
         delete: DELETE,
     }
 
-    /// A GET that may answer with server-sent events. Its passing failures are reported as events.
+    /// A GET that may respond with server-sent events. Transient failures are reported as events.
     pub(crate) fn events<T: 'static>(
         self,
         path: &'static str,
         guard: Guard,
+        handler: impl Handler<T, App> + Documented<T>,
+    ) -> Self {
+        self.get(path, guard, handler)
+            .with_last(|route| route.sends_events = true)
+    }
+
+    /// A route that only the dashboard uses. It is not in the OpenAPI document.
+    pub(crate) fn undocumented<T: 'static>(
+        mut self,
+        method: MethodFilter,
+        path: &'static str,
+        guard: Guard,
         handler: impl Handler<T, App>,
     ) -> Self {
-        let mut routes = self.get(path, guard, handler);
-        if let Some(route) = routes.0.last_mut() {
-            route.sends_events = true;
+        self.0.push(Route {
+            path,
+            guard,
+            handler: on(method, handler),
+            sends_events: false,
+            documented: None,
+        });
+        self
+    }
+
+    fn with_last(mut self, change: impl FnOnce(&mut Route)) -> Self {
+        if let Some(route) = self.0.last_mut() {
+            change(route);
         }
-        routes
+        self
     }
 
     pub(crate) fn merge(mut self, other: Self) -> Self {
@@ -87,3 +116,6 @@ impl Routes {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;

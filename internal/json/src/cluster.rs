@@ -16,18 +16,20 @@ use crate::time::seconds;
 
 /// The output of `quorate cluster status --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ClusterView {
     /// Its name.
     pub cluster: String,
     /// The feature level in use.
     pub feature_level: u16,
     /// `ok`, `degraded` or `down`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["ok", "degraded", "down"])))]
     pub health: &'static str,
     /// The brokers.
     pub brokers: Vec<BrokerView>,
     /// The Raft group of the metadata.
     pub metadata: MetadataView,
-    /// Numbers of partitions.
+    /// Partition counts.
     pub partitions: PartitionCountsView,
     /// Problems that need attention.
     pub alarms: Vec<AlarmView>,
@@ -37,12 +39,14 @@ pub struct ClusterView {
 
 /// One broker.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BrokerView {
-    /// Its number.
+    /// Its id.
     pub id: u16,
     /// Its name.
     pub name: String,
     /// `up`, `suspect`, `down`, `draining` or `catching_up`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["up", "suspect", "down", "draining", "catching_up"])))]
     pub state: &'static str,
     /// Address for clients.
     pub client: String,
@@ -58,7 +62,7 @@ pub struct BrokerView {
     pub clock_offset_us: i64,
     /// Error of `clock_offset_us`, in microseconds.
     pub clock_error_us: u64,
-    /// Free bytes of the file system with its data directory.
+    /// Free bytes on the file system of its data directory.
     pub disk_free_bytes: u64,
     /// When its certificate expires, if known.
     pub cert_not_after: Option<String>,
@@ -68,6 +72,7 @@ pub struct BrokerView {
 
 /// The metadata group, as seen by the answering broker.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MetadataView {
     /// Id of the leader, if known.
     pub leader: Option<u16>,
@@ -77,8 +82,9 @@ pub struct MetadataView {
     pub applied: u64,
 }
 
-/// Numbers of partitions.
+/// Partition counts.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PartitionCountsView {
     /// All partitions.
     pub total: u32,
@@ -90,8 +96,9 @@ pub struct PartitionCountsView {
 
 /// A problem that needs attention.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AlarmView {
-    /// Fixed name of the kind of alarm.
+    /// Stable name of the kind of alarm.
     pub code: String,
     /// Id of the affected broker.
     pub broker: Option<u16>,
@@ -101,10 +108,11 @@ pub struct AlarmView {
 
 /// The status of a partition.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PartitionHealthView {
     /// Name of the topic.
     pub topic: String,
-    /// Its number.
+    /// Its id.
     pub partition: u32,
     /// Id of the leader, if known.
     pub leader: Option<u16>,
@@ -122,6 +130,7 @@ pub struct PartitionHealthView {
 
 /// The lag of a replica.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LagView {
     /// Id of the broker.
     pub broker: u16,

@@ -84,11 +84,13 @@ enum Body {
     Other,
 }
 
-/// A setting that a member has from its consumer group.
+/// A setting that a member inherits from its consumer group.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct InheritedView {
     name: String,
     value: String,
+    /// Why the setting has no effect for this member.
     #[serde(skip_serializing_if = "Option::is_none")]
     ignored_because: Option<String>,
 }

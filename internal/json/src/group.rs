@@ -12,20 +12,23 @@ use serde::Serialize;
 
 /// The output of `quorate group list --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupsView {
     /// The groups, ordered by name.
     pub groups: Vec<GroupView>,
-    /// Which partitions are left out, if any.
+    /// Only in a partial result: which partitions are left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<String>,
 }
 
 /// One consumer group in a list.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupView {
     /// Its name.
     pub name: String,
     /// `active` if it has members, otherwise `empty`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["active", "empty"])))]
     pub state: &'static str,
     /// Number of members.
     pub members: u32,
@@ -37,28 +40,31 @@ pub struct GroupView {
 
 /// The output of `quorate group describe --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupDescriptionView {
     /// Its name.
     pub name: String,
     /// `active` if it has members, otherwise `empty`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["active", "empty"])))]
     pub state: &'static str,
     /// The highest generation of any partition.
     pub generation: u32,
-    /// What all members share.
+    /// The settings that all members share.
     pub settings: std::collections::BTreeMap<String, String>,
     /// The members.
     pub members: Vec<GroupMemberView>,
     /// The partitions that the group has consumed.
     pub partitions: Vec<GroupPartitionView>,
-    /// The names and patterns that members have given and that match no topic.
+    /// Topic names and patterns of members that match no topic.
     pub unknown_topics: Vec<String>,
-    /// Which partitions are left out, if any.
+    /// Only in a partial result: which partitions are left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete: Option<String>,
 }
 
 /// A member of a consumer group.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupMemberView {
     /// Its id.
     pub id: String,
@@ -72,6 +78,7 @@ pub struct GroupMemberView {
 
 /// A partition that a member owns.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OwnedPartitionView {
     /// The topic.
     pub topic: String,
@@ -81,6 +88,7 @@ pub struct OwnedPartitionView {
 
 /// The position of a consumer group in a partition.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupPartitionView {
     /// The topic.
     pub topic: String,
@@ -92,15 +100,16 @@ pub struct GroupPartitionView {
     pub tail: u64,
     /// Number of records that are not settled.
     pub lag: u64,
-    /// Of a work queue: those of them that wait for a member.
+    /// The part of the lag that waits for a member; null unless the group is a work queue.
     pub waiting: Option<u64>,
-    /// Those that members have.
+    /// The part of the lag that is leased to members; null unless the group is a work queue.
     pub running: Option<u64>,
-    /// Those that wait for their time of delivery or their next attempt.
+    /// The part of the lag that waits for its delivery time or its next attempt; null unless the
+    /// group is a work queue.
     pub delayed: Option<u64>,
-    /// How long ago the first of them that is not delayed was appended.
+    /// The age of the oldest record that is neither settled nor delayed.
     pub lag_seconds: f64,
-    /// Id of the owner.
+    /// Id of the member that owns the partition.
     pub member: Option<String>,
     /// Number of records that were parked.
     pub aside: u64,
@@ -108,30 +117,33 @@ pub struct GroupPartitionView {
 
 /// The output of `quorate group create --json` and `quorate group set --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConfiguredGroupView<'a> {
     /// The group.
     pub name: &'a str,
     /// Whether it was created or changed.
     pub changed: bool,
-    /// What all members share.
+    /// The settings that all members share.
     pub settings: &'a std::collections::BTreeMap<String, String>,
 }
 
 /// The output of `quorate group aside --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AsideView<'a> {
     /// The group.
     pub name: &'a str,
-    /// The number of records that it has parked.
+    /// The number of records that the group has parked.
     pub total: u64,
-    /// Those that were asked for.
+    /// One page of these records.
     pub records: Vec<AsideRecordView<'a>>,
-    /// If there are more: the record after which to continue.
+    /// The value of `after` for the next page; null on the last page.
     pub next: Option<String>,
 }
 
 /// A record that a group has parked.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AsideRecordView<'a> {
     /// The topic.
     pub topic: &'a str,
@@ -141,12 +153,13 @@ pub struct AsideRecordView<'a> {
     pub offset: u64,
     /// How many attempts it had, if that is stored.
     pub attempts: Option<u32>,
-    /// Why the last one failed, if that is stored.
+    /// Why the last attempt failed, if that is stored.
     pub reason: Option<&'a str>,
 }
 
 /// The output of `quorate group drop --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DropView<'a> {
     /// The group.
     pub name: &'a str,
@@ -156,6 +169,7 @@ pub struct DropView<'a> {
 
 /// The output of `quorate group reset --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ResetView {
     /// The group.
     pub name: String,
@@ -167,10 +181,11 @@ pub struct ResetView {
 
 /// The output of `quorate group redrive --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RedriveView<'a> {
     /// The group.
     pub name: &'a str,
-    /// Whether records are delivered again, not only counted.
+    /// Whether records are redelivered, not only counted.
     pub changed: bool,
     /// The number of records that were parked, or of dead letters.
     pub records: u64,
@@ -178,6 +193,7 @@ pub struct RedriveView<'a> {
 
 /// A position that was moved.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MovedPositionView {
     /// The topic.
     pub topic: String,

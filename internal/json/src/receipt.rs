@@ -9,12 +9,14 @@ use crate::time::timestamp;
 
 /// A receipt, in the form of `quorate pub --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ReceiptView<'a> {
     topic: &'a str,
     partition: u32,
     offset: Option<u64>,
     term: Option<u64>,
     timestamp: Option<String>,
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["quorum", "quorum-memory", "leader", "none"])))]
     level: &'static str,
     duplicate: bool,
 }

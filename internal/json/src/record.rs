@@ -16,36 +16,61 @@ use crate::time::timestamp;
 #[derive(Debug)]
 pub struct RecordView<'a>(pub &'a Record);
 
+/// A record. A key or value that is not UTF-8 is in `key_base64` or `value_base64` instead.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct RecordObject<'a> {
+    topic: &'a str,
+    partition: u32,
+    offset: u64,
+    timestamp: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(extend("nullable" = true)))]
+    key: Option<Option<&'a str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    headers: HeadersView<'a>,
+    id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(extend("nullable" = true)))]
+    value: Option<Option<&'a str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    broker: &'a str,
+    /// Only with `ordered_within_ms`, and only if true: a later record of another partition was
+    /// sent before this one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    late: bool,
+}
+
 impl Serialize for RecordView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let record = self.0;
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("topic", &*record.topic)?;
-        map.serialize_entry("partition", &record.partition.get())?;
-        map.serialize_entry("offset", &record.offset.get())?;
-        map.serialize_entry("timestamp", &timestamp(record.timestamp))?;
-        bytes(&mut map, ("key", "key_base64"), record.key.as_deref())?;
-        map.serialize_entry("headers", &HeadersView(&record.headers))?;
-        map.serialize_entry("id", &record.id.map(|id| id.to_string()))?;
-        bytes(&mut map, ("value", "value_base64"), record.value.as_deref())?;
-        map.serialize_entry("broker", &*record.broker)?;
-        if record.late {
-            map.serialize_entry("late", &true)?;
-        }
-        map.end()
+        let (key, key_base64) = text_or_base64(record.key.as_deref());
+        let (value, value_base64) = text_or_base64(record.value.as_deref());
+        let object = RecordObject {
+            topic: &record.topic,
+            partition: record.partition.get(),
+            offset: record.offset.get(),
+            timestamp: timestamp(record.timestamp),
+            key,
+            key_base64,
+            headers: HeadersView(&record.headers),
+            id: record.id.map(|id| id.to_string()),
+            value,
+            value_base64,
+            broker: &record.broker,
+            late: record.late,
+        };
+        object.serialize(serializer)
     }
 }
 
-/// Writes UTF-8 text as member `text`, other bytes in base64 as member `coded`, and `None` as null.
-fn bytes<M: SerializeMap>(
-    map: &mut M,
-    (text, coded): (&str, &str),
-    bytes: Option<&[u8]>,
-) -> Result<(), M::Error> {
-    match bytes.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
-        None => map.serialize_entry(text, &()),
-        Some((_, Ok(value))) => map.serialize_entry(text, value),
-        Some((bytes, Err(_))) => map.serialize_entry(coded, &STANDARD.encode(bytes)),
+/// Exactly one of the two is `Some`: the text or null, or base64 for bytes that are not UTF-8.
+fn text_or_base64(bytes: Option<&[u8]>) -> (Option<Option<&str>>, Option<String>) {
+    match bytes.map(std::str::from_utf8).transpose() {
+        Ok(text) => (Some(text), None),
+        Err(_) => (None, bytes.map(|bytes| STANDARD.encode(bytes))),
     }
 }
 
@@ -94,9 +119,12 @@ impl Serialize for HeaderView<'_> {
 
 /// A page, in the form of `quorate read --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PageView<'a> {
     records: Vec<RecordView<'a>>,
+    /// The cursor of the next page.
     next: Option<String>,
+    /// The first offset that is not committed.
     tail: u64,
 }
 
@@ -106,6 +134,53 @@ impl<'a> From<&'a Page> for PageView<'a> {
             records: page.records.iter().map(RecordView).collect(),
             next: page.next.as_ref().map(ToString::to_string),
             tail: page.tail.get(),
+        }
+    }
+}
+
+/// The schemas of the types that implement `Serialize` by hand.
+#[cfg(feature = "schema")]
+mod schema {
+    use std::borrow::Cow;
+
+    use schemars::JsonSchema;
+    use schemars::Schema;
+    use schemars::SchemaGenerator;
+    use schemars::json_schema;
+
+    impl JsonSchema for super::RecordView<'_> {
+        fn schema_name() -> Cow<'static, str> {
+            "RecordView".into()
+        }
+
+        fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+            super::RecordObject::json_schema(generator)
+        }
+    }
+
+    impl JsonSchema for super::HeadersView<'_> {
+        fn inline_schema() -> bool {
+            true
+        }
+
+        fn schema_name() -> Cow<'static, str> {
+            "HeadersView".into()
+        }
+
+        fn json_schema(_: &mut SchemaGenerator) -> Schema {
+            let text = json_schema!({"type": "string"});
+            let no_value = json_schema!({"type": "null"});
+            let binary = json_schema!({
+                "type": "object",
+                "properties": {"base64": text},
+                "required": ["base64"],
+            });
+            let list =
+                json_schema!({"type": "array", "items": {"oneOf": [text, no_value, binary]}});
+            json_schema!({
+                "type": "object",
+                "additionalProperties": {"oneOf": [text, no_value, binary, list]},
+            })
         }
     }
 }

@@ -16,6 +16,7 @@ use serde::Serialize;
 
 /// All topics, in the form of `quorate topic list --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicsView {
     /// The topics, sorted by name.
     pub topics: Vec<TopicView>,
@@ -31,6 +32,7 @@ impl From<&[TopicSummary]> for TopicsView {
 
 /// A topic in a list.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TopicView {
     /// The name.
     pub name: String,
@@ -80,8 +82,9 @@ impl From<&TopicSummary> for TopicView {
 
 /// A topic, in the form of `quorate topic describe --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DescriptionView {
-    /// The members of `quorate topic list --json`.
+    /// The fields of `quorate topic list --json`.
     #[serde(flatten)]
     pub summary: TopicView,
     /// Retention in bytes per partition; 0 = no limit.
@@ -90,7 +93,7 @@ pub struct DescriptionView {
     pub retention_time_ms: u64,
     /// How long message ids are remembered, in milliseconds.
     pub dedup_window_ms: u64,
-    /// The most remembered message ids.
+    /// The maximum number of remembered message ids.
     pub dedup_ids_max: u32,
     /// Age in milliseconds at which a segment is closed.
     pub segment_age_ms: u64,
@@ -104,6 +107,7 @@ pub struct DescriptionView {
 
 /// A partition.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PartitionView {
     /// Number of the partition.
     pub partition: u32,
@@ -165,10 +169,12 @@ impl From<&PartitionDescription> for PartitionView {
 
 /// The result of `quorate topic create --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct CreatedView {
     /// The name.
     pub topic: String,
-    /// Id of the topic; null for a dry run.
+    /// Id of the topic. It is null for a dry run, which HTTP does not offer.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub id: Option<String>,
     /// Number of partitions.
     pub partitions: u32,
@@ -207,6 +213,7 @@ impl CreatedView {
 
 /// The result of `quorate topic set --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AlteredView {
     /// The name.
     pub topic: String,
@@ -224,13 +231,13 @@ pub struct AlteredView {
     pub retention_time_ms: u64,
     /// How long message ids are remembered, in milliseconds.
     pub dedup_window_ms: u64,
-    /// The most remembered message ids.
+    /// The maximum number of remembered message ids.
     pub dedup_ids_max: u32,
     /// Age in milliseconds at which a segment is closed.
     pub segment_age_ms: u64,
     /// The largest allowed record in bytes.
     pub record_bytes_max: u32,
-    /// What the change does besides, in sentences.
+    /// Side effects of the change, as sentences.
     pub effects: Vec<String>,
 }
 
@@ -260,6 +267,7 @@ fn millis(duration: Duration) -> u64 {
 
 /// The output of `quorate topic delete-records --json`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeletedRecordsView<'a> {
     /// The topic.
     pub topic: &'a str,
@@ -271,12 +279,13 @@ pub struct DeletedRecordsView<'a> {
 
 /// Offsets of a partition whose records were deleted.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeletedRangeView {
     /// The partition.
     pub partition: u32,
     /// The first deleted offset.
     pub from: u64,
-    /// The first offset that stays.
+    /// The first offset that is kept.
     pub to: u64,
 }
 

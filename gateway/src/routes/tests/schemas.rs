@@ -1,0 +1,247 @@
+//! Turns the schemas that `schemars` derives into the plain form that client generators accept.
+//!
+//! Two keywords of `schemars(extend(..))` are instructions, and do not reach the document:
+//! `nullable` keeps `null` as a value of an optional field, or of all fields of a struct, and
+//! `without` lists fields of a shared type that do not occur in this place.
+
+use schemars::JsonSchema;
+use schemars::SchemaGenerator;
+use schemars::generate::SchemaSettings;
+use serde_json::Map;
+use serde_json::Value;
+use serde_json::json;
+
+use crate::routes::tests::doc_comment::unwrapped;
+
+/// The types that are components, with their names in the document. Generated clients have these
+/// names, so they never change. All other types are inlined.
+const COMPONENTS: &[(&str, &str)] = &[
+    ("AlteredView", "AlteredTopic"),
+    ("AsideView", "AsideRecords"),
+    ("ClusterSummary", "SimpleHealth"),
+    ("ClusterView", "Cluster"),
+    ("ConfiguredGroupView", "ConfiguredGroup"),
+    ("CreatedView", "CreatedTopic"),
+    ("Deleted", "DeletedTopic"),
+    ("DeletedRecordsView", "DeletedRecords"),
+    ("DescriptionView", "TopicDescription"),
+    ("DropView", "Dropped"),
+    ("GroupDeletion", "DeletedGroup"),
+    ("GroupDescriptionView", "GroupDescription"),
+    ("GroupSettingsBody", "GroupSettings"),
+    ("GroupView", "Group"),
+    ("GroupsView", "Groups"),
+    ("HealthStatus", "Verdict"),
+    ("KeyValue", "KeyValue"),
+    ("NewPosition", "GroupStart"),
+    ("NewTopic", "SimpleNewTopic"),
+    ("PageView", "Page"),
+    ("ProblemDetails", "Problem"),
+    ("PublishRequest", "Publication"),
+    ("PublishResponse", "Results"),
+    ("ReceiptView", "Receipt"),
+    ("RecordView", "Record"),
+    ("RecordsAside", "RedriveRequest"),
+    ("RecordsToDrop", "DropRequest"),
+    ("RedriveView", "Redrive"),
+    ("ResetView", "GroupPositions"),
+    ("Settle", "SettleRequest"),
+    ("SettledView", "SettledRecords"),
+    ("Stats", "SimpleStats"),
+    ("Take", "TakeRequest"),
+    ("TakenRecords", "TakenRecords"),
+    ("TakenView", "TakenRecord"),
+    ("TopicChange", "SimpleChange"),
+    ("TopicList", "SimpleTopics"),
+    ("TopicSettingsBody", "TopicSettings"),
+    ("TopicView", "Topic"),
+    ("TopicsView", "Topics"),
+    ("UnversionedError", "Error"),
+];
+
+/// Derives schemas, and collects the components that they refer to.
+pub(crate) struct Schemas {
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
+    components: Map<String, Value>,
+}
+
+impl Schemas {
+    pub(super) fn new() -> Self {
+        let settings = SchemaSettings::draft2020_12();
+        Self {
+            requests: settings.clone().for_deserialize().into_generator(),
+            responses: settings.for_serialize().into_generator(),
+            components: Map::new(),
+        }
+    }
+
+    /// The schema of what `T` parses.
+    pub(crate) fn request<T: JsonSchema>(&mut self) -> Value {
+        derive::<T>(&mut self.requests, &mut self.components)
+    }
+
+    /// The schema of what `T` serializes to.
+    pub(crate) fn response<T: JsonSchema>(&mut self) -> Value {
+        derive::<T>(&mut self.responses, &mut self.components)
+    }
+
+    pub(super) fn into_components(self) -> Map<String, Value> {
+        for (name, component) in COMPONENTS {
+            assert!(
+                self.components.contains_key(*component),
+                "no handler uses the type {name}"
+            );
+        }
+        self.components
+    }
+}
+
+fn derive<T: JsonSchema>(
+    generator: &mut SchemaGenerator,
+    components: &mut Map<String, Value>,
+) -> Value {
+    let schema = generator.subschema_for::<T>().to_value();
+    Simplifier {
+        generator,
+        components,
+    }
+    .simplify(schema)
+}
+
+struct Simplifier<'a> {
+    generator: &'a SchemaGenerator,
+    components: &'a mut Map<String, Value>,
+}
+
+impl Simplifier<'_> {
+    fn simplify(&mut self, schema: Value) -> Value {
+        let Value::Object(mut schema) = schema else {
+            return json!({});
+        };
+        if let Some(reference) = schema.remove("$ref") {
+            return self.resolve(reference.as_str().unwrap(), schema);
+        }
+        if let Some(choices) = schema.remove("anyOf").or_else(|| schema.remove("oneOf")) {
+            return self.simplify_choices(schema, choices.as_array().unwrap());
+        }
+        if schema.contains_key("properties") {
+            self.simplify_object(&mut schema);
+        }
+        for key in ["items", "additionalProperties"] {
+            if let Some(inner) = schema.get_mut(key).filter(|inner| inner.is_object()) {
+                *inner = self.simplify(inner.take());
+            }
+        }
+        // The width of a number is not part of the interface.
+        let format = schema.get("format").and_then(Value::as_str);
+        if format.is_some_and(|format| format.contains("int") || format == "double") {
+            if schema.remove("format") == Some(json!("uint16")) {
+                schema.remove("maximum");
+            }
+            if self.generator.contract().is_serialize() && schema.get("minimum") == Some(&json!(0))
+            {
+                schema.remove("minimum");
+            }
+        }
+        if let Some(Value::String(text)) = schema.get_mut("description") {
+            *text = unwrapped(text);
+        }
+        let empty = [json!(null), json!(false), json!([])];
+        schema
+            .retain(|key, value| key != "nullable" && !(key == "default" && empty.contains(value)));
+        schema.into()
+    }
+
+    /// A reference to a component, or else the definition with the keywords beside the reference.
+    fn resolve(&mut self, reference: &str, beside: Map<String, Value>) -> Value {
+        let (_, name) = reference.rsplit_once('/').unwrap();
+        let mut definition = self.generator.definitions()[name].clone();
+        let Some((_, component)) = COMPONENTS.iter().find(|(known, _)| *known == name) else {
+            definition.as_object_mut().unwrap().extend(beside);
+            return self.simplify(definition);
+        };
+        let definition = self.simplify(definition);
+        self.components.insert((*component).to_owned(), definition);
+        json!({"$ref": format!("#/components/schemas/{component}")})
+    }
+
+    fn simplify_choices(&mut self, mut schema: Map<String, Value>, choices: &[Value]) -> Value {
+        if choices.iter().all(|choice| choice.get("const").is_some()) {
+            let mut text = schema["description"].as_str().unwrap().to_owned();
+            for choice in choices {
+                text += &format!(
+                    " {}: {}",
+                    choice["const"],
+                    choice["description"].as_str().unwrap()
+                );
+            }
+            let words: Vec<_> = choices.iter().map(|choice| &choice["const"]).collect();
+            return json!({"type": "string", "enum": words, "description": unwrapped(&text)});
+        }
+        // The fields beside a flattened enum belong to each of its variants.
+        let shared = schema.remove("properties");
+        let required = schema.remove("required");
+        let mut choices = choices.to_vec();
+        if let (Some(Value::Object(shared)), Some(Value::Array(required))) = (shared, required) {
+            schema.remove("type");
+            for choice in &mut choices {
+                choice["properties"]
+                    .as_object_mut()
+                    .unwrap()
+                    .extend(shared.clone());
+                choice["required"]
+                    .as_array_mut()
+                    .unwrap()
+                    .extend(required.clone());
+            }
+        }
+        let mut schema = self.simplify(schema.into());
+        schema["oneOf"] = choices
+            .into_iter()
+            .map(|choice| self.simplify(choice))
+            .collect();
+        schema
+    }
+
+    fn simplify_object(&mut self, schema: &mut Map<String, Value>) {
+        let list =
+            |list: Option<&Value>| list.and_then(Value::as_array).cloned().unwrap_or_default();
+        let required = list(schema.get("required"));
+        let without = list(schema.remove("without").as_ref());
+        let is_nullable = schema.contains_key("nullable");
+        let properties = schema["properties"].as_object_mut().unwrap();
+        properties.retain(|name, _| !without.contains(&json!(name)));
+        for (name, property) in properties {
+            if !is_nullable
+                && property.get("nullable").is_none()
+                && !required.contains(&json!(name))
+            {
+                remove_null(property);
+            }
+            *property = self.simplify(property.take());
+        }
+        // The tests that validate responses then notice a field that is not described.
+        schema.insert("additionalProperties".to_owned(), false.into());
+    }
+}
+
+/// Turns the schema of an `Option<T>` into that of `T`.
+fn remove_null(schema: &mut Value) {
+    let Value::Object(schema) = schema else {
+        return;
+    };
+    if let Some(Value::Array(types)) = schema.get("type")
+        && let [only, null] = types.as_slice()
+        && null == "null"
+    {
+        schema.insert("type".to_owned(), only.clone());
+    }
+    if let Some(Value::Array(choices)) = schema.get("anyOf").cloned()
+        && let [Value::Object(only), null] = choices.as_slice()
+        && null["type"] == "null"
+    {
+        schema.remove("anyOf");
+        schema.extend(only.clone());
+    }
+}

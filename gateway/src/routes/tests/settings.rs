@@ -1,0 +1,76 @@
+//! The schemas of the settings of topics and consumer groups.
+//!
+//! The gateway passes settings to the client by name. The client's table of options is private, so
+//! the names come from the reference page that is generated from that table.
+
+use std::borrow::Cow;
+use std::fs;
+
+use quorate::GroupSettings;
+use schemars::JsonSchema;
+use schemars::Schema;
+use schemars::SchemaGenerator;
+use schemars::json_schema;
+use serde_json::Map;
+use serde_json::Value;
+use serde_json::json;
+
+use crate::request::settings::GroupSettingsBody;
+use crate::request::settings::TopicSettingsBody;
+
+const PAGE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../docs/reference/client-options.md"
+);
+
+/// One property for each option of a section for which `schema`, given the option's name and
+/// default, returns one.
+fn properties(section: &str, schema: fn(&str, &str) -> Option<Value>) -> Map<String, Value> {
+    let page = fs::read_to_string(PAGE).unwrap();
+    let prefix = format!("| `{section}.");
+    let property = |row: &str| {
+        let (name, rest) = row.strip_prefix(&prefix)?.split_once("` |")?;
+        let (default, description) = rest.split_once('|')?;
+        let mut schema = schema(name, default.trim_matches([' ', '`']))?;
+        schema["description"] = description.trim_matches([' ', '|']).into();
+        Some((name.to_owned(), schema))
+    };
+    let properties: Map<_, _> = page.lines().filter_map(property).collect();
+    assert!(!properties.is_empty(), "{PAGE} has no `{section}` options");
+    properties
+}
+
+impl JsonSchema for TopicSettingsBody {
+    fn schema_name() -> Cow<'static, str> {
+        "TopicSettingsBody".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let properties = properties("topic", |_, _| Some(json!({"type": ["integer", "string"]})));
+        json_schema!({"type": "object", "properties": properties})
+    }
+}
+
+impl JsonSchema for GroupSettingsBody {
+    fn schema_name() -> Cow<'static, str> {
+        "GroupSettingsBody".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let properties = properties("group", |name, default| {
+            GroupSettings::has(name).then(|| match name {
+                "order" => json!({"type": "string", "enum": ["partition", "key", "none"]}),
+                _ if default.parse::<bool>().is_ok() => json!({"type": ["boolean", "string"]}),
+                _ if default.starts_with(char::is_numeric) => {
+                    json!({"type": ["integer", "string"]})
+                }
+                _ => json!({"type": "string"}),
+            })
+        });
+        json_schema!({
+            "type": "object",
+            "description": "`order` and `from` only for a new group.",
+            "properties": properties,
+        })
+    }
+}
