@@ -1,4 +1,4 @@
-// Formats numbers, sizes and times for people.
+// Formats numbers, sizes and times for display.
 
 const GROUPED = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];

@@ -30,7 +30,7 @@ export class Groups extends PolledView {
   }
 }
 
-/** Names the partitions that the numbers leave out. */
+/** Names the partitions that are missing from the totals. */
 export const Incomplete = ({ found }) =>
   found?.incomplete && html`<p class="warn" role="status">The numbers are incomplete: ${found.incomplete}.</p>`;
 

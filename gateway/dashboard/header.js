@@ -38,7 +38,7 @@ export const Header = ({ pulse, route, redraw }) => html`
     <${Health} pulse=${pulse} />
   </header>`;
 
-/** The caller's name. A browser with a client certificate has no login that could end. */
+/** The caller's name. A browser with a client certificate has no login to log out of. */
 class User extends Component {
   state = { problem: null };
 

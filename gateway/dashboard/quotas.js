@@ -1,4 +1,4 @@
-// The quotas, and their use on the busiest broker: each broker applies a quota by itself.
+// The quotas, and their usage on the busiest broker: each broker applies a quota by itself.
 import { bytes, count } from "./format.js";
 import { nameOf } from "./health.js";
 import { html } from "./html.js";

@@ -1,4 +1,4 @@
-// Delivers the messages again that a consumer group has parked.
+// Redelivers the messages that a consumer group has parked.
 import { call, groupPath } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { plural } from "./format.js";

@@ -1,4 +1,4 @@
-// Lets a consumer group continue at another position, after showing which positions would move.
+// Resets a consumer group to another position, after showing which positions would move.
 import { call, groupPath } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { count, plural } from "./format.js";
@@ -11,7 +11,7 @@ const STARTS = [
 ];
 /** Positions that are listed; the others are only counted. */
 const SHOWN = 8;
-/** How long the typed text stays the same before it is tried. */
+/** Debounce time between typing and the dry run. */
 const TYPING_MS = 300;
 
 export class ResetGroup extends Component {
@@ -31,7 +31,7 @@ export class ResetGroup extends Component {
     return { to: start || typed, ...(topic && { topic }) };
   }
 
-  /** Asks which positions would move. The button works only for what the dialog shows. */
+  /** Requests a dry run. The button is enabled only while its result matches the input. */
   async preview() {
     this.asking?.abort();
     this.setState({ plan: null, problem: null });

@@ -78,7 +78,7 @@ export class Tail {
     // A broken stream reports only "network error"; the next attempt has the details.
     this.problem = problem.status === undefined ? null : problem;
     if (problem.status === 409) {
-      // The topic was deleted and created again, so its offsets begin anew.
+      // The topic was deleted and created again, so its offsets restart.
       this.#position = null;
       this.#expected.clear();
     }

@@ -72,12 +72,13 @@ impl App {
         self.shared.clients.of(caller)
     }
 
-    /// Its administration.
+    /// The admin client for this caller.
     pub(crate) fn admin_for(&self, caller: &Caller) -> Admin {
         self.client_for(caller).admin()
     }
 
-    /// The client with the rights of the broker. What it returns must be filtered for a caller, or not be shown at all.
+    /// The client with the rights of the broker. What it returns must be filtered for a caller, or
+    /// not be shown at all.
     pub(crate) fn unrestricted_client(&self) -> &Client {
         self.shared.clients.unrestricted()
     }
@@ -134,7 +135,7 @@ impl App {
         &self.shared.producers
     }
 
-    /// The members of work queues that take records for callers.
+    /// The work-queue members that receive records on behalf of callers.
     pub(crate) fn queue_members(&self) -> &QueueMembers {
         &self.shared.queue_members
     }
@@ -175,7 +176,7 @@ impl App {
             .map_err(Problem::forbidden)
     }
 
-    /// The same for a stream that is opened for the caller afterwards.
+    /// Like [`Self::authorize`], for a stream that is then opened for the caller.
     pub(crate) fn authorize_stream(
         &self,
         caller: &Caller,
@@ -184,7 +185,7 @@ impl App {
         self.authorize(caller, access.permission.name(), access)
     }
 
-    /// The same for following a topic from the feed that all callers share.
+    /// Authorizes following a topic from the feed that all callers share.
     pub(crate) fn authorize_feed(&self, caller: &Caller, topic: &str) -> Result<(), Problem> {
         let access = Access::to(Permission::Subscribe).on(topic);
         self.host()
@@ -239,7 +240,8 @@ impl App {
         })
     }
 
-    /// Waits until this caller's credentials are refused, or it may not subscribe to one of these topics any more.
+    /// Waits until this caller's credentials are refused, or it may not subscribe to one of these
+    /// topics any more.
     pub(crate) async fn access_withdrawn(&self, caller: &Caller, topics: &[String]) -> Problem {
         loop {
             // Created before the check, so that no change is missed.

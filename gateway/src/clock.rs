@@ -26,13 +26,13 @@ impl GatewayClock {
 
     /// Time since the Unix epoch by the wall clock.
     pub(crate) fn wall(&self) -> Duration {
-        since_1970()
+        unix_time()
     }
 }
 
 /// Time since the Unix epoch by the wall clock.
 #[expect(clippy::disallowed_methods, reason = "this is the clock")]
-pub(crate) fn since_1970() -> Duration {
+pub(crate) fn unix_time() -> Duration {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.unwrap_or_default()
 }

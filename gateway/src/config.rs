@@ -17,8 +17,8 @@ pub struct Config {
     pub client_ca: Vec<u8>,
     /// The cluster's name.
     pub cluster: String,
-    /// The file of bearer tokens: lines of `SHA256HEX ROLE/NAME [SECONDS]`. SECONDS since the Unix epoch is
-    /// the last moment the token is valid.
+    /// The bearer token file: lines of `SHA256HEX ROLE/NAME [SECONDS]`. SECONDS since the Unix
+    /// epoch is the last moment the token is valid.
     pub tokens_file: Option<PathBuf>,
     /// The directory of one-time login links for browsers.
     pub login_dir: Option<PathBuf>,

@@ -26,8 +26,8 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// A principal such as `client/alice`. `until` is the time since the Unix epoch at which its credentials
-    /// expire.
+    /// A principal such as `client/alice`. `until` is the time since the Unix epoch at which its
+    /// credentials expire.
     #[must_use]
     pub fn new(principal: &str, until: Option<Duration>) -> Self {
         Self {
@@ -78,7 +78,8 @@ impl Caller {
         self.login.as_deref()
     }
 
-    /// The time since the Unix epoch at which the credentials were issued; `None`: unknown, perhaps long ago.
+    /// The time since the Unix epoch at which the credentials were issued; `None`: unknown, perhaps
+    /// long ago.
     #[must_use]
     pub const fn issued(&self) -> Option<Duration> {
         self.issued
@@ -138,7 +139,7 @@ pub type CountersFuture<'a> = Pin<Box<dyn Future<Output = Vec<BrokerCounters>> +
 /// Resolves when the host has stored a change, or with the reason why it could not.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
 
-/// Resolves when some caller may do more or less than before.
+/// Resolves when the permissions of any caller change.
 pub struct AccessChange(Pin<Box<dyn Future<Output = ()> + Send>>);
 
 impl AccessChange {
@@ -174,9 +175,10 @@ pub struct OverQuota {
 /// Counts against a quota of connections until it is dropped.
 pub type QuotaConnection = Box<dyn fmt::Debug + Send + Sync>;
 
-/// The turns of one stream at a rate of its caller's quota.
+/// Throttles one stream to a rate of its caller's quota.
 pub trait QuotaTurns: fmt::Debug + Send + Sync {
-    /// Asks for the turn of `bytes`. `None`: they are counted. Otherwise the time after which to ask again for the same bytes.
+    /// Asks the quota to admit `bytes`. `None`: they are admitted and charged. Otherwise the delay
+    /// after which to ask again for the same bytes.
     fn delay(&mut self, bytes: u64) -> Option<Duration>;
 }
 
@@ -189,19 +191,20 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Why the certificate names no permitted caller, as a sentence.
     fn identify(&self, certificate: &[u8]) -> Result<Caller, String>;
 
-    /// The caller with a name such as `client/alice`, as it stands in the token file.
+    /// The caller with a name such as `client/alice`, as written in the token file.
     ///
     /// # Errors
     /// Why there is no such caller, as a sentence.
     fn named(&self, principal: &str) -> Result<Caller, String>;
 
-    /// The caller whose bearer token has this SHA-256, in hexadecimal digits. A host that stores no tokens need not implement
-    /// this, nor the next three methods.
+    /// The caller whose bearer token has this SHA-256, in hexadecimal digits. A host that stores no
+    /// tokens need not implement this, nor the next three methods.
     fn stored_token(&self, _hash: &str) -> Option<Caller> {
         None
     }
 
-    /// Uses up the login link whose token has this SHA-256, and returns its principal; `None`: it is unknown, used or expired.
+    /// Redeems the login link whose token has this SHA-256, and returns its principal; `None`: it
+    /// is unknown, used or expired.
     fn use_login_link<'a>(&'a self, _hash: &'a str) -> StoreFuture<'a, Option<String>> {
         Box::pin(async { Ok(None) })
     }
@@ -216,19 +219,21 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Refuses a caller whose credentials were revoked. A host without revocations need not implement this.
+    /// Refuses a caller whose credentials were revoked. A host without revocations need not
+    /// implement this.
     ///
     /// # Errors
-    /// They were, as a sentence.
+    /// The credentials were revoked; the text says why.
     fn check_revocation(&self, _caller: &Caller) -> Result<(), String> {
         Ok(())
     }
 
-    /// Checks whether a caller has a permission on a topic, or on all topics that a pattern with `*` matches. `None`: on some topic,
-    /// or on the cluster. Leaves no trace, so it suits filters of what a caller sees.
+    /// Checks whether a caller has a permission on a topic, or on all topics that a pattern with
+    /// `*` matches. `None`: on some topic, or on the cluster. Is neither counted nor audited, so it
+    /// can filter what a caller sees.
     ///
     /// # Errors
-    /// The caller has not, as a sentence with the reason.
+    /// The caller lacks the permission; the text says why.
     fn check(
         &self,
         caller: &Caller,
@@ -236,11 +241,11 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
         topic: Option<&str>,
     ) -> Result<(), String>;
 
-    /// Decides on a request, and counts and audits a refusal under the name `action`. A host without an audit log and without rules
-    /// for consumer groups need not implement this.
+    /// Authorizes a request, and counts and audits a denial under the name `action`. A host without
+    /// an audit log and without rules for consumer groups need not implement this.
     ///
     /// # Errors
-    /// The caller may not, as a sentence with the reason.
+    /// Access is denied; the text says why.
     fn authorize(&self, caller: &Caller, _action: &str, access: Access<'_>) -> Result<(), String> {
         let (permission, topic) = match access {
             Access {
@@ -263,24 +268,26 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
         self.check(caller, permission, topic)
     }
 
-    /// The same for records that the gateway delivers from a subscription which callers share, so that no broker learns of the caller.
+    /// Like [`authorize`](Self::authorize), for records that the gateway delivers from a shared
+    /// subscription, where no broker sees the caller.
     ///
     /// # Errors
-    /// The caller may not, as a sentence with the reason.
+    /// Access is denied; the text says why.
     fn authorize_stream(&self, caller: &Caller, access: Access<'_>) -> Result<(), String> {
         self.authorize(caller, access.permission.name(), access)
     }
 
-    /// Whether every broker authorizes what the gateway does for a caller. If not, the gateway looks up what it needs to decide alone.
+    /// Whether every broker authorizes what the gateway does for a caller. If not, the gateway
+    /// looks up what it needs to decide alone.
     fn brokers_know_callers(&self) -> bool {
         false
     }
 
-    /// Refuses a request while a rate of the caller's quota is used up. A host without quotas need not implement this, nor the next
-    /// three methods.
+    /// Refuses a request while a rate of the caller's quota is used up. A host without quotas need
+    /// not implement this, nor the next three methods.
     ///
     /// # Errors
-    /// It is used up.
+    /// The quota is exhausted.
     fn check_quota(&self, _caller: &Caller, _limit: QuotaLimit) -> Result<(), OverQuota> {
         Ok(())
     }
@@ -288,7 +295,7 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
     /// Counts bytes of a request or a response that [`check_quota`](Self::check_quota) has allowed.
     fn charge_quota(&self, _caller: &Caller, _limit: QuotaLimit, _bytes: u64) {}
 
-    /// The turns of a new event stream or WebSocket; `None`: it never waits.
+    /// The throttle of a new event stream or WebSocket; `None`: it never waits.
     fn quota_turns(&self, _caller: &Caller, _limit: QuotaLimit) -> Option<Box<dyn QuotaTurns>> {
         None
     }
@@ -301,14 +308,14 @@ pub trait Host: fmt::Debug + Send + Sync + 'static {
         Ok(Box::new(()))
     }
 
-    /// The next change of what [`check`](Self::check) answers, from now on.
+    /// The next change of what [`check`](Self::check) returns, from now on.
     fn access_changed(&self) -> AccessChange;
 
     /// The health of the broker.
     fn health(&self) -> Health;
 
-    /// Whether all replicas of the cluster have been in sync since the broker started. A host without replicas need not
-    /// implement this.
+    /// Whether all replicas of the cluster have been in sync since the broker started. A host
+    /// without replicas need not implement this.
     fn was_in_sync(&self) -> bool {
         true
     }

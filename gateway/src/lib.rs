@@ -1,9 +1,9 @@
 //! The HTTP gateway: REST, live streams, health, metrics and a dashboard, over HTTPS.
 //!
 //! The gateway is an ordinary client of the cluster: it publishes and reads through
-//! `quorate::Client`, so any broker answers for any partition. It names the caller in what it
-//! does, and the brokers authorize that caller. Facts that only the surrounding process knows come
-//! from its [`Host`].
+//! `quorate::Client`, so any broker answers for any partition. It acts on behalf of the caller, and
+//! the brokers authorize that caller. Identities, permissions and the broker's health come from its
+//! [`Host`].
 
 #![forbid(unsafe_code)]
 
@@ -88,7 +88,7 @@ pub enum StartError {
     /// The certificates or the private key cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsConfigError),
-    /// The file of bearer tokens cannot be used.
+    /// The bearer token file cannot be used.
     #[error(transparent)]
     Tokens(#[from] TokensError),
     /// The gateway cannot listen on its address.
@@ -142,7 +142,8 @@ impl Gateway {
         let refused = |source| StartError::Listen { address, source };
         let socket = TcpListener::bind(address).await.map_err(refused)?;
         let address = socket.local_addr().map_err(refused)?;
-        let (tracker, stop) = (TaskTracker::new(), CancellationToken::new());
+        let tracker = TaskTracker::new();
+        let stop = CancellationToken::new();
         let connections_max = config.limits.connections_max;
         let clock = GatewayClock::start();
         let feeds = TopicFeeds::new(client.clone(), clock, &tracker, &stop, &config.limits);
@@ -167,14 +168,7 @@ impl Gateway {
             page_slots: PageSlots::default(),
             totals: TotalsCache::default(),
         });
-        let (sweeping, swept) = (app.clone(), stop.clone());
-        tracker.spawn(async move { sweeping.queue_members().sweep(swept).await });
-        let (report, token_file_refused) = watch::channel(false);
-        let (watching, watched) = (app.clone(), stop.clone());
-        tracker.spawn(async move {
-            let reloading = watching.tokens().keep_loaded(watching.host(), report);
-            watched.run_until_cancelled(reloading).await;
-        });
+        let token_file_refused = spawn_background_tasks(&app);
         let handler = ConnectionHandler {
             router: router::router(app, AllowedOrigins::new(config.cors_origins, tls.clone())),
             tls: tls.clone(),
@@ -201,12 +195,13 @@ impl Gateway {
     /// Uses another certificate, and other CAs for callers, for new connections.
     ///
     /// # Errors
-    /// They cannot be used. The present ones stay in use.
+    /// They cannot be used. The current ones stay in use.
     pub fn replace_certificate(&self, pem: GatewayCertificate<'_>) -> Result<(), TlsConfigError> {
         self.tls.replace(pem)
     }
 
-    /// Calls `report` with `true` when the changed file of tokens cannot be used, and with `false` when it can. Cancel-safe.
+    /// Calls `report` with `true` when the changed token file cannot be used, and with `false` when
+    /// it can. Cancel-safe.
     pub async fn report_token_file(&self, report: impl Fn(bool)) -> Infallible {
         let mut refused = self.token_file_refused.clone();
         loop {
@@ -233,4 +228,19 @@ impl Gateway {
             );
         }
     }
+}
+
+/// Starts to remove idle queue members and to reload the token file. The result is `true` while
+/// that file cannot be used.
+fn spawn_background_tasks(app: &App) -> watch::Receiver<bool> {
+    let state = app.clone();
+    app.tracker()
+        .spawn(async move { state.queue_members().sweep(state.stop().clone()).await });
+    let (report, token_file_refused) = watch::channel(false);
+    let state = app.clone();
+    app.tracker().spawn(async move {
+        let reloading = state.tokens().keep_loaded(state.host(), report);
+        state.stop().run_until_cancelled(reloading).await;
+    });
+    token_file_refused
 }

@@ -27,7 +27,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TYPE_PREFIX: &str = "urn:quorate:error:";
 const BEARER: HeaderValue = HeaderValue::from_static("Bearer realm=\"quorate\"");
 
-/// The longest detail, apart from the mark of what was left out.
+/// The longest detail, not counting the marker of the omitted part.
 const DETAIL_BYTES_MAX: usize = 1024;
 
 /// A refused or failed request.
@@ -115,7 +115,8 @@ impl Problem {
 
     /// The request was meant for another host.
     pub(crate) fn misdirected(detail: impl Into<String>) -> Self {
-        let (status, code) = (StatusCode::MISDIRECTED_REQUEST, ErrorCode::INVALID_ARGUMENT);
+        let status = StatusCode::MISDIRECTED_REQUEST;
+        let code = ErrorCode::INVALID_ARGUMENT;
         Self::new(status, "BAD_REQUEST", code, detail.into())
     }
 
@@ -127,13 +128,15 @@ impl Problem {
 
     /// The path exists, but does not support the method.
     pub(crate) fn method(detail: impl Into<String>) -> Self {
-        let (status, code) = (StatusCode::METHOD_NOT_ALLOWED, ErrorCode::INVALID_ARGUMENT);
+        let status = StatusCode::METHOD_NOT_ALLOWED;
+        let code = ErrorCode::INVALID_ARGUMENT;
         Self::new(status, "METHOD_NOT_ALLOWED", code, detail.into())
     }
 
     /// The body is larger than allowed.
     pub(crate) fn too_large(detail: impl Into<String>) -> Self {
-        let (status, code) = (StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::BATCH_TOO_LARGE);
+        let status = StatusCode::PAYLOAD_TOO_LARGE;
+        let code = ErrorCode::BATCH_TOO_LARGE;
         Self::new(status, "TOO_LARGE", code, detail.into())
     }
 
@@ -146,18 +149,20 @@ impl Problem {
 
     /// The client must use version 13 of the WebSocket protocol.
     pub(crate) fn socket_version() -> Self {
-        let (status, code) = (StatusCode::UPGRADE_REQUIRED, ErrorCode::INVALID_ARGUMENT);
+        let status = StatusCode::UPGRADE_REQUIRED;
+        let code = ErrorCode::INVALID_ARGUMENT;
         let detail = "Sec-WebSocket-Version must be 13".to_owned();
         Self::new(status, "BAD_REQUEST", code, detail)
     }
 
     /// The request did not arrive in time.
     pub(crate) fn slow(detail: impl Into<String>) -> Self {
-        let (status, code) = (StatusCode::REQUEST_TIMEOUT, ErrorCode::FRAME_TIMEOUT);
+        let status = StatusCode::REQUEST_TIMEOUT;
+        let code = ErrorCode::FRAME_TIMEOUT;
         Self::new(status, "TIMEOUT", code, detail.into())
     }
 
-    /// A defect of the gateway.
+    /// A bug in the gateway.
     pub(crate) fn internal(detail: impl Into<String>) -> Self {
         let status = StatusCode::INTERNAL_SERVER_ERROR;
         Self::new(status, "INTERNAL", ErrorCode::INTERNAL, detail.into())
@@ -165,23 +170,23 @@ impl Problem {
 
     /// A limit of the gateway is reached; the request may succeed in a second.
     pub(crate) fn overloaded(detail: impl Into<String>) -> Self {
-        let (status, code) = (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::OVERLOADED);
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        let code = ErrorCode::OVERLOADED;
         let problem = Self::new(status, "UNAVAILABLE", code, detail.into());
         problem.with_retry_after(Duration::from_secs(1))
     }
 
     /// The caller exceeds its rate limit.
     pub(crate) fn throttled(detail: impl Into<String>, wait: Duration) -> Self {
-        let (status, code) = (StatusCode::TOO_MANY_REQUESTS, ErrorCode::QUOTA_EXCEEDED);
+        let status = StatusCode::TOO_MANY_REQUESTS;
+        let code = ErrorCode::QUOTA_EXCEEDED;
         Self::new(status, "THROTTLED", code, detail.into()).with_retry_after(wait)
     }
 
     /// The caller has as many streams as its quota allows.
     pub(crate) fn too_many_connections(detail: String, wait: Duration) -> Self {
-        let (status, code) = (
-            StatusCode::TOO_MANY_REQUESTS,
-            ErrorCode::TOO_MANY_CONNECTIONS,
-        );
+        let status = StatusCode::TOO_MANY_REQUESTS;
+        let code = ErrorCode::TOO_MANY_CONNECTIONS;
         Self::new(status, "THROTTLED", code, detail).with_retry_after(wait)
     }
 
@@ -217,7 +222,7 @@ impl Problem {
         self.code
     }
 
-    /// What happened, as text for people.
+    /// What happened, as human-readable text.
     pub(crate) fn detail(&self) -> &str {
         &self.detail
     }
@@ -237,7 +242,7 @@ impl Problem {
         outcome_name(self.outcome)
     }
 
-    /// The members of `application/problem+json`.
+    /// The fields of `application/problem+json`.
     pub(crate) fn details(&self) -> ProblemDetails<'_> {
         let code = self.code().to_string();
         ProblemDetails {
@@ -258,7 +263,8 @@ impl Problem {
         let (kind, text) = if versioned {
             (PROBLEM_JSON, serde_json::to_vec(&self.details()))
         } else {
-            let (code, message) = (self.name(), self.detail());
+            let code = self.name();
+            let message = self.detail();
             let error = ErrorFields { code, message };
             (JSON, serde_json::to_vec(&UnversionedError { error }))
         };
@@ -286,7 +292,8 @@ impl Problem {
     }
 }
 
-/// Leaves out the middle of a long detail, which repeats the caller's input. Its end says what is expected.
+/// Leaves out the middle of a long detail, which repeats the caller's input. Its end says what is
+/// expected.
 fn shortened(mut detail: String) -> String {
     if detail.len() > DETAIL_BYTES_MAX {
         let from = detail.floor_char_boundary(DETAIL_BYTES_MAX / 2);
@@ -297,8 +304,8 @@ fn shortened(mut detail: String) -> String {
     detail
 }
 
-/// The HTTP status and short name of an error code. Unassigned codes, which a newer broker may send, are
-/// treated like the other codes of their class.
+/// The HTTP status and short name of an error code. Unassigned codes, which a newer broker may
+/// send, are treated like the other codes of their class.
 fn status_and_name(code: ErrorCode) -> (StatusCode, &'static str) {
     let in_class_of = |known: ErrorCode| code.class() == known.class();
     match code {
@@ -347,7 +354,7 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let (status, name) = status_and_name(error.code());
         let detail = match (error.outcome(), error.help()) {
-            // Only the caller can find out whether the work was done, so the response tells how.
+            // Only the caller can find out whether the work was done, so the response says how.
             (Outcome::Unknown, Some(help)) => format!("{error} ({help})"),
             _ => error.to_string(),
         };

@@ -15,7 +15,7 @@ use std::os::unix::fs::fchown;
 use std::os::unix::fs::lchown;
 use std::path::Path;
 
-/// A larger file is surely the wrong one.
+/// A larger file cannot be a token file or a login link.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const ROOT: u32 = 0;
 const GROUP_READS: u32 = 0o640;
@@ -58,7 +58,8 @@ pub(crate) fn append_secret(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())
 }
 
-/// Lets the service that owns a directory, or whose group does, read a file that root has just created there.
+/// Lets the service that owns a directory, or whose group does, read a file that root has just
+/// created there.
 fn share_with_service(file: &File, path: &Path) -> io::Result<()> {
     let directory = parent(path).metadata()?;
     match (file.metadata()?.uid(), directory.uid(), directory.gid()) {
@@ -79,7 +80,8 @@ fn parent(path: &Path) -> &Path {
     parent.unwrap_or_else(|| Path::new("."))
 }
 
-/// Creates a directory that only its owner can access. If root creates it, the owner is that of its parent.
+/// Creates a directory that only its owner can access. If root creates it, the owner is that of its
+/// parent.
 pub(crate) fn make_private_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -93,7 +95,8 @@ pub(crate) fn make_private_dir(path: &Path) -> io::Result<()> {
 }
 
 fn refuse_shared(metadata: &Metadata) -> io::Result<()> {
-    let (mode, owner) = (metadata.mode() & 0o7777, metadata.uid());
+    let mode = metadata.mode() & 0o7777;
+    let owner = metadata.uid();
     quorate_pem::check_key_permissions(mode, owner, owner).map_err(|_| {
         let reason = format!(
             "it has mode {mode:04o}, so other users can access it: chmod 600, or chmod 640 if it belongs to root and the \

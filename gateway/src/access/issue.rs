@@ -13,17 +13,18 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use crate::access::files;
 use crate::access::tokens::hash;
 use crate::access::tokens::hex;
-use crate::clock::since_1970;
+use crate::clock::unix_time;
 
 /// Creates a token for a principal such as `client/alice` and appends it to a token file. Every
-/// gateway that uses the file accepts the token within a second. `until` is the time since the Unix epoch at
-/// which the token expires; `None`: it is valid until its line is removed.
+/// gateway that uses the file accepts the token within a second. `until` is the time since the Unix
+/// epoch at which the token expires; `None`: it is valid until its line is removed.
 ///
 /// # Errors
 /// The file cannot be written, or other users can access it.
 pub fn add_token(file: &Path, principal: &str, until: Option<Duration>) -> io::Result<String> {
-    // With the time of its issue, later tokens of the principal can be valid after a revocation.
-    let token = format!("{:x}.{}", since_1970().as_secs(), secret()?);
+    // The token contains its issue time, so that tokens issued after a revocation of the principal
+    // are valid.
+    let token = format!("{:x}.{}", unix_time().as_secs(), secret()?);
     let until = until.map_or_else(String::new, |until| format!(" {}", until.as_secs()));
     let line = format!("{} {principal}{until}\n", hex(&hash(&token)));
     files::append_secret(file, &line)?;
@@ -44,8 +45,8 @@ pub fn make_link(dir: &Path, principal: &str, until: Duration) -> io::Result<Str
     Ok(token)
 }
 
-/// Creates the secret of a token or a login link that the [host](crate::Host::stored_token) stores. Returns the secret, and its
-/// SHA-256 in hexadecimal digits.
+/// Creates the secret of a token or a login link that the [host](crate::Host::stored_token) stores.
+/// Returns the secret, and its SHA-256 in hexadecimal digits.
 ///
 /// # Errors
 /// The operating system returns no random bytes.

@@ -50,10 +50,11 @@ impl LoginCookies {
         }
     }
 
-    /// The value of `Set-Cookie` that logs a browser in. `now` is the Unix time. `link` is the token of the link
-    /// that was used up: it tells this login from another one of the same second.
+    /// The value of `Set-Cookie` that logs a browser in. `now` is the Unix time. `link` is the
+    /// token of the link that was redeemed: it distinguishes logins within the same second.
     pub(crate) fn cookie(&self, principal: &str, link: &str, now: Duration) -> String {
-        let (until, link) = ((now + LIFETIME).as_secs(), hex(&hash(link)));
+        let until = (now + LIFETIME).as_secs();
+        let link = hex(&hash(link));
         let claim = format!("{until}-{link}.{principal}");
         let signature = hmac::sign(&self.key, claim.as_bytes());
         let claim = URL_SAFE_NO_PAD.encode(claim);

@@ -1,8 +1,8 @@
 //! One-time links that log a browser in.
 //!
 //! Each link is a file. Its name is the SHA-256 of the link's token; its text is `PRINCIPAL UNTIL`,
-//! with UNTIL in seconds since the Unix epoch. Using a link removes its file. Only one removal succeeds, so a
-//! link works once, whichever broker handles it.
+//! with UNTIL in seconds since the Unix epoch. Using a link removes its file. Only one removal
+//! succeeds, so a link works once, whichever broker handles it.
 
 use std::io;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ impl LoginLinks {
         Self { dir }
     }
 
-    /// Uses up the link and returns its principal; `None` if the link is unknown, used or expired.
+    /// Redeems the link and returns its principal; `None` if the link is unknown, used or expired.
     /// `now` is the time since the Unix epoch.
     pub(crate) fn redeem(&self, token: &str, now: Duration) -> io::Result<Option<String>> {
         let Some(dir) = &self.dir else {

@@ -1,7 +1,8 @@
-//! The logins that were ended before their time. Their cookies are refused, also copies of them.
+//! Logins that a logout has ended before their expiry. Their cookies are refused, including copies.
 //!
-//! Each is an empty file `logout-UNTIL-HASH` in the directory of login links, with UNTIL as Unix time in seconds. So a logout outlasts a
-//! restart, and holds at every gateway that has the directory.
+//! Each is an empty file `logout-UNTIL-HASH` in the directory of login links, with UNTIL as Unix
+//! time in seconds. A logout therefore survives a restart, and applies at every gateway that shares
+//! the directory.
 
 use std::fs;
 use std::fs::File;
@@ -29,7 +30,8 @@ impl Logouts {
         Self { dir, added }
     }
 
-    /// Ends a login durably, and forgets those that have expired. `now` is the Unix time. Blocks on the disk.
+    /// Ends a login durably, and forgets those that have expired. `now` is the Unix time. Blocks on
+    /// the disk.
     pub(crate) fn add(&self, login: &str, now: Duration) -> io::Result<()> {
         let unset = || io::Error::other("gateway.login_dir is not set");
         let dir = self.dir.as_deref().ok_or_else(unset)?;

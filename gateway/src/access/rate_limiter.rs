@@ -68,10 +68,8 @@ mod tests {
     #[test]
     fn principal_may_send_a_burst_of_one_second() {
         let rates = RateLimiter::new(Some(10));
-        let (alice, bob) = (
-            Caller::new("client/alice", None),
-            Caller::new("client/bob", None),
-        );
+        let alice = Caller::new("client/alice", None);
+        let bob = Caller::new("client/bob", None);
         let now = Duration::from_secs(100);
         for _ in 0..10 {
             rates.count(&alice, now).unwrap();

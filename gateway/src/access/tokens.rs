@@ -1,5 +1,5 @@
 //! Bearer tokens. A file holds their SHA-256, one per line, each with its principal and optionally
-//! the second since the Unix epoch after which it is invalid.
+//! its expiry as Unix time in seconds.
 //!
 //! The file is read again when it changes, so tokens can be added and removed without a restart.
 
@@ -85,7 +85,8 @@ impl Tokens {
         caller.map(|caller| caller.issued_at(issue_time(token)))
     }
 
-    /// Reads the file whenever it has changed, and reports whether it was refused. Ends only if there is no file.
+    /// Reads the file whenever it has changed, and reports whether it was refused. Returns only if
+    /// no file is configured.
     pub(crate) async fn keep_loaded(&self, host: &dyn Host, refused: watch::Sender<bool>) {
         let Some(path) = &self.path else { return };
         loop {
@@ -110,7 +111,8 @@ impl LoadedTokens {
                 (self.callers, self.version, self.refusal) = (callers, version, None);
             }
             Err(error) => {
-                // A file that other users can access grants nothing, but a token that it lacks is withdrawn.
+                // A file that other users can access grants nothing, but a token that was removed
+                // from it is revoked.
                 if let Some(text) = read_shared(path) {
                     let listed: BTreeSet<_> = text.lines().filter_map(hash_in_line).collect();
                     self.callers.retain(|hash, _| listed.contains(hash));
@@ -129,7 +131,7 @@ fn hash_in_line(line: &str) -> Option<Hash> {
     unhex(line.split_whitespace().next()?)
 }
 
-/// Checks a file of tokens. `named` returns the caller with a name such as `client/alice`.
+/// Checks a token file. `named` returns the caller with a name such as `client/alice`.
 ///
 /// # Errors
 /// The file cannot be read, or a line is wrong.
@@ -204,7 +206,8 @@ pub(crate) fn hex(hash: &Hash) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// When a token was issued, since the Unix epoch. It begins with the seconds, in hexadecimal, and a dot; those of version 0.1 do not.
+/// When a token was issued, since the Unix epoch. It begins with the seconds, in hexadecimal, and a
+/// dot; those of version 0.1 do not.
 fn issue_time(token: &str) -> Option<Duration> {
     let (seconds, _) = token.split_once('.')?;
     u64::from_str_radix(seconds, 16)

@@ -1,4 +1,5 @@
-//! One client for each caller, all on the same connections. Brokers authorize and audit what such a client does for its caller.
+//! One client for each caller, all on the same connections. Brokers authorize and audit what such a
+//! client does for its caller.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +8,15 @@ use quorate::Client;
 
 use crate::host::Caller;
 
-/// Callers whose clients are kept, with the producers of their dead letters. Beyond that, all are opened anew when they are needed.
+/// The maximum number of cached clients, each with its dead-letter producers. Beyond it, the cache
+/// is cleared.
 const KEPT_MAX: usize = 1_000;
 
 #[derive(Debug)]
 pub(crate) struct CallerClients {
     own: Client,
-    /// Only a broker may name callers. A gateway with another certificate does everything with the rights of that one.
+    /// Only a broker may act on behalf of callers. A gateway with another certificate does
+    /// everything with that certificate's permissions.
     names_callers: bool,
     kept: Mutex<BTreeMap<String, Client>>,
 }
@@ -31,12 +34,12 @@ impl CallerClients {
         }
     }
 
-    /// The client that may do what this caller may.
+    /// The client with the permissions of this caller.
     pub(crate) fn of(&self, caller: &Caller) -> Client {
         self.named(caller.principal())
     }
 
-    /// The same by the caller's principal.
+    /// Like [`Self::of`], by the caller's principal.
     pub(crate) fn named(&self, principal: &str) -> Client {
         if !self.names_callers {
             return self.own.clone();

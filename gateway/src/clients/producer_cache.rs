@@ -123,12 +123,11 @@ impl ProducerCache {
         self.open(key, ack).await?.send(message).await
     }
 
-    /// The producer for a caller. No broker learns the caller of a shared one, so only an authorized caller gets that.
+    /// The producer for a caller. No broker learns the caller of a shared one, so only an
+    /// authorized caller gets that.
     fn key(&self, caller: &Caller, topic: &str) -> ProducerKey {
-        let (now, publisher) = (
-            self.clock.monotonic(),
-            (caller.principal().to_owned(), topic.to_owned()),
-        );
+        let now = self.clock.monotonic();
+        let publisher = (caller.principal().to_owned(), topic.to_owned());
         for (principal, topic) in self.owners.lock().sweep(now) {
             self.open.lock().topics.remove(&(Some(principal), topic));
         }
@@ -196,8 +195,8 @@ impl OpenProducers {
     }
 }
 
-/// Error codes of a producer whose topic was deleted, whose state the broker has forgotten, or that was
-/// refused under earlier rules.
+/// Error codes of a producer whose topic was deleted, whose state the broker has forgotten, or that
+/// was refused under earlier rules.
 const OUTDATED: [ErrorCode; 5] = [
     ErrorCode::AUTHORIZATION_FAILED,
     ErrorCode::UNKNOWN_TOPIC,

@@ -1,16 +1,18 @@
-//! Chooses between a producer of the caller's own and the one that callers share. No clock: time is an argument.
+//! Chooses between a dedicated producer for a caller and the shared one. Reads no clock.
 //!
-//! With its own producer, brokers know the caller: they authorize it, and share their capacity among identities. But each producer takes a
-//! stream for each partition, and batches the messages of one caller only, so thousands of callers must share.
+//! With its own producer, brokers know the caller: they authorize it, and share their capacity
+//! among identities. But each producer takes a stream for each partition, and batches the messages
+//! of one caller only, so thousands of callers must share.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Pairs of a principal and a topic with a producer of their own.
+/// The maximum number of (principal, topic) pairs with a dedicated producer.
 const OWN_MAX: usize = 128;
-/// Pairs that are remembered to use the shared producer.
+/// The maximum number of pairs that are tracked as users of the shared producer.
 const SHARING_MAX: usize = 16_384;
-/// A pair keeps its producer, and with it the order of its messages, until it is unused for longer than any of them is retried.
+/// A pair keeps its producer, and with it the order of its messages, until it has been idle for
+/// longer than any message is retried.
 const IDLE_MAX: Duration = Duration::from_secs(5 * 60);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -85,7 +87,8 @@ mod tests {
                 ProducerChoice::Own
             );
         }
-        let (late, later) = (device(OWN_MAX), IDLE_MAX * 2);
+        let late = device(OWN_MAX);
+        let later = IDLE_MAX * 2;
         assert_eq!(
             owners.choose(IDLE_MAX, &late),
             ProducerChoice::Shared { is_new: true }

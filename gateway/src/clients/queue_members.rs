@@ -1,7 +1,8 @@
-//! Takes records of work queues for callers that keep no connection.
+//! Consumes work queues on behalf of callers that keep no connection.
 //!
-//! The gateway is the member, for each caller another one. It gives the records out with receipts, with which any gateway takes the answers. The brokers keep
-//! each record for its receipt, so the gateway may end meanwhile. Without an answer in time, the record is delivered again.
+//! The gateway joins the consumer group, with a separate member for each caller. It returns each
+//! record with a receipt, by which any gateway can settle it. The brokers store the lease, so it
+//! survives a crash of the gateway. A record whose lease expires is redelivered.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -27,17 +28,17 @@ use crate::clients::caller_clients::CallerClients;
 use crate::clock::GatewayClock;
 use crate::problem::Problem;
 
-/// Members of all groups together.
+/// The maximum number of members, over all consumer groups.
 const MEMBERS_MAX: usize = 1_000;
-/// Event streams of all groups together.
+/// The maximum number of event streams, over all consumer groups.
 const STREAMS_MAX: usize = 1_000;
 /// A response ends with the record that reaches this size.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// How long a member without records stays after its last use.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// How long an empty answer waits to learn whether its topics exist.
+/// How long an empty response waits to learn whether its topics exist.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(2);
-/// How often members without a use are looked for.
+/// How often idle members are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What requests must have in common to share a member.
@@ -50,11 +51,11 @@ pub(crate) struct MemberKey {
     pub(crate) topics: Vec<String>,
     /// `none` or `key`. Without one, that of the group; a new group gets `none`.
     pub(crate) order: Option<&'static str>,
-    /// How long a record may be without an answer.
+    /// The lease time of a record.
     pub(crate) hold: Duration,
 }
 
-/// A record, and how to answer for it.
+/// A leased record and its receipt.
 #[derive(Debug)]
 pub(crate) struct TakenRecord {
     pub(crate) record: Record,
@@ -64,13 +65,13 @@ pub(crate) struct TakenRecord {
 
 #[derive(Debug)]
 struct QueueMember {
-    /// None before the first use, and after the group has ended it.
+    /// None before the first use, and after the membership has ended.
     group: AsyncMutex<Option<Group>>,
     /// When it was used last.
     used: Mutex<Duration>,
 }
 
-/// The members that this gateway is.
+/// The consumer group members that this gateway runs.
 #[derive(Debug)]
 pub(crate) struct QueueMembers {
     clients: Arc<CallerClients>,
@@ -100,8 +101,8 @@ impl QueueMembers {
         })
     }
 
-    /// Waits at most `wait` for a record, and returns up to `max` of those that are there then, with the settings that the member
-    /// has from its group.
+    /// Waits at most `wait` for a record, and returns up to `max` of those that are there then,
+    /// with the settings that the member inherits from its group.
     ///
     /// If this future is dropped while it waits, no record is taken.
     pub(crate) async fn take(
@@ -118,7 +119,8 @@ impl QueueMembers {
         );
         match holding.await {
             Ok(held) => taken.retain(|taken| !held.lost.contains(&taken.receipt)),
-            // The member still has what the brokers have not taken over, so the receipts hold as long as it lives.
+            // The member keeps the leases that the brokers did not store, so the receipts stay
+            // valid while it lives.
             Err(error) => {
                 tracing::warn!(group = key.group, %error, "could not store the leases of taken records")
             }
@@ -134,7 +136,7 @@ impl QueueMembers {
         else {
             return Vec::new();
         };
-        // An empty answer is not held up by a broker that is slow.
+        // A slow broker does not delay an empty response.
         let missing = tokio::time::timeout(LOOK_UP_TIME_MAX, missing)
             .await
             .unwrap_or_default();
@@ -190,7 +192,7 @@ impl QueueMembers {
         Ok(member)
     }
 
-    /// Joins a group. With `max`, the member has at most so many records without an answer.
+    /// Joins a group. With `max`, the member has at most that many unsettled records.
     pub(crate) async fn join(&self, key: &MemberKey, max: Option<usize>) -> Result<Group, Problem> {
         let hold = key.hold.as_millis().to_string();
         let joining = self
@@ -229,7 +231,8 @@ impl QueueMembers {
                 let now = self.clock.monotonic();
                 let mut all = self.all.lock();
                 all.retain(|key, member| {
-                    // Below feature level 3 the member keeps the records that it has given out.
+                    // Below feature level 3 the member keeps the leases of the records that it has
+                    // returned.
                     let group = member.group.try_lock();
                     let has_records = group.is_ok_and(|group| {
                         group.as_ref().is_some_and(|group| group.in_flight() > 0)
@@ -249,7 +252,7 @@ impl QueueMembers {
     }
 }
 
-/// The first record, and others that need no wait.
+/// The first record, and those that are available without waiting.
 pub(crate) async fn with_ready(
     group: &mut Group,
     first: GroupRecord,
@@ -261,7 +264,8 @@ pub(crate) async fn with_ready(
     while let Some(record) = next.take() {
         let parts = [record.value.as_deref(), record.key.as_deref()];
         bytes += parts.into_iter().flatten().map(<[u8]>::len).sum::<usize>();
-        let (copy, attempt) = ((*record).clone(), record.attempt());
+        let copy = (*record).clone();
+        let attempt = record.attempt();
         // Only work queues are joined, whose records have receipts.
         if let Ok(receipt) = record.into_receipt() {
             taken.push(TakenRecord {

@@ -1,4 +1,5 @@
-//! `GET /dashboard/rules`, `/dashboard/quotas` and `/dashboard/history`: what the administrators' pages show.
+//! `GET /dashboard/rules`, `/dashboard/quotas` and `/dashboard/history`: what the administrators'
+//! pages show.
 
 use axum::Json;
 use axum::extract::State;
@@ -20,7 +21,7 @@ use crate::routes::Routes;
 #[derive(Serialize)]
 struct RulesResponse<'a> {
     rules: Vec<RuleView<'a>>,
-    /// When the earlier rules hold again.
+    /// When the trial ends and the previous rules apply again.
     trial_until: Option<String>,
 }
 

@@ -148,8 +148,8 @@ mod tests {
 
     use super::*;
 
-    fn names(folder: &Path, prefix: &str, names: &mut BTreeSet<String>) {
-        for entry in fs::read_dir(folder).unwrap() {
+    fn names(directory: &Path, prefix: &str, names: &mut BTreeSet<String>) {
+        for entry in fs::read_dir(directory).unwrap() {
             let entry = entry.unwrap();
             let name = format!("{prefix}{}", entry.file_name().into_string().unwrap());
             if entry.file_type().unwrap().is_dir() {
@@ -160,15 +160,15 @@ mod tests {
         }
     }
 
-    fn names_below(folder: &Path, name: &str, all: &mut BTreeSet<String>) {
-        names(folder, &format!("{name}/"), all);
+    fn names_below(directory: &Path, name: &str, all: &mut BTreeSet<String>) {
+        names(directory, &format!("{name}/"), all);
     }
 
     #[test]
     fn every_dashboard_file_is_built_in() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("dashboard");
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("dashboard");
         let mut found = BTreeSet::new();
-        names(&folder, "", &mut found);
+        names(&directory, "", &mut found);
         found.remove("index.html");
         let built_in: BTreeSet<_> = FILES.iter().map(|(name, _)| (*name).to_owned()).collect();
         assert_eq!(found, built_in);

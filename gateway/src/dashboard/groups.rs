@@ -1,5 +1,5 @@
-//! `GET /dashboard/groups`: the consumer groups that the caller may see, with more about those that are furthest behind.
-//! An open overview or list of groups requests it every two seconds.
+//! `GET /dashboard/groups`: the consumer groups that the caller may see, with details of those with
+//! the highest lag. An open overview or list of groups requests it every two seconds.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use crate::problem::Problem;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
-/// Groups that one answer describes, and partitions in these descriptions: each takes a request to every broker,
-/// which reads a record of each partition.
+/// The maximum number of groups that one response describes, and of partitions in them. Each
+/// description takes a request to every broker, which reads a record of each partition.
 const DESCRIBED_MAX: usize = 100;
 const PARTITIONS_MAX: usize = 2_000;
 
@@ -39,7 +39,7 @@ struct GroupLines {
     incomplete: Option<String>,
 }
 
-/// One group. What only a description says is `None` for groups that were not described.
+/// One group. The details are `None` for groups that were not described.
 #[derive(Debug, Serialize)]
 struct GroupLine {
     #[serde(flatten)]
@@ -86,7 +86,8 @@ async fn groups(
     caller: &Caller,
     last: &Snapshots<GroupLines>,
 ) -> Result<Response, Problem> {
-    // All callers with `monitor` see the same. For the others, the brokers leave out what they may not see.
+    // All callers with `monitor` see the same. For the others, the brokers leave out what they may
+    // not see.
     let (viewer, admin) = match app.host().check(caller, Permission::DescribeCluster, None) {
         Ok(()) => ("", app.unrestricted_client().admin()),
         Err(_) => (caller.principal(), app.admin_for(caller)),

@@ -1,4 +1,5 @@
-//! `GET /login`: exchanges the token of a one-time link for a login cookie. `POST /logout` ends the login.
+//! `GET /login`: exchanges the token of a one-time link for a login cookie. `POST /logout` ends the
+//! login.
 
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -22,9 +23,9 @@ use crate::request::parameters::QueryParameters;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
-/// Headers with which browsers say that no person has opened the address yet.
+/// Headers with which browsers mark a prefetch or a preview.
 const PURPOSES: [&str; 4] = ["sec-purpose", "purpose", "x-purpose", "x-moz"];
-/// Parts of the `User-Agent` of chats that fetch a link to show a preview, in lower case.
+/// Parts of the `User-Agent` of chat services that fetch a link to show a preview, in lower case.
 const PREVIEWERS: [&str; 8] = [
     "slackbot",
     "discordbot",
@@ -86,7 +87,7 @@ async fn login(
     Ok(([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response())
 }
 
-/// Uses up a link of the cluster or of `gateway.login_dir`, and returns its principal.
+/// Redeems a link of the cluster or of `gateway.login_dir`, and returns its principal.
 async fn redeem(app: &App, token: &str) -> Result<Option<String>, Problem> {
     let stored = app.host().use_login_link(&hex(&hash(token))).await;
     let unconfirmed = |reason| {
@@ -120,7 +121,9 @@ async fn logout(State(app): State<App>, caller: Caller) -> Result<Response, Prob
     let login = caller.login().map(str::to_owned).ok_or_else(|| {
         Problem::invalid("this request has a token or a certificate, not a login: `quorate cert revoke` ends those")
     })?;
-    let (storing, now, ended) = (app.clone(), app.clock().wall(), login.clone());
+    let storing = app.clone();
+    let now = app.clock().wall();
+    let ended = login.clone();
     let in_directory = app
         .tracker()
         .spawn_blocking(move || storing.logouts().add(&ended, now));

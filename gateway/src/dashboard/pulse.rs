@@ -1,5 +1,5 @@
-//! `GET /dashboard/pulse`: the cluster's current state in one response, as far as the caller may see it. An open page
-//! requests it every two seconds.
+//! `GET /dashboard/pulse`: the cluster's current state in one response, as far as the caller may
+//! see it. An open page requests it every two seconds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,10 +35,12 @@ struct PulseResponse<'a> {
     cluster: Option<&'a ClusterView>,
     topics: Vec<&'a TopicView>,
     /// Empty without the right `monitor`.
-    figures: &'a [BrokerCounters],
+    #[serde(rename = "figures")]
+    counters: &'a [BrokerCounters],
 }
 
-/// What the page offers. A permission on topics is one on at least one of them.
+/// Decides which actions the page offers. A topic permission is true if it holds for at least one
+/// topic.
 #[derive(Serialize)]
 struct CallerPermissions<'a> {
     name: &'a str,
@@ -61,7 +63,7 @@ const OFFERED: [(&str, Permission); 7] = [
 #[derive(Debug)]
 struct ClusterSnapshot {
     cluster: ClusterView,
-    figures: Vec<BrokerCounters>,
+    counters: Vec<BrokerCounters>,
 }
 
 #[derive(Debug, Default)]
@@ -102,7 +104,7 @@ async fn pulse(app: &App, caller: &Caller, last: &PulseSnapshots) -> Result<Resp
             .iter()
             .filter(|topic| app.may_see(caller, &topic.name))
             .collect(),
-        figures: cluster.as_ref().map_or(&[], |snapshot| &snapshot.figures),
+        counters: cluster.as_ref().map_or(&[], |snapshot| &snapshot.counters),
     };
     Ok(Json(pulse).into_response())
 }
@@ -116,7 +118,7 @@ async fn query_cluster(app: &App) -> Result<ClusterSnapshot, Error> {
     };
     Ok(ClusterSnapshot {
         cluster: ClusterView::new(&status, &partitions),
-        figures: app.host().counters().await,
+        counters: app.host().counters().await,
     })
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the last answer of the cluster, so that many open pages load it no more than one.
+//! Caches the last response of the cluster, so that many open pages cause no more load than one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use tokio::sync::Mutex;
 
 use crate::clock::GatewayClock;
 
-/// How old a cached answer may be.
+/// How old a cached response may be.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
-/// Viewers whose snapshots are kept. Beyond that, all are queried anew.
+/// The maximum number of viewers with a snapshot. Beyond it, the cache is cleared.
 const VIEWERS_MAX: usize = 64;
 
-/// The answer to a query, which all callers share.
+/// The result of a query, which all callers share.
 type SharedResult<T> = Result<Arc<T>, Error>;
 
 /// The last result of a query, including errors, and when it was queried.
@@ -47,7 +47,7 @@ impl<T> Snapshot<T> {
     }
 }
 
-/// One snapshot for each viewer, of a query whose answer depends on the viewer's rights.
+/// One snapshot for each viewer, of a query whose result depends on the viewer's rights.
 #[derive(Debug)]
 pub(super) struct Snapshots<T>(parking_lot::Mutex<BTreeMap<String, Arc<Snapshot<T>>>>);
 

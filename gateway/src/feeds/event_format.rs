@@ -67,7 +67,7 @@ enum Payload<'a> {
 
 impl EventFormat {
     /// Encodes a record. For [`EventFormat::Socket`] the JSON object lacks its closing brace, so
-    /// that each subscriber can append its own members.
+    /// that each subscriber can append its own fields.
     pub(crate) fn encode(self, record: &Record) -> Vec<u8> {
         // Serializing strings, numbers and raw JSON cannot fail.
         match self {

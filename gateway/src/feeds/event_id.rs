@@ -1,7 +1,8 @@
 //! The `id` of a server-sent event, which a reader sends back to resume.
 //!
-//! `0:3735928559,0:42,1:17` has the hash of the topic's id, then the next offset of each partition. The hash has the form of a
-//! position that the next one replaces, so that a gateway of version 0.2 accepts the id too. Its own ids have no hash.
+//! `0:3735928559,0:42,1:17` has the hash of the topic's id, then the next offset of each partition.
+//! The hash is written like a position that the following entry overrides, so that a gateway of
+//! version 0.2 accepts the id too. Ids from that version have no hash.
 
 use std::fmt;
 use std::str::FromStr;

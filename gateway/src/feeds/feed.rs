@@ -17,12 +17,11 @@ use tokio::time::interval;
 use crate::feeds::notifier::Notifier;
 use crate::feeds::ring::EventRing;
 
-/// Listeners are notified in groups of at least this size, one group per `GROUP_INTERVAL`.
-const GROUP_MIN: usize = 32;
-const GROUP_INTERVAL: Duration = Duration::from_millis(1);
-/// The size of the groups grows with the number of listeners, so that there are never more groups
-/// than this.
-const GROUPS_MAX: usize = 24;
+/// Listeners are notified in batches of at least this size, one batch per `BATCH_INTERVAL`.
+const BATCH_MIN: usize = 32;
+const BATCH_INTERVAL: Duration = Duration::from_millis(1);
+/// Batches grow with the number of listeners, so that a round never has more batches than this.
+const BATCHES_MAX: usize = 24;
 
 /// A followed topic.
 #[derive(Debug)]
@@ -105,28 +104,28 @@ impl TopicFeed {
         u32::try_from(self.state().notifiers.len()).unwrap_or(u32::MAX)
     }
 
-    /// Notifies all listeners whenever the ring has grown, in groups.
+    /// Notifies all listeners whenever the ring has grown, in batches.
     ///
     /// A listener does not wait for all others, and the events that arrive during a round are sent
     /// with the wake-ups, writes and TLS records of the next round.
     pub(super) async fn notify_listeners(&self) -> Infallible {
-        let mut pace = interval(GROUP_INTERVAL);
+        let mut pace = interval(BATCH_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.grown.notified().await;
             let mut last_notified = Some(0);
             while let Some(last) = last_notified {
                 pace.tick().await;
-                last_notified = self.notify_group(last);
+                last_notified = self.notify_batch(last);
             }
         }
     }
 
-    /// Notifies the group of listeners after number `last_notified`. Returns the number of the last
+    /// Notifies the batch of listeners after number `last_notified`. Returns the number of the last
     /// one, or `None` if no listeners are left.
-    fn notify_group(&self, last_notified: u64) -> Option<u64> {
+    fn notify_batch(&self, last_notified: u64) -> Option<u64> {
         let state = self.state();
-        let size = GROUP_MIN.max(state.notifiers.len().div_ceil(GROUPS_MAX));
+        let size = BATCH_MIN.max(state.notifiers.len().div_ceil(BATCHES_MAX));
         let mut last = None;
         for (number, notifier) in state.notifiers.range(last_notified + 1..).take(size) {
             notifier.notify();
@@ -194,7 +193,7 @@ mod tests {
         drop(first);
         assert!(!feed.end_if_unused(at(101), IDLE_TIMEOUT));
         let second = feed.listen(&notifier).unwrap();
-        assert_eq!(feed.notify_group(0), None);
+        assert_eq!(feed.notify_batch(0), None);
         assert!(
             notifier
                 .poll_notified(&Context::from_waker(Waker::noop()))
@@ -215,7 +214,7 @@ mod tests {
         let ring = EventRing::new("0:0".parse().unwrap());
         let feed = Arc::new(TopicFeed::new(Arc::from("orders"), TopicId::new(1), ring));
         let notifiers: Vec<_> = std::iter::repeat_with(Arc::<Notifier>::default)
-            .take(GROUP_MIN * 3)
+            .take(BATCH_MIN * 3)
             .collect();
         let listeners: Vec<_> = notifiers
             .iter()
@@ -230,8 +229,8 @@ mod tests {
         };
         let mut last_notified = Some(0);
         for _ in 0..3 {
-            last_notified = feed.notify_group(last_notified.unwrap());
-            assert_eq!(count_notified(), GROUP_MIN);
+            last_notified = feed.notify_batch(last_notified.unwrap());
+            assert_eq!(count_notified(), BATCH_MIN);
         }
         assert_eq!(last_notified, None);
         drop(listeners);

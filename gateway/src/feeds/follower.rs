@@ -98,13 +98,13 @@ enum RecordSource {
     Log { log: HistoryReader, read: u32 },
     /// The log, once there is space for output again. No subscription is open meanwhile.
     Paused,
-    /// The log, in the order of time.
+    /// The log, in timestamp order.
     Ordered(Box<OrderedReader>),
 }
 
 impl Follower {
-    /// Starts to follow a topic. `notifier` is notified when there are new events. With `ordered_within`, the events of
-    /// all partitions come in the order of their times.
+    /// Starts to follow a topic. `notifier` is notified when there are new events. With
+    /// `ordered_within`, the events of all partitions come in timestamp order.
     pub(crate) async fn start(
         feeds: &Arc<TopicFeeds>,
         (topic, format): (&str, EventFormat),
@@ -112,7 +112,7 @@ impl Follower {
         ordered_within: Option<Duration>,
         notifier: &Arc<Notifier>,
     ) -> Result<Self, Problem> {
-        // Joins the feed first, so that the ring holds all records behind the end of the log.
+        // Joins the feed first, so that the ring holds all records after the end of the log.
         let listener = feeds.listen(topic, format, notifier).await?;
         if matches!(&start, FollowStart::Resume(last) if last.is_foreign_to(listener.feed.id)) {
             let detail = format!(

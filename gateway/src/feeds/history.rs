@@ -51,8 +51,8 @@ impl fmt::Debug for HistoryReader {
     }
 }
 
-/// Builds a subscription that continues at these positions, and reports records that are no longer in the log as missing.
-/// It fails if another topic has the name of the feed's topic now.
+/// Builds a subscription that continues at these positions, and reports records that are no longer
+/// in the log as missing. It fails if another topic has the name of the feed's topic now.
 pub(super) fn resuming(feeds: &TopicFeeds, feed: &TopicFeed, next: &Positions) -> Subscribe {
     let position = Position::new(feed.id, next.to_map());
     let subscribe = feeds.client.subscribe(&feed.topic).resume_at(position);
@@ -103,7 +103,9 @@ impl HistorySubscription {
 impl HistoryReader {
     /// Continues at these positions of the feed's topic.
     pub(super) fn resume(feeds: &Arc<TopicFeeds>, feed: &Arc<TopicFeed>, next: &Positions) -> Self {
-        let (feeds, feed, next) = (Arc::clone(feeds), Arc::clone(feed), next.clone());
+        let feeds = Arc::clone(feeds);
+        let feed = Arc::clone(feed);
+        let next = next.clone();
         Self::Opening(Box::pin(async move {
             HistorySubscription::resume(&feeds, &feed, &next).await
         }))

@@ -1,7 +1,7 @@
-//! Reads the partitions of one topic in the order of their times, for one follower.
+//! Reads the partitions of one topic in timestamp order, for one follower.
 //!
-//! The shared ring has records in the order of their arrival, so such a follower keeps a subscription of its own. That waits while
-//! the client accepts no events.
+//! The shared ring has records in the order of their arrival, so such a follower keeps a
+//! subscription of its own. That subscription pauses while the client does not read.
 
 use std::fmt;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use crate::feeds::positions::Positions;
 use crate::feeds::topic_feeds::TopicFeeds;
 use crate::problem::Problem;
 
-/// The longest wait for a silent partition that a client may ask for, in milliseconds.
+/// The longest wait for an unresponsive partition that a client may ask for, in milliseconds.
 const WAIT_MS_MAX: u64 = 60_000;
 /// How many bytes of records wait for a slow client.
 const PREFETCH_BYTES: usize = 1 << 20;
@@ -45,7 +45,7 @@ pub(super) struct OrderedReader {
 }
 
 impl OrderedReader {
-    /// Opens the subscription, which waits at most `wait` for a silent partition.
+    /// Opens the subscription, which waits at most `wait` for an unresponsive partition.
     pub(super) async fn open(
         feeds: &TopicFeeds,
         subscribe: Subscribe,

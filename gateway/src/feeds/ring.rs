@@ -1,6 +1,6 @@
 //! A ring of a topic's newest events, which all its followers share.
 //!
-//! A follower holds only its index into the ring. The entries behind that index are its queue, so
+//! A follower holds only its index into the ring. The entries after that index are its queue, so
 //! the queue needs no memory of its own.
 
 use std::collections::VecDeque;
@@ -50,7 +50,7 @@ pub(super) struct EventRing {
     bytes_added: u64,
     /// The ring holds every record from these positions on.
     begin_positions: Positions,
-    /// The positions behind the newest entries.
+    /// The positions after the newest entries.
     end_positions: Positions,
 }
 
@@ -105,7 +105,7 @@ impl EventRing {
         usize::try_from(self.bytes_added - bytes_before).unwrap_or(usize::MAX)
     }
 
-    /// The index behind the newest entry.
+    /// The index after the newest entry.
     pub(super) fn end_index(&self) -> u64 {
         self.first_index + u64::try_from(self.entries.len()).unwrap_or(u64::MAX)
     }
@@ -117,7 +117,7 @@ impl EventRing {
             .then_some(self.first_index)
     }
 
-    /// The positions behind the newest entries.
+    /// The positions after the newest entries.
     pub(super) const fn end_positions(&self) -> &Positions {
         &self.end_positions
     }

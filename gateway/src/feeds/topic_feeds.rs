@@ -37,7 +37,7 @@ use crate::problem::Problem;
 const BATCH_RECORDS_MAX: usize = 1024;
 /// How long a feed stays open without followers.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Memory for the rings of all feeds together, and the least and most for one ring.
+/// Memory for the rings of all feeds together, and the minimum and maximum for one ring.
 const RINGS_BYTES_MAX: usize = 128 << 20;
 const RING_BYTES_MIN: usize = 256 << 10;
 const RING_BYTES_MAX: usize = 8 << 20;
@@ -137,7 +137,8 @@ impl TopicFeeds {
         }
     }
 
-    /// The ends of the given partitions of a feed's topic, or of all partitions if none is given.
+    /// The end offsets of the given partitions of a feed's topic, or of all partitions if none is
+    /// given.
     pub(super) async fn tails(
         &self,
         feed: &TopicFeed,

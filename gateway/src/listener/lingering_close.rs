@@ -1,7 +1,7 @@
 //! Closes connections whose client is still sending a request that was answered early.
 //!
 //! If a socket is closed before all received data was read, the kernel resets the connection, and
-//! the client may lose the response. The gateway therefore ends its own direction first, and
+//! the client may lose the response. The gateway therefore shuts down its write side first, and
 //! discards what arrives until the client closes the connection.
 
 use std::io;
@@ -86,7 +86,7 @@ impl Body for RequestBody {
 pub(super) struct LingeringStream<S> {
     stream: S,
     unread: UnreadInput,
-    /// Runs from the end of the gateway's own direction.
+    /// Starts when the gateway has shut down its write side.
     lingering: Option<Pin<Box<Sleep>>>,
 }
 
@@ -101,7 +101,7 @@ impl<S> LingeringStream<S> {
 }
 
 impl<S: AsyncRead + Unpin> LingeringStream<S> {
-    /// Ready when the client has closed its direction or the connection has failed.
+    /// Ready when the client has closed its write side or the connection has failed.
     fn poll_discard(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let mut piece = [0; PIECE_BYTES];
         loop {

@@ -1,4 +1,5 @@
-//! The TLS 1.3 acceptor, made from PEM text. Another certificate can replace it while the gateway runs.
+//! The TLS 1.3 acceptor, made from PEM text. Another certificate can replace it while the gateway
+//! runs.
 //!
 //! Early data, tickets and a session store are disabled: a resumed session would skip the check of
 //! the client certificate.
@@ -59,7 +60,7 @@ impl fmt::Debug for GatewayCertificate<'_> {
     }
 }
 
-/// What new connections are accepted with. Clones share it.
+/// The TLS configuration for new connections. Clones share it.
 #[derive(Clone)]
 pub(crate) struct GatewayTls(Arc<RwLock<AcceptTls>>);
 
@@ -79,7 +80,7 @@ impl GatewayTls {
         Ok(Self(Arc::new(RwLock::new(accept_tls(pem)?))))
     }
 
-    /// Uses another certificate for new connections. After an error the present one stays in use.
+    /// Uses another certificate for new connections. After an error the current one stays in use.
     pub(crate) fn replace(&self, pem: GatewayCertificate<'_>) -> Result<(), TlsConfigError> {
         let other = accept_tls(pem)?;
         *self.0.write() = other;
@@ -107,7 +108,7 @@ fn accept_tls(pem: GatewayCertificate<'_>) -> Result<AcceptTls, TlsConfigError> 
     for root in certificates("tls.client_ca_file", pem.client_ca)? {
         roots.add(root).map_err(|error| TlsConfigError::Pem {
             key: "tls.client_ca_file",
-            what: "authority certificate",
+            what: "CA certificate",
             reason: error.to_string(),
         })?;
     }

@@ -15,7 +15,7 @@ pub(super) const TRY_AGAIN_LATER: u16 = 1013;
 pub(super) struct CloseReason {
     /// The WebSocket close code.
     pub(super) code: u16,
-    /// What was wrong, as text for people.
+    /// What was wrong, as human-readable text.
     pub(super) text: Cow<'static, str>,
 }
 

@@ -1,6 +1,6 @@
 //! Server-sent events: follows a topic in an endless response, which `Last-Event-ID` resumes.
 //!
-//! A slow reader lags, but loses no records. While it takes nothing, it does not count against the
+//! A slow reader lags, but loses no records. While it is stalled, it does not count against the
 //! limit on history readers.
 
 use std::future::poll_fn;
@@ -42,7 +42,7 @@ use crate::response::sse::write_sse_event;
 
 /// How many bytes are written at a time, in addition to one event.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;
-/// How often an idle stream sends a comment to show that it is alive.
+/// How often an idle stream sends a comment as a heartbeat.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a stream may take to start. Common proxies wait for a response at least 30 s.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -84,7 +84,9 @@ pub(crate) async fn events(
         sender,
     };
     let stop = app.stop().clone();
-    let (watching, caller, topics) = (app.clone(), caller.clone(), [topic.to_owned()]);
+    let watching = app.clone();
+    let caller = caller.clone();
+    let topics = [topic.to_owned()];
     app.tracker().spawn(async move {
         let withdrawn = tokio::select! {
             () = task.run() => return,
@@ -144,7 +146,9 @@ impl EventStreamTask {
                     Err(_) => self.follower.pause(),
                 }
             };
-            let (follower, writer, notifier) = (&mut self.follower, &self.writer, &self.notifier);
+            let follower = &mut self.follower;
+            let writer = &self.writer;
+            let notifier = &self.notifier;
             let writing = poll_fn(|cx| poll_chunk(cx, follower, writer, notifier));
             let (chunk, ended) = tokio::select! {
                 chunk = writing => chunk,

@@ -105,8 +105,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<Header>, CloseReason> {
 
 /// Removes the mask that clients apply to payloads.
 pub(super) fn unmask(payload: &mut [u8], mask: [u8; 4]) {
-    let (writer, tail) = payload.as_chunks_mut::<4>();
-    for word in writer {
+    let (words, tail) = payload.as_chunks_mut::<4>();
+    for word in words {
         *word = (u32::from_ne_bytes(*word) ^ u32::from_ne_bytes(mask)).to_ne_bytes();
     }
     for (byte, key) in tail.iter_mut().zip(mask) {

@@ -1,6 +1,7 @@
-//! The consumer groups that one WebSocket has joined: sends their records, and takes the client's answers.
+//! The consumer groups that one WebSocket has joined: sends their records, and settles them as the
+//! client requests.
 //!
-//! Memory is bounded: a group sends no further record while the client has too many without an answer.
+//! Memory is bounded: a group sends no further record while the client has too many unsettled ones.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -21,10 +22,10 @@ use crate::live::reply_writer::ReplyWriter;
 use crate::problem::Problem;
 use crate::request::settlement::Settle;
 
-/// Groups that one WebSocket may join.
+/// The maximum number of consumer groups that one WebSocket may join.
 const GROUPS_MAX: usize = 16;
-/// Bytes of one group's records that may be without an answer.
-const UNANSWERED_BYTES_MAX: usize = 4 << 20;
+/// Bytes of one group's records that may be unsettled.
+const UNSETTLED_BYTES_MAX: usize = 4 << 20;
 
 /// Resolves once a majority of brokers has stored that a record is done.
 pub(super) type StoredAck = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
@@ -36,7 +37,7 @@ struct JoinedGroup {
     group: Group,
     /// The names and patterns of its topics.
     topics: Vec<String>,
-    /// The records without an answer, by the number in their receipt.
+    /// The unsettled records, by the number in their receipt.
     records: BTreeMap<u64, GroupRecord>,
     bytes: usize,
     ended: bool,
@@ -92,7 +93,7 @@ impl JoinedGroups {
         self.all.iter().flat_map(|joined| &joined.topics)
     }
 
-    /// Leaves a group. Other members get its partitions, and the records without an answer.
+    /// Leaves a group. Other members get its partitions, and its unsettled records.
     pub(super) fn leave(&mut self, group: &str) -> Result<(), Problem> {
         let mut all = self.all.iter();
         let Some(at) = all.position(|joined| joined.group.name() == group) else {
@@ -108,7 +109,7 @@ impl JoinedGroups {
         self.all = Vec::new();
     }
 
-    /// Leaves all groups as a member whose program has crashed.
+    /// Leaves all groups as if the member had crashed.
     pub(super) fn abort(&mut self) {
         for joined in std::mem::take(&mut self.all) {
             joined.group.abort();
@@ -118,7 +119,7 @@ impl JoinedGroups {
     /// Sends available records of all groups in turn, until `out` has `bytes_max` bytes.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>, out: &mut Vec<u8>, bytes_max: usize) {
         for joined in &mut self.all {
-            while out.len() < bytes_max && joined.bytes < UNANSWERED_BYTES_MAX {
+            while out.len() < bytes_max && joined.bytes < UNSETTLED_BYTES_MAX {
                 match Pin::new(&mut joined.group).poll_next(cx) {
                     Poll::Ready(Some(Ok(record))) => {
                         self.last_receipt += 1;
@@ -148,7 +149,7 @@ impl JoinedGroups {
         }
     }
 
-    /// Takes the client's answers. Has no effect unless all receipts are valid.
+    /// Settles records. Has no effect unless all receipts are valid.
     pub(super) fn settle(&mut self, settle: &Settle) -> Result<Vec<StoredAck>, Problem> {
         let mut receipts = BTreeSet::new();
         for receipt in settle.receipts() {
@@ -215,11 +216,12 @@ impl JoinedGroups {
     }
 }
 
-/// Writes a record as an event, with what the client needs for its answer.
+/// Writes a record as an event, with the receipt by which the client settles it.
 fn write_event(out: &mut Vec<u8>, group: &str, record: &GroupRecord, receipt: u64) {
     let mut event = EventFormat::Socket.encode(record);
     // Names of groups need no escaping.
-    let (attempt, id) = (record.attempt(), record.derived_id(0));
+    let attempt = record.attempt();
+    let id = record.derived_id(0);
     let topic_id = record.place().topic_id;
     let end = format!(
         ",\"group\":\"{group}\",\"attempt\":{attempt},\"derived_id\":\"{id}\",\"topic_id\":\"{topic_id}\",\"receipt\":\"{receipt}\"}}"

@@ -9,8 +9,8 @@ const VERSION_MASK: u128 = 0xf000 << 64;
 const VARIANT: u128 = 0x8000 << 48;
 const VARIANT_MASK: u128 = 0xc000 << 48;
 
-/// A new UUIDv7. `now` is the time since the Unix epoch. `None` if the operating system returns no random
-/// bytes.
+/// A new UUIDv7. `now` is the time since the Unix epoch. `None` if the operating system returns no
+/// random bytes.
 pub(super) fn fresh(now: Duration) -> Option<MessageId> {
     let mut random = [0; 16];
     aws_lc_rs::rand::fill(&mut random).ok()?;

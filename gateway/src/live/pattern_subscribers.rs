@@ -1,7 +1,8 @@
-//! The subscriptions of one WebSocket to patterns of topics.
+//! The wildcard subscriptions of one WebSocket.
 //!
-//! Unlike those to one topic, each has a subscription of its own at the brokers. That waits while the client accepts no events, so a
-//! slow client gets them late and loses none.
+//! Unlike subscriptions to one topic, they share no feed: each subscribes at the brokers. That
+//! subscription pauses while the client does not read, so a slow client gets them late and loses
+//! none.
 
 use std::fmt;
 use std::pin::Pin;
@@ -23,7 +24,7 @@ use crate::live::reply_writer::SocketEventWriter;
 use crate::live::reply_writer::SubscriptionName;
 use crate::problem::Problem;
 
-/// Patterns that one WebSocket may follow.
+/// The maximum number of patterns that one WebSocket may follow.
 const PATTERNS_MAX: usize = 16;
 
 /// Whether this names several topics.

@@ -1,5 +1,5 @@
-//! Requests of a WebSocket that take time. They are started one after another, so that messages
-//! keep their order; receipts are sent in the order in which they arrive.
+//! WebSocket requests that wait for the brokers. They are started one after another, so that
+//! messages keep their order; receipts are sent in the order in which they arrive.
 
 use std::fmt;
 use std::pin::Pin;
@@ -38,8 +38,9 @@ use crate::live::subscribers::Subscriber;
 use crate::live::subscribers::Subscribers;
 use crate::problem::Problem;
 
-/// How many requests may wait for brokers to store something. At the limit, no further request is read.
-const UNANSWERED_MAX: usize = 1_024;
+/// How many requests may wait for brokers to store something. At the limit, no further request is
+/// read.
+const PENDING_MAX: usize = 1_024;
 
 /// How many bytes of records wait for a slow client of a pattern.
 const PATTERN_PREFETCH: &str = "1MiB";
@@ -67,7 +68,7 @@ struct PendingPublish {
     receipt: BoxedFuture<Result<Receipt, Error>>,
 }
 
-/// Answers to records of consumer groups that brokers have not stored yet.
+/// A settle request whose acks the brokers have not stored yet.
 struct PendingSettle {
     request: RequestId,
     stored: Vec<StoredAck>,
@@ -107,7 +108,7 @@ impl fmt::Debug for PendingRequests {
 impl PendingRequests {
     /// Whether another request can be started.
     pub(super) fn can_start(&self) -> bool {
-        self.starting.is_none() && self.publishing.len() + self.settling.len() < UNANSWERED_MAX
+        self.starting.is_none() && self.publishing.len() + self.settling.len() < PENDING_MAX
     }
 
     /// Starts a request. Requests that need no waiting are answered at once.

@@ -213,7 +213,7 @@ impl ReplyWriter {
         self.write(out, "error", id, content, self.now());
     }
 
-    /// Confirms that a group was left, or that brokers have stored the answers to its records.
+    /// Confirms that a group was left, or that brokers have stored a settle request.
     pub(super) fn group_ack(self, out: &mut Vec<u8>, id: &RequestId, group: Option<&str>) {
         let content = GroupAck {
             status: "ok",
@@ -222,22 +222,21 @@ impl ReplyWriter {
         self.write(out, "ack", id, GroupContent { group, content }, self.now());
     }
 
-    /// Confirms that a group was joined, with the settings that the member has from it.
+    /// Confirms that a group was joined, with the settings that the member inherits from it.
     pub(super) fn joined(self, out: &mut Vec<u8>, id: &RequestId, group: &Group) {
         let inherited = group.inherited().iter().map(InheritedView::from).collect();
-        let (group, content) = (
-            Some(group.name()),
-            GroupAck {
-                status: "ok",
-                inherited,
-            },
-        );
+        let group = Some(group.name());
+        let content = GroupAck {
+            status: "ok",
+            inherited,
+        };
         self.write(out, "ack", id, GroupContent { group, content }, self.now());
     }
 
-    /// Reports that the client is no member of a group any more.
+    /// Reports that the client is no longer a member of a consumer group.
     pub(super) fn group_error(self, out: &mut Vec<u8>, group: &str, problem: &Problem) {
-        let (group, content) = (Some(group), ErrorContent::from(problem));
+        let group = Some(group);
+        let content = ErrorContent::from(problem);
         self.write(
             out,
             "error",

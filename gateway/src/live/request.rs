@@ -27,9 +27,9 @@ use crate::request::settlement::Settle;
 
 /// The longest client id and request id, in bytes.
 const NAME_BYTES_MAX: usize = 256;
-/// Records of a consumer group that may be without an answer, if the client names no number, and at most.
-const UNANSWERED_DEFAULT: usize = 100;
-const UNANSWERED_MAX: usize = 1_000;
+/// Records of a consumer group that may be unsettled: the default and the maximum.
+const UNSETTLED_DEFAULT: usize = 100;
+const UNSETTLED_MAX: usize = 1_000;
 
 /// The client's id of a request: a string or a number, returned unchanged in the reply.
 pub(super) type RequestId = Option<Box<RawValue>>;
@@ -90,7 +90,7 @@ pub(super) struct Join {
     pub(super) topics: Vec<String>,
     /// Where a new group begins; `None`: at the first record.
     pub(super) from: Option<Start>,
-    /// How many records may be without an answer.
+    /// How many records may be unsettled.
     pub(super) max: usize,
 }
 
@@ -277,10 +277,10 @@ impl RequestFields {
 
     fn join(mut self) -> Result<Join, InvalidReason> {
         let from = self.from.as_deref().map(str::parse).transpose();
-        let max = self.max.unwrap_or(UNANSWERED_DEFAULT);
-        if !(1..=UNANSWERED_MAX).contains(&max) {
+        let max = self.max.unwrap_or(UNSETTLED_DEFAULT);
+        if !(1..=UNSETTLED_MAX).contains(&max) {
             return Err(format!(
-                "max is {max}; it must be from 1 to {UNANSWERED_MAX}"
+                "max is {max}; it must be from 1 to {UNSETTLED_MAX}"
             ));
         }
         Ok(Join {

@@ -54,10 +54,10 @@ pub(super) struct Session<S> {
     subscribers: Subscribers,
     requests: PendingRequests,
     timer: SocketTimer,
-    /// A request that was read and not started. One that publishes waits here for its turn.
+    /// A request that was read and not started. A publish waits here until the quota admits it.
     held: Option<(RequestId, Result<Request, String>)>,
     published: StreamPace,
-    /// No event is written until the earlier ones have had their turn.
+    /// No event is written until the quota has admitted the earlier ones.
     delivered: StreamPace,
     access_changed: AccessChange,
     /// Cancelled when the gateway shuts down.
@@ -97,7 +97,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             self.subscribers.groups.abort();
         }
         self.subscribers.clear();
-        let unpaid = self.delivered.give_up();
+        let unpaid = self.delivered.cancel();
         self.app
             .host()
             .charge_quota(&self.caller, QuotaLimit::Deliver, unpaid);

@@ -1,5 +1,4 @@
-//! The subscriptions of one WebSocket with its consumer groups, and the policies for subscriptions that do not
-//! keep up.
+//! The subscriptions and consumer groups of one WebSocket, and the policies for slow subscribers.
 
 use std::ops::ControlFlow;
 use std::task::Context;
@@ -146,7 +145,8 @@ impl Subscribers {
         }
     }
 
-    /// Closes the history subscriptions, so that other clients can have some. They are opened again when they are needed.
+    /// Closes the history subscriptions, so that other clients can have some. They are opened again
+    /// when they are needed.
     pub(super) fn pause(&mut self) {
         for subscriber in &mut self.all {
             subscriber.follower.pause();

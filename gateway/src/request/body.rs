@@ -44,7 +44,7 @@ impl Default for BodyBudget {
 }
 
 impl BodyBudget {
-    /// Reserves memory for bytes that have arrived; an announced length reserves nothing.
+    /// Reserves memory for bytes that have arrived; `Content-Length` alone reserves nothing.
     pub(crate) fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Problem> {
         let count = u32::try_from(bytes).unwrap_or(u32::MAX);
         let taken = Arc::clone(&self.bytes).try_acquire_many_owned(count);

@@ -1,4 +1,4 @@
-//! Details of JSON text: nesting, white space, byte-order marks and members that are null.
+//! Details of JSON text: nesting, white space, byte-order marks and null fields.
 
 use serde::Deserialize;
 use serde::Deserializer;
@@ -15,21 +15,22 @@ pub(crate) const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// The deepest nesting that is accepted.
 const DEPTH_MAX: usize = 64;
 
-/// Deserializes an optional member. Many serializers write `null` for a member that is not set.
+/// Deserializes an optional field. Many serializers write `null` for a field that is not set.
 pub(crate) fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
     value: D,
 ) -> Result<T, D::Error> {
     Option::deserialize(value).map(Option::unwrap_or_default)
 }
 
-/// Deserializes a member that may be missing, and keeps `null` apart from that. Needs `#[serde(default)]`.
+/// Deserializes a field so that `null` differs from a missing field. Needs `#[serde(default)]`.
 pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     value: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(value).map(Some)
 }
 
-/// The value of a number that is whole and not negative, also if it is written as `1000.0` or `1e3`.
+/// The value of a number that is whole and not negative, also if it is written as `1000.0` or
+/// `1e3`.
 pub(crate) fn whole(number: &Number) -> Option<u64> {
     number.as_u64().or_else(|| {
         let float = number.as_f64().filter(|float| float.fract() == 0.0)?;
@@ -37,7 +38,8 @@ pub(crate) fn whole(number: &Number) -> Option<u64> {
     })
 }
 
-/// Deserializes `ttl_ms`, which programs often compute in floating point. Needs `#[serde(default)]`.
+/// Deserializes `ttl_ms`, which programs often compute in floating point. Needs
+/// `#[serde(default)]`.
 pub(crate) fn time_to_live<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Error> {
     let wrong = || D::Error::custom("`ttl_ms` must be a whole number of milliseconds");
     let number = Option::<Number>::deserialize(value).map_err(|_| wrong())?;

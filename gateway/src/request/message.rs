@@ -1,6 +1,6 @@
 //! Messages in the JSON of a publish request.
 //!
-//! A short text can describe many records and headers, so both are counted while they are parsed.
+//! A small body can contain many records and headers, so both are counted while they are parsed.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -20,7 +20,7 @@ use serde::de::SeqAccess;
 use serde::de::Visitor;
 use serde_json::value::RawValue;
 
-use crate::clock::since_1970;
+use crate::clock::unix_time;
 use crate::problem::Problem;
 use crate::request::json::CONTENT_TYPE;
 use crate::request::json::JSON;
@@ -47,7 +47,7 @@ pub(crate) struct RequestDefaults {
     pub(crate) idempotency_key: Option<MessageId>,
     /// Added to every record that has no trace context of its own.
     pub(crate) traceparent: Option<Bytes>,
-    /// What tracing systems add to `traceparent`. Without that header it has no meaning.
+    /// Vendor data that accompanies `traceparent`. Without that header it has no meaning.
     pub(crate) tracestate: Option<Bytes>,
 }
 
@@ -150,7 +150,7 @@ impl RecordFields {
     }
 
     fn message(self, at: usize, defaults: &RequestDefaults) -> Result<Message, String> {
-        // JavaScript leaves out a member that is `undefined`, which must not delete a key.
+        // JavaScript omits a field that is `undefined`, which must not delete a key.
         if self.value.is_none() && self.value_base64.is_none() {
             return Err(
                 "`value` is missing; `\"value\":null` publishes a tombstone, which deletes the key"
@@ -241,12 +241,12 @@ impl RecordHeaderValue {
     }
 }
 
-/// Lets a message expire so many milliseconds from now.
+/// Lets a message expire this many milliseconds from now.
 pub(crate) fn with_ttl(message: Message, ttl_ms: Option<u64>) -> Result<Message, String> {
     match ttl_ms {
         None => Ok(message),
         Some(millis @ 1..=TTL_MS_MAX) => {
-            Ok(message.expires_at(UNIX_EPOCH + since_1970() + Duration::from_millis(millis)))
+            Ok(message.expires_at(UNIX_EPOCH + unix_time() + Duration::from_millis(millis)))
         }
         Some(millis) => Err(format!(
             "`ttl_ms` is {millis}; it must be from 1 to {TTL_MS_MAX}, or left out for a message that does not expire"

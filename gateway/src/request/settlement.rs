@@ -1,4 +1,4 @@
-//! Answers to records of consumer groups, by their receipts.
+//! The request that settles records of a consumer group: ack, nack, reject or extend.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ pub(crate) struct Nack {
 }
 
 impl Nack {
-    /// The wait before the next attempt; `None`: the back-off of the group.
+    /// The wait before the next attempt; `None`: the backoff of the group.
     pub(crate) fn delay(&self) -> Option<Duration> {
         self.delay_ms.map(Duration::from_millis)
     }

@@ -1,4 +1,4 @@
-//! The body of a request that is refused before it is read.
+//! Discards the body of a request that is refused before the body is read.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use axum::body::Body;
 const BYTES_MAX: usize = 64 << 10;
 const TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Reads a small body, so that the caller can use its connection again. With a larger or slower one, the connection ends.
+/// Drains a small body, so that the connection can be reused. After a larger or slower one, the
+/// connection is closed.
 pub(crate) async fn discard_body(body: Body) {
     let reading = axum::body::to_bytes(body, BYTES_MAX);
     let _unread = !matches!(tokio::time::timeout(TIME_MAX, reading).await, Ok(Ok(_)));

@@ -46,7 +46,7 @@ impl PageSlots {
     }
 }
 
-/// The right to hold one page in memory.
+/// A permit to hold one page in memory.
 #[derive(Debug)]
 pub(crate) struct PageSlot {
     _held: OwnedSemaphorePermit,

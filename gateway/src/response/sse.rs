@@ -1,7 +1,7 @@
 //! Writes responses of server-sent events.
 //!
 //! A browser's `EventSource` reconnects after the end of a stream, but never after a status other
-//! than 200. Problems that may pass are therefore reported in a stream.
+//! than 200. Transient errors are therefore reported in a stream.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 
 use crate::problem::Problem;
 
-/// How long a reader may take nothing before its history subscription is closed.
+/// How long a client may stop reading before it counts as stalled.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The shortest time after which a reader should reconnect when a stream has failed.
@@ -38,7 +38,8 @@ pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
     text.is_some_and(|text| text.contains("text/event-stream"))
 }
 
-/// The layer around requests for events: reports a problem that may pass in an event stream.
+/// The layer around requests for events: reports a transient error as an event, with the status
+/// 200.
 ///
 /// A reader that is refused because of a limit gets the status 429, unless it had been accepted
 /// before.
@@ -79,7 +80,7 @@ fn with_headers(body: Body) -> Response {
     (headers, body).into_response()
 }
 
-/// Ends a stream with a problem, unless its reader takes nothing.
+/// Ends a stream with a problem, unless its client has stalled.
 pub(crate) async fn send_failure(sender: &mpsc::Sender<Bytes>, problem: &Problem) {
     let mut out = Vec::new();
     write_failure(&mut out, problem);
@@ -90,8 +91,8 @@ pub(crate) async fn send_failure(sender: &mpsc::Sender<Bytes>, problem: &Problem
         .is_err();
 }
 
-/// Writes the last events of a stream that failed: one in two names. Version 0.1.0 knew `error` only,
-/// which browsers also pass to the handler of broken connections.
+/// Writes the last events of a stream that failed: the same problem as `failed` and as `error`.
+/// Version 0.1.0 had only `error`, which browsers also pass to the handler of broken connections.
 pub(crate) fn write_failure(out: &mut Vec<u8>, problem: &Problem) {
     if problem.is_retryable() {
         let wait = problem.retry_after().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Endpoints with the paths and JSON members of common small in-memory pub/sub servers.
+//! Endpoints with the paths and JSON fields of common small in-memory pub/sub servers.
 
 use std::collections::BTreeMap;
 
@@ -156,7 +156,8 @@ async fn health(State(app): State<App>) -> Result<Json<ClusterSummary>, Problem>
 /// * status 200: The counts of each topic.
 async fn stats(State(app): State<App>, caller: Caller) -> Result<Json<Stats>, Problem> {
     let counts = |topic: TopicSummary| {
-        let (messages, subscribers) = (topic.records, topic.subscribers);
+        let messages = topic.records;
+        let subscribers = topic.subscribers;
         let counts = TopicCounts {
             messages,
             subscribers,

@@ -8,7 +8,8 @@ use axum::http::HeaderMap;
 use axum::http::HeaderName;
 use quorate::Offset;
 
-/// Identifies one message of a key. The time tells it from the message at the same offset of a deleted topic.
+/// Identifies one message of a key. The time distinguishes it from the message at the same offset
+/// of a deleted topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ETag {
     offset: u64,
@@ -17,10 +18,10 @@ pub(super) struct ETag {
 
 impl ETag {
     pub(super) fn new(offset: Offset, appended: SystemTime) -> Self {
-        let since_1970 = appended.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let unix_time = appended.duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
             offset: offset.get(),
-            appended_us: since_1970.as_micros(),
+            appended_us: unix_time.as_micros(),
         }
     }
 }
@@ -64,7 +65,8 @@ impl ETagList {
         self.is_any() || self.0.iter().any(|entry| strong(entry) == tag)
     }
 
-    /// The comparison of `If-Match`. An offset alone, which is the ETag of version 0.2, matches too.
+    /// The comparison of `If-Match`. An offset alone, which is the ETag of version 0.2, matches
+    /// too.
     pub(super) fn matches(&self, tag: ETag) -> bool {
         let forms = [tag.to_string(), format!("\"{}\"", tag.offset)];
         self.is_any() || self.0.iter().any(|entry| forms.contains(entry))

@@ -1,5 +1,5 @@
 //! Creates, lists, describes, changes, resets, redrives and deletes consumer groups, and lists and
-//! drops what they have parked.
+//! drops their parked records.
 
 use std::str::FromStr;
 
@@ -36,7 +36,7 @@ use crate::response::json_response::JsonResponse;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
-/// Kinds of change in the audit log.
+/// Action names in the audit log.
 const RESET: &str = "group.reset";
 const REDRIVE: &str = "group.redrive";
 
@@ -62,12 +62,12 @@ pub(super) fn routes() -> Routes {
         .get(
             "/v1/groups/{name}/aside",
             Guard::request(rpc::LIST_PARKED),
-            aside,
+            list_parked,
         )
         .post(
             "/v1/groups/{name}/drop",
             Guard::request(rpc::DROP_PARKED).with_topic_in_body(),
-            drop_aside,
+            drop_parked,
         )
         .post(
             "/v1/groups/{name}/reset",
@@ -81,7 +81,7 @@ pub(super) fn routes() -> Routes {
         )
 }
 
-/// Other parameters are ignored: programs may send them.
+/// Unknown parameters are ignored, because existing clients may send them.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 struct DescriptionQuery {
@@ -175,7 +175,7 @@ async fn configure(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-struct AsideQuery {
+struct ParkedQuery {
     /// Only this topic.
     topic: Option<String>,
     /// Only the records after this one: TOPIC/PARTITION@OFFSET.
@@ -193,11 +193,11 @@ fn address(field: &str, text: &str) -> Result<RecordAddress, Problem> {
 /// Lists the records that a consumer group has parked.
 ///
 /// * status 200: A page of the records.
-async fn aside(
+async fn list_parked(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
-    QueryParameters(wanted): QueryParameters<AsideQuery>,
+    QueryParameters(wanted): QueryParameters<ParkedQuery>,
 ) -> Result<JsonResponse<AsideView<'static>>, Problem> {
     let topic = named(wanted.topic.as_deref())?;
     let after = wanted
@@ -224,7 +224,7 @@ struct RecordsToDrop {
 /// Marks parked records of a consumer group as done. If one is not parked, none is dropped.
 ///
 /// * status 200: How many records were dropped.
-async fn drop_aside(
+async fn drop_parked(
     State(app): State<App>,
     caller: Caller,
     GroupPath(group): GroupPath,
@@ -307,7 +307,7 @@ async fn reset(
     Ok(Json(ResetView::new(&group, !dry_run, &positions)))
 }
 
-/// The access of a change in one topic of a group, or in all.
+/// The access needed to change a consumer group in one topic, or in all.
 const fn changing<'a>(group: &'a str, topic: Option<&'a str>) -> Access<'a> {
     Access {
         topic,
@@ -351,7 +351,8 @@ async fn redrive_letters(
     if let Some(topic) = admin.dead_letter_topic(group).await? {
         app.authorize_stream(caller, Access::to(Permission::Read).on(&topic))?;
     }
-    let (app, caller) = (app.clone(), caller.clone());
+    let app = app.clone();
+    let caller = caller.clone();
     let letters = admin
         .redrive_dead_letters(group)
         .check_topics(move |topic| {

@@ -1,4 +1,4 @@
-//! The newest message of a key in a compacted topic, with conditions on its ETag.
+//! The newest message of a key in a compacted topic, with conditional requests by ETag.
 
 use axum::extract::Path;
 use axum::extract::State;
@@ -26,9 +26,10 @@ use crate::rest::etag::ETagList;
 use crate::routes::Guard;
 use crate::routes::Routes;
 
-/// An offset that no message has.
+/// An offset that no message has, so that a condition on it fails.
 const UNREACHED: u64 = u64::MAX / 2;
-/// How often a change is tried while other writers replace the message that has met its condition.
+/// How often a conditional write is attempted while other writers keep replacing the message that
+/// matched.
 const ATTEMPTS_MAX: u32 = 32;
 
 pub(super) fn routes() -> Routes {
@@ -144,8 +145,8 @@ async fn publish(
     for _ in 0..ATTEMPTS_MAX {
         let met_at = {
             let _slot = app.page_slots().acquire().await?;
-            // This also refuses a topic that is not compacted. A caller that may only publish learns whether its
-            // condition holds, as it does over QUIC, and nothing else.
+            // This also refuses a topic that is not compacted. A caller that may only publish
+            // learns whether its condition holds, as it does over QUIC, and nothing else.
             let newest = app.unrestricted_client().get(topic, key.to_owned()).await?;
             newest.and_then(|newest| expected.offset_if_met(&newest))
         };
@@ -153,7 +154,8 @@ async fn publish(
         let message = match expected {
             Expected::Anything => message,
             Expected::NoMessage => message.expect_newest(None),
-            // Sent also if the condition is not met, so that a retry with the id of a stored message gets its receipt.
+            // Sent also if the condition is not met, so that a retry with the id of a stored
+            // message gets its receipt.
             Expected::OneOf(_) => message.expect_newest(Some(met_at.unwrap_or(UNREACHED))),
         };
         let mut results = app

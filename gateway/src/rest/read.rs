@@ -62,23 +62,23 @@ async fn delete(
     State(app): State<App>,
     caller: Caller,
     TopicPath(topic): TopicPath,
-    QueryParameters(wanted): QueryParameters<DeleteParameters>,
+    QueryParameters(params): QueryParameters<DeleteParameters>,
 ) -> Result<JsonResponse<DeletedRecordsView<'static>>, Problem> {
-    let before = wanted.before.ok_or_else(|| {
+    let before = params.before.ok_or_else(|| {
         Problem::invalid("`before` is missing: the first records that stay, such as -30d or latest")
     })?;
     let before = before
         .parse()
         .map_err(|problem| Problem::invalid(format!("`before`: {problem}")))?;
     let mut request = app.admin_for(&caller).delete_records(&topic, before);
-    if let Some(partition) = wanted.partition {
+    if let Some(partition) = params.partition {
         request = request.partition(partition);
     }
-    if wanted.dry_run {
+    if params.dry_run {
         request = request.dry_run();
     }
     let deleted = request.await?;
-    let view = DeletedRecordsView::new(&topic, !wanted.dry_run, &deleted);
+    let view = DeletedRecordsView::new(&topic, !params.dry_run, &deleted);
     Ok(JsonResponse::new(view))
 }
 

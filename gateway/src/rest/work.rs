@@ -1,4 +1,4 @@
-//! Takes records of a work queue, and takes the answers for them.
+//! Leases records of a work queue to callers, and settles them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use crate::routes::Routes;
 pub(super) const RECORDS_MAX: usize = 1_000;
 pub(super) const RECORDS_DEFAULT: u64 = 10;
 /// The body of `settle`: enough for the records of one response, each with a reason.
-const ANSWERS_BYTES_MAX: usize = 2 << 20;
+const SETTLE_BYTES_MAX: usize = 2 << 20;
 const WAIT_DEFAULT_MS: u64 = 10_000;
 const WAIT_MAX_MS: u64 = 60_000;
 pub(super) const HOLD_DEFAULT_MS: u64 = 60_000;
@@ -81,8 +81,8 @@ pub(super) struct Take {
 }
 
 impl Take {
-    /// Checks everything but the wait. Returns the member that gets the records, and how many the
-    /// caller wants at once.
+    /// Checks everything but the wait. Returns the key of the group member that receives the
+    /// records, and how many the caller wants at once.
     pub(super) fn check(
         self,
         app: &App,
@@ -202,9 +202,9 @@ async fn take(
     GroupPath(group): GroupPath,
     body: JsonBody<Take>,
 ) -> Result<JsonResponse<TakenRecords<'static>>, Problem> {
-    let wanted = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
-    let wait = between("wait_ms", wanted.wait_ms, WAIT_DEFAULT_MS, (0, WAIT_MAX_MS))?;
-    let (member, max) = wanted.check(&app, &caller, group)?;
+    let params = body.read(app.body_budget(), DOCUMENT_BYTES_MAX).await?;
+    let wait = between("wait_ms", params.wait_ms, WAIT_DEFAULT_MS, (0, WAIT_MAX_MS))?;
+    let (member, max) = params.check(&app, &caller, group)?;
     let wait = Duration::from_millis(wait);
     let (taken, inherited) = tokio::select! {
         biased;
@@ -236,17 +236,17 @@ fn receipt(text: &str) -> Result<LoanReceipt, Problem> {
     text.parse::<LoanReceipt>().map_err(Problem::invalid)
 }
 
-/// Refuses answers for records of topics that the caller may not use, unless the brokers do.
+/// Refuses to settle records of topics that the caller may not use, unless the brokers check that.
 /// Receipts name topics by their ids.
-async fn authorize_answers(app: &App, caller: &Caller, answers: &Settle) -> Result<(), Problem> {
+async fn authorize_settle(app: &App, caller: &Caller, request: &Settle) -> Result<(), Problem> {
     if app.host().brokers_know_callers() || app.check_following(caller, "*").is_ok() {
         return Ok(());
     }
-    let receipts = answers.receipts().map(receipt);
+    let receipts = request.receipts().map(receipt);
     let ids = receipts.map(|receipt| Ok(receipt?.topic()));
     let ids: BTreeSet<_> = ids.collect::<Result<_, Problem>>()?;
     let topics = app.unrestricted_client().admin().topics().await?;
-    // The brokers refuse answers for deleted topics.
+    // The brokers refuse receipts of deleted topics.
     for topic in topics.iter().filter(|topic| ids.contains(&topic.id)) {
         let spec = rpc::ANSWER_LEASES.spec;
         app.authorize(
@@ -267,19 +267,19 @@ async fn settle(
     GroupPath(group): GroupPath,
     body: JsonBody<Settle>,
 ) -> Result<Json<SettledView>, Problem> {
-    let answers = body.read(app.body_budget(), ANSWERS_BYTES_MAX).await?;
-    authorize_answers(&app, &caller, &answers).await?;
+    let request = body.read(app.body_budget(), SETTLE_BYTES_MAX).await?;
+    authorize_settle(&app, &caller, &request).await?;
     let mut settling = app.client_for(&caller).settle(&group);
-    for text in &answers.ack {
+    for text in &request.ack {
         settling = settling.ack(receipt(text)?);
     }
-    for nack in &answers.nack {
+    for nack in &request.nack {
         settling = settling.nack(receipt(&nack.receipt)?, nack.reason(), nack.delay());
     }
-    for reject in &answers.reject {
+    for reject in &request.reject {
         settling = settling.reject(receipt(&reject.receipt)?, reject.reason());
     }
-    for text in &answers.extend {
+    for text in &request.extend {
         settling = settling.extend(receipt(text)?);
     }
     let settled = settling.await?;

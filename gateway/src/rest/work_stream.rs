@@ -1,5 +1,5 @@
-//! Records of a work queue as server-sent events. The stream is a member of the group of its own,
-//! and ends its membership with it.
+//! Records of a work queue as server-sent events. Each stream is a separate member of the consumer
+//! group, and leaves the group when it ends.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use crate::response::sse::SseChunks;
 use crate::rest::work::Take;
 use crate::rest::work::TakenView;
 
-/// How often an idle stream sends a comment to show that it is alive.
+/// How often an idle stream sends a comment as a heartbeat.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The query of an event stream of a work queue. A query string has no lists, so commas separate
@@ -50,15 +50,15 @@ pub(super) struct StreamParameters {
 }
 
 impl From<StreamParameters> for Take {
-    fn from(wanted: StreamParameters) -> Self {
-        let topics = wanted.topics.unwrap_or_default();
+    fn from(params: StreamParameters) -> Self {
+        let topics = params.topics.unwrap_or_default();
         let topics = topics.split(',').filter(|topic| !topic.is_empty());
         Self {
             topics: topics.map(str::to_owned).collect(),
-            max: wanted.max,
+            max: params.max,
             wait_ms: None,
-            hold_ms: wanted.hold_ms,
-            order: wanted.order,
+            hold_ms: params.hold_ms,
+            order: params.order,
         }
     }
 }
@@ -75,7 +75,7 @@ pub(super) async fn stream(
     caller: Caller,
     GroupPath(group): GroupPath,
     headers: HeaderMap,
-    QueryParameters(wanted): QueryParameters<StreamParameters>,
+    QueryParameters(params): QueryParameters<StreamParameters>,
 ) -> Result<Response, Problem> {
     if !sse::wants_events(&headers) {
         let detail = format!(
@@ -84,15 +84,16 @@ pub(super) async fn stream(
         );
         return Err(Problem::invalid(detail));
     }
-    let (member, max) = Take::from(wanted).check(&app, &caller, group)?;
+    let (member, max) = Take::from(params).check(&app, &caller, group)?;
     let counted = app.queue_members().count_stream()?;
     let mut joined = app.queue_members().join(&member, Some(max)).await?;
     let (sender, receiver) = mpsc::channel(1);
-    let (watching, stop) = (app.clone(), app.stop().clone());
+    let watching = app.clone();
+    let stop = app.stop().clone();
     app.tracker().spawn(async move {
         let _counted = counted;
         let withdrawn = tokio::select! {
-            // A caller that has crashed looks like one that has left.
+            // A disconnect cannot be distinguished from a crash of the caller, so it counts as one.
             () = send_all(&mut joined, max, sender.clone()) => return joined.abort(),
             () = stop.cancelled() => return,
             withdrawn = watching.access_withdrawn(&caller, &member.topics) => withdrawn,

@@ -23,17 +23,17 @@ use crate::routes::quota;
 /// The callers that may use a route.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Guard {
-    /// Anybody, without credentials. The handler has no [`Caller`].
+    /// No credentials are needed. The handler has no [`Caller`].
     Public,
-    /// Every caller. The handler shows or does only what that caller may.
+    /// Every authenticated caller. The handler filters by that caller's permissions.
     Authenticated,
     /// Callers with a permission.
-    Needs(Need),
+    Requires(Requirement),
 }
 
-/// A permission, and the name of a refusal in the audit log.
+/// A required permission, and the action under which a denial is audited.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Need {
+pub(crate) struct Requirement {
     permission: Permission,
     action: &'static str,
     /// The handler authorizes the request again once it has read the body.
@@ -44,17 +44,17 @@ pub(crate) struct Need {
 
 impl Guard {
     /// For a route that does what this request of the protocol does.
-    pub(crate) const fn request<Question, Answer>(rpc: Rpc<Question, Answer>) -> Self {
+    pub(crate) const fn request<Query, Reply>(rpc: Rpc<Query, Reply>) -> Self {
         Self::request_named(rpc, rpc.spec.audit_name)
     }
 
-    /// The same for one kind of change of a request that has several.
-    pub(crate) const fn request_named<Question, Answer>(
-        rpc: Rpc<Question, Answer>,
+    /// Like [`Self::request`], with another action name in the audit log.
+    pub(crate) const fn request_named<Query, Reply>(
+        rpc: Rpc<Query, Reply>,
         action: &'static str,
     ) -> Self {
         let permission = rpc.spec.permission;
-        Self::Needs(Need {
+        Self::Requires(Requirement {
             permission,
             action,
             has_topic_in_body: false,
@@ -65,7 +65,7 @@ impl Guard {
     /// For a route that does what a stream with this permission does.
     pub(crate) const fn stream(permission: Permission) -> Self {
         let action = permission.name();
-        Self::Needs(Need {
+        Self::Requires(Requirement {
             permission,
             action,
             has_topic_in_body: false,
@@ -76,31 +76,32 @@ impl Guard {
         })
     }
 
-    /// The same for a request whose response has records.
+    /// Counts the response against the caller's delivery quota.
     pub(crate) const fn delivering(mut self) -> Self {
-        if let Self::Needs(need) = &mut self {
-            need.quota = Some(QuotaLimit::Deliver);
+        if let Self::Requires(required) = &mut self {
+            required.quota = Some(QuotaLimit::Deliver);
         }
         self
     }
 
-    /// The same for a change of a consumer group whose body may name one topic, which needs fewer rights than the whole group.
+    /// For a change of a consumer group whose body may name one topic, which needs fewer rights
+    /// than the whole group.
     pub(crate) const fn with_topic_in_body(mut self) -> Self {
-        if let Self::Needs(need) = &mut self {
-            need.has_topic_in_body = true;
+        if let Self::Requires(required) = &mut self {
+            required.has_topic_in_body = true;
         }
         self
     }
 }
 
-/// What the `{name}` in a path names, and so what the permission is needed on.
+/// The kind of resource that `{name}` in a path identifies. The permission is checked on it.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Named {
+pub(super) enum Resource {
     Topic,
     Group,
 }
 
-impl Named {
+impl Resource {
     pub(super) fn in_path(path: &str) -> Option<Self> {
         let (collection, _) = path.split_once("/{name}")?;
         Some(if collection.ends_with("/groups") {
@@ -112,7 +113,7 @@ impl Named {
 }
 
 pub(super) async fn enforce(
-    State((app, guard, named, sends_events)): State<(App, Guard, Option<Named>, bool)>,
+    State((app, guard, resource, sends_events)): State<(App, Guard, Option<Resource>, bool)>,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
@@ -121,8 +122,8 @@ pub(super) async fn enforce(
     }
     let (mut parts, body) = request.into_parts();
     let caller = authenticate(&parts, &app)?;
-    if let Guard::Needs(need) = guard
-        && let Err(refusal) = authorize(&app, &caller, (need, named), &mut parts).await
+    if let Guard::Requires(required) = guard
+        && let Err(refusal) = authorize(&app, &caller, (required, resource), &mut parts).await
     {
         discard_body(body).await;
         return Err(refusal);
@@ -131,7 +132,7 @@ pub(super) async fn enforce(
     let follows = sends_events && sse::wants_events(&parts.headers);
     let request = Request::from_parts(parts, body);
     match guard {
-        Guard::Needs(Need {
+        Guard::Requires(Requirement {
             quota: Some(limit), ..
         }) => match follows {
             true => quota::run_paced(app, caller, request, next).await,
@@ -144,23 +145,23 @@ pub(super) async fn enforce(
 async fn authorize(
     app: &App,
     caller: &Caller,
-    (need, named): (Need, Option<Named>),
+    (required, resource): (Requirement, Option<Resource>),
     parts: &mut Parts,
 ) -> Result<(), Problem> {
-    let follows = need.permission == Permission::Read && sse::wants_events(&parts.headers);
+    let follows = required.permission == Permission::Read && sse::wants_events(&parts.headers);
     let (permission, action) = match follows {
         true => (Permission::Subscribe, Permission::Subscribe.name()),
-        false => (need.permission, need.action),
+        false => (required.permission, required.action),
     };
     let parameters = RawPathParams::from_request_parts(parts, app).await;
     let parameters = parameters.map_err(|error| Problem::invalid(error.body_text()))?;
     let name = parameters.iter().find(|(key, _)| *key == "name");
-    let access = match named.zip(name) {
-        Some((Named::Topic, (_, topic))) => Access::to(permission).on(topic),
-        Some((Named::Group, (_, group))) => Access::to(permission).in_group(group),
+    let access = match resource.zip(name) {
+        Some((Resource::Topic, (_, topic))) => Access::to(permission).on(topic),
+        Some((Resource::Group, (_, group))) => Access::to(permission).in_group(group),
         None => Access::to(permission),
     };
-    if need.has_topic_in_body && app.host().check(caller, permission, None).is_ok() {
+    if required.has_topic_in_body && app.host().check(caller, permission, None).is_ok() {
         return Ok(());
     }
     app.authorize(caller, action, access)

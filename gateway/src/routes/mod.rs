@@ -16,7 +16,7 @@ use axum::routing::on;
 
 use crate::app::App;
 use crate::response::sse;
-use crate::routes::guard::Named;
+use crate::routes::guard::Resource;
 use crate::routes::guard::enforce;
 use crate::routes::signature::Documented;
 
@@ -103,7 +103,7 @@ impl Routes {
             let guard = (
                 app.clone(),
                 route.guard,
-                Named::in_path(route.path),
+                Resource::in_path(route.path),
                 route.sends_events,
             );
             let mut handler = route

@@ -1,6 +1,7 @@
-//! Applies the quota of a caller to HTTP. What counts is the bytes of bodies and of WebSocket messages.
+//! Applies the quota of a caller to HTTP. The bytes of bodies and of WebSocket messages count.
 //!
-//! A request with one answer is refused while the quota is used up, and counted when its size is known. A stream waits for its turns.
+//! An ordinary request is refused while the quota is exhausted, and charged once its size is known.
+//! A stream is throttled instead.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -80,7 +81,7 @@ pub(crate) fn count_connection(app: &App, caller: &Caller) -> Result<QuotaConnec
     counted.map_err(|over| Problem::too_many_connections(over.detail, over.retry_after))
 }
 
-/// The bytes of a stream that wait for their turn, in one direction.
+/// Throttles one direction of a stream to the caller's quota.
 #[derive(Debug)]
 pub(crate) struct StreamPace {
     turns: Option<Box<dyn QuotaTurns>>,
@@ -97,13 +98,13 @@ impl StreamPace {
         }
     }
 
-    /// Adds bytes, while none wait.
+    /// Sets the bytes to charge. None may be pending.
     pub(crate) fn add(&mut self, bytes: usize) {
         self.owed = to_u64(bytes);
     }
 
-    /// Leaves the queue for good. Returns the bytes that have not had their turn.
-    pub(crate) fn give_up(&mut self) -> u64 {
+    /// Stops throttling. Returns the bytes that were not charged yet.
+    pub(crate) fn cancel(&mut self) -> u64 {
         (self.turns, self.delay) = (None, None);
         std::mem::take(&mut self.owed)
     }
@@ -113,7 +114,7 @@ impl StreamPace {
         self.delay.is_some()
     }
 
-    /// Ready when the bytes that were added have had their turn.
+    /// Ready when the quota has admitted the added bytes.
     pub(crate) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while self.owed > 0 {
             if let Some(delay) = &mut self.delay {
@@ -162,7 +163,7 @@ impl HttpBody for ChargedBody {
     }
 }
 
-/// The body of an event stream, each chunk in its turn.
+/// The body of an event stream, throttled chunk by chunk.
 struct PacedBody {
     body: Body,
     app: App,

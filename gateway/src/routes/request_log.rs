@@ -88,7 +88,8 @@ pub(crate) async fn log_request(
     next: Next,
 ) -> Response {
     let id = log.id(request.headers());
-    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
     let began = log.clock.monotonic();
     let mut response = next.run(request).await;
     let now = log.clock.monotonic();

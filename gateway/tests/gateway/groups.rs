@@ -10,7 +10,8 @@ use crate::live::client;
 use crate::server::TestServer;
 use crate::server::within;
 
-/// A member of the group `billing` that has settled 2 of the 5 records of `orders`, and set the third aside.
+/// A member of the group `billing` that has settled 2 of the 5 records of `orders`, and parked the
+/// third.
 async fn billing(admin: &mut HttpClient, client: &Client) -> Group {
     admin.put("/v1/topics/orders", r#"{"partitions":1}"#).await;
     let records = json!({"records": [{"value":1},{"value":2},{"value":3},{"value":4},{"value":5}]});

@@ -76,7 +76,7 @@ async fn certificate_role_decides_permissions() {
 }
 
 #[tokio::test]
-async fn certificate_of_another_authority_is_refused() {
+async fn certificate_of_another_ca_is_refused() {
     let server = TestServer::start().await;
     let broker = issue(&server, Role::Broker, "two");
     let Ok(mut stream) = dial(&server, server.gateway.address(), Some(&broker)).await else {

@@ -27,8 +27,8 @@ fn every_handler_is_described() {
     let described = contract::operations();
     let mut routes = Vec::new();
     for module in ["rest", "live"] {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        collect(&folder.join(module), &mut routes);
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+        collect(&directory.join(module), &mut routes);
     }
     assert!(routes.len() > 10, "{routes:?}");
     for route in routes {
@@ -38,8 +38,8 @@ fn every_handler_is_described() {
 }
 
 /// The paths of all routes that are registered below a directory: each stands before its guard.
-fn collect(folder: &Path, routes: &mut Vec<String>) {
-    for entry in fs::read_dir(folder).unwrap() {
+fn collect(directory: &Path, routes: &mut Vec<String>) {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             collect(&path, routes);

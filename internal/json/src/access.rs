@@ -49,7 +49,7 @@ pub struct ChangeView {
     pub action: String,
     /// The topic, broker or principal; empty: the cluster.
     pub on: String,
-    /// Details for people.
+    /// Human-readable details.
     pub detail: String,
 }
 

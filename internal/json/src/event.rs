@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::outcome::outcome_name;
 use crate::time::timestamp;
 
-/// An event, in the form of the C library: its name as `event`, and members that depend on it.
+/// An event, in the form of the C library: its name as `event`, and fields that depend on it.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub struct EventView(Body);
@@ -105,7 +105,7 @@ impl From<&InheritedSetting> for InheritedView {
     }
 }
 
-/// An error. Its members are named as those that the `quorate` command prints.
+/// An error. Its fields are named like those that the `quorate` command prints.
 #[derive(Debug, Serialize)]
 struct ErrorBody {
     code: String,

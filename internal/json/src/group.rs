@@ -328,7 +328,7 @@ impl<'a> AsideView<'a> {
 }
 
 impl<'a> RedriveView<'a> {
-    /// The records of a group that were delivered again, or would be.
+    /// The records of a group that were redelivered, or would be.
     #[must_use]
     pub const fn new(name: &'a str, dry_run: bool, records: u64) -> Self {
         Self {

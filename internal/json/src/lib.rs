@@ -1,7 +1,7 @@
-//! Converts results of the client to JSON. The `quorate` command, the C library and the HTTP gateway use the same
-//! members.
+//! Converts results of the client to JSON. The `quorate` command, the C library and the HTTP
+//! gateway use the same fields.
 //!
-//! Members are added, never renamed or removed, because scripts read them.
+//! Fields are added, never renamed or removed, because scripts read them.
 
 #![forbid(unsafe_code)]
 

@@ -1,10 +1,10 @@
-//! Quotas and their use.
+//! Quotas and their usage.
 
 use quorate::Quota;
 use quorate::QuotaReport;
 use serde::Serialize;
 
-/// A quota. Rates are in bytes per second, and a limit of `null` is none.
+/// A quota. Rates are in bytes per second, and `null` means unlimited.
 #[derive(Debug, Serialize)]
 pub struct QuotaView {
     principals: String,
@@ -23,7 +23,7 @@ struct QuotaUseView {
     waiting: u32,
 }
 
-/// All quotas, and the brokers whose use is missing.
+/// All quotas, and the brokers that did not report their usage.
 #[derive(Debug, Serialize)]
 pub struct QuotaListView {
     quotas: Vec<QuotaView>,

@@ -11,8 +11,8 @@ use serde::ser::SerializeMap;
 
 use crate::time::timestamp;
 
-/// A record, in the form of `quorate sub --json`. A key or value that is not UTF-8 is written in base64 as `key_base64`
-/// or `value_base64`.
+/// A record, in the form of `quorate sub --json`. A key or value that is not UTF-8 is written in
+/// base64 as `key_base64` or `value_base64`.
 #[derive(Debug)]
 pub struct RecordView<'a>(pub &'a Record);
 

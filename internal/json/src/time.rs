@@ -1,4 +1,4 @@
-//! Times as text: RFC 3339 in UTC. A time outside the range of the calendar becomes its first or last time.
+//! Times as text: RFC 3339 in UTC. A time outside the supported range is clamped to it.
 
 use std::time::SystemTime;
 use std::time::UNIX_EPOCH;

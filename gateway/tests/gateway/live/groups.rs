@@ -71,7 +71,7 @@ async fn member_settles_records_on_a_websocket() {
     let reject = json!([{"receipt":again["receipt"],"why":"no such customer"}]);
     socket.ask(json!({"type":"settle","reject":reject})).await;
     drop(socket);
-    // The records without an answer go to the next member.
+    // The unsettled records go to the next member.
     let mut socket = Socket::admin(&server).await;
     join(&mut socket, 2).await;
     let (offset, attempt, last) = event(&mut socket).await;

@@ -19,7 +19,8 @@ async fn publish(admin: &mut HttpClient, topic: &str, partition: u32, value: u32
     assert_eq!(admin.post(&path, body.to_string()).await.status, 200);
 }
 
-/// Publishes numbers to the three partitions of `orders`, in an order that reading them in turn does not give.
+/// Publishes numbers to the three partitions of `orders`, in an order that reading them in turn
+/// does not give.
 pub(super) async fn publish_in_turn(admin: &mut HttpClient, numbers: Range<u32>) {
     for number in numbers {
         publish(admin, "orders", 2 - number / 2 % 3, number).await;

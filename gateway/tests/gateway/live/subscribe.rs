@@ -18,7 +18,7 @@ async fn topic(server: &TestServer, settings: &'static str) -> HttpClient {
     admin
 }
 
-/// The names of an object's members.
+/// The names of an object's fields.
 fn members(value: &Value) -> Vec<&str> {
     let members = value.as_object().unwrap().keys().map(String::as_str);
     members.collect()
