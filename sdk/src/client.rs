@@ -135,12 +135,12 @@ impl Client {
 
     /// Publishes one message. Await the returned builder for the receipt.
     pub fn publish(&self, topic: &str, message: impl Into<Message>) -> Publish {
-        Publish::new(&self.handle, topic, message.into())
+        Publish::new(self.handle.clone(), topic, message.into())
     }
 
     /// Opens a producer for a topic. Await the returned builder.
     pub fn producer(&self, topic: &str) -> ProducerBuilder {
-        ProducerBuilder::new(&self.handle, topic)
+        ProducerBuilder::new(self.handle.clone(), topic)
     }
 
     /// Subscribes to a topic. Await the returned builder.
@@ -160,7 +160,7 @@ impl Client {
 
     /// Opens a [`Requester`](crate::Requester), whose replies come through this topic. Await the returned builder.
     pub fn requester(&self, reply_topic: &str) -> OpenRequester {
-        OpenRequester::new(self, reply_topic)
+        OpenRequester::new(&self.handle, reply_topic)
     }
 
     /// Answers a request of a [`Requester`](crate::Requester). Await the returned builder to publish the reply.
@@ -171,7 +171,7 @@ impl Client {
     /// # Errors
     /// The record is no request.
     pub fn reply(&self, request: &Record, message: impl Into<Message>) -> Result<Publish> {
-        requester::reply(self, request, message.into())
+        requester::reply(&self.handle, request, message.into())
     }
 
     /// A client on the same connections, whose streams and requests brokers authorize and audit for this principal. Only the HTTP
@@ -181,10 +181,6 @@ impl Client {
     pub fn on_behalf_of(&self, caller: &str) -> Self {
         let handle = self.handle.with_caller(caller);
         Self { handle }
-    }
-
-    pub(crate) fn core(&self) -> &Core {
-        &self.handle.core
     }
 
     /// Joins a consumer group. Name its topics with [`JoinGroup::topics`], and await the builder.

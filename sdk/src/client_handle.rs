@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::consumer::IssuedPositions;
 use crate::core::Core;
+use crate::issued_positions::IssuedPositions;
+use crate::producer::ProducerOwner;
 use crate::producer::ProducerRegistry;
 use crate::producer::Unanswered;
 
@@ -37,6 +38,16 @@ impl ClientHandle {
             issued_positions: Mutex::default(),
             owner: Some(Arc::clone(self)),
         })
+    }
+}
+
+impl ProducerOwner for ClientHandle {
+    fn core(&self) -> &Arc<Core> {
+        &self.core
+    }
+
+    fn producers(&self) -> &Mutex<ProducerRegistry> {
+        &self.producers
     }
 }
 

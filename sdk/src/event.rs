@@ -15,7 +15,7 @@ use quorate_protocol::Term;
 use tokio::sync::broadcast;
 
 use crate::error::Error;
-use crate::group::InheritedSetting;
+use crate::inherited::InheritedSetting;
 
 /// Something that a client did or noticed by itself.
 #[derive(Debug, Clone)]

@@ -14,8 +14,8 @@ use quorate_protocol::StartPosition;
 use quorate_protocol::Until;
 
 use crate::clock::micros_of;
-use crate::config::value;
-use crate::config::value::MILLISECOND;
+use crate::parse;
+use crate::parse::MILLISECOND;
 use crate::rfc3339;
 
 /// Where a subscription or a page starts.
@@ -152,7 +152,7 @@ enum Moment {
 fn moment(text: &str) -> Result<Moment, String> {
     match text.strip_prefix('-') {
         Some(number) => {
-            let ago = value::duration(number, MILLISECOND)?;
+            let ago = parse::duration(number, MILLISECOND)?;
             if !has_unit(number) && !ago.is_zero() {
                 // Once, because the gateway reads the positions of all its callers.
                 static WARNING: Once = Once::new();

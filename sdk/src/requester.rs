@@ -14,7 +14,8 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::sync::DropGuard;
 
-use crate::client::Client;
+use crate::client_handle::ClientHandle;
+use crate::consumer::Subscribe;
 use crate::consumer::Subscription;
 use crate::error::Error;
 use crate::error::Result;
@@ -46,10 +47,10 @@ type WaitingRequests = Arc<Mutex<HashMap<MessageId, oneshot::Sender<Record>>>>;
 /// # Ok(()) }
 /// ```
 ///
-/// The other side answers each request with [`Client::reply`].
+/// The other side answers each request with [`Client::reply`](crate::Client::reply).
 #[derive(Debug, Clone)]
 pub struct Requester {
-    client: Client,
+    handle: Arc<ClientHandle>,
     reply_topic: Arc<str>,
     waiting: WaitingRequests,
     _subscription: Arc<DropGuard>,
@@ -61,7 +62,7 @@ pub struct Requester {
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct OpenRequester {
-    client: Client,
+    handle: Arc<ClientHandle>,
     reply_topic: String,
 }
 
@@ -79,25 +80,25 @@ pub struct Ask {
 }
 
 impl OpenRequester {
-    pub(crate) fn new(client: &Client, reply_topic: &str) -> Self {
+    pub(crate) fn new(handle: &Arc<ClientHandle>, reply_topic: &str) -> Self {
         Self {
-            client: client.clone(),
+            handle: Arc::clone(handle),
             reply_topic: reply_topic.to_owned(),
         }
     }
 
     async fn open(self) -> Result<Requester> {
-        let replies = self.client.subscribe(&self.reply_topic);
+        let replies = Subscribe::new(&self.handle, &self.reply_topic);
         let replies = replies.from(Start::Latest).await?;
         let (waiting, ended) = (WaitingRequests::default(), CancellationToken::new());
         let receiving = receive(replies, Arc::clone(&waiting));
         let cancel = ended.clone();
-        self.client.core().spawn(async move {
+        self.handle.core.spawn(async move {
             // Ends with the last requester.
             let _ended = cancel.run_until_cancelled(receiving).await;
         });
         Ok(Requester {
-            client: self.client,
+            handle: self.handle,
             reply_topic: Arc::from(self.reply_topic),
             waiting,
             _subscription: Arc::new(ended.drop_guard()),
@@ -147,7 +148,7 @@ impl Requester {
     /// Sends a request to a topic. Await the returned builder for the reply.
     pub fn request(&self, topic: &str, message: impl Into<Message>) -> Ask {
         Ask {
-            timeout: self.client.core().options.client.request_timeout,
+            timeout: self.handle.core.options.client.request_timeout,
             requester: self.clone(),
             topic: topic.to_owned(),
             message: message.into(),
@@ -190,9 +191,7 @@ impl Ask {
             .header_from(REPLY_TO, requester.reply_topic.as_bytes())
             .header_from(REQUEST, id.to_string());
         let asking = async {
-            requester
-                .client
-                .publish(&topic, message)
+            Publish::new(requester.handle.clone(), &topic, message)
                 .timeout(self.timeout)
                 .await?;
             reply.await.map_err(|_| {
@@ -204,8 +203,8 @@ impl Ask {
             })
         };
         let answered = requester
-            .client
-            .core()
+            .handle
+            .core
             .executor
             .timeout(self.timeout, asking)
             .await;
@@ -231,7 +230,11 @@ impl IntoFuture for Ask {
 }
 
 /// The reply to a request, to be published.
-pub(crate) fn reply(client: &Client, request: &Record, message: Message) -> Result<Publish> {
+pub(crate) fn reply(
+    handle: &Arc<ClientHandle>,
+    request: &Record,
+    message: Message,
+) -> Result<Publish> {
     let place = format_args!(
         "{}/{} offset {}",
         request.topic, request.partition, request.offset
@@ -243,5 +246,9 @@ pub(crate) fn reply(client: &Client, request: &Record, message: Message) -> Resu
             format!("the record is no request: it lacks the headers {REPLY_TO} and {REQUEST}");
         return Err(Error::invalid(message).at(place));
     };
-    Ok(client.publish(topic, message.header_from(REQUEST, id.to_string())))
+    Ok(Publish::new(
+        handle.clone(),
+        topic,
+        message.header_from(REQUEST, id.to_string()),
+    ))
 }

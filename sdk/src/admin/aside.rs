@@ -25,12 +25,12 @@ use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::group_changes::partly;
-use crate::admin::group_name;
 use crate::admin::groups::earlier_version;
 use crate::admin::survey::Survey;
 use crate::connection::Link;
 use crate::error::Error;
 use crate::error::Result;
+use crate::group::group_name;
 
 /// The records that a consumer group has parked and that are still in their topics.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -19,7 +19,6 @@ use quorate_protocol::quantity::counted;
 use crate::admin::Admin;
 use crate::admin::RecordAddress;
 use crate::admin::group_changes::partly;
-use crate::admin::group_name;
 use crate::clock::micros_of;
 use crate::clock::time_of;
 use crate::config::Partitioner;
@@ -27,6 +26,7 @@ use crate::config::Storage;
 use crate::error::Error;
 use crate::error::Result;
 use crate::get::Get;
+use crate::group::group_name;
 use crate::group::letter;
 use crate::level::AckLevel;
 use crate::message::Message;
@@ -296,7 +296,7 @@ impl RedriveDeadLetters {
 
     async fn producer(&self, topic: &str) -> Result<Producer> {
         // Without the name that the client's options may give its producers.
-        let producer = ProducerBuilder::new(&self.admin.handle, topic).kept_by_client();
+        let producer = ProducerBuilder::new(self.admin.handle.clone(), topic).kept_by_client();
         producer
             .partitioner(Partitioner::Hash)
             .ack(AckLevel::Quorum)

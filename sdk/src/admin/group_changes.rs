@@ -23,10 +23,10 @@ use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::SendState;
-use crate::admin::group_name;
 use crate::admin::survey::Survey;
 use crate::error::Error;
 use crate::error::Result;
+use crate::group::group_name;
 use crate::position::Start;
 use crate::timers::Timers;
 

@@ -13,10 +13,10 @@ use quorate_protocol::rpc;
 use crate::admin::Admin;
 use crate::admin::LostAnswer;
 use crate::admin::Repeat;
-use crate::admin::group_name;
 use crate::config::Options;
 use crate::error::Error;
 use crate::error::Result;
+use crate::group::group_name;
 
 /// A consumer group after [`Admin::create_group`] or [`Admin::alter_group`].
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -43,6 +43,7 @@ use crate::clock::time_of;
 use crate::connection::Link;
 use crate::error::Error;
 use crate::error::Result;
+use crate::group::group_name;
 
 /// Groups or members in a full answer of a broker of version 0.2.
 const PAGE: usize = 1_024;
@@ -395,15 +396,6 @@ impl Admin {
             _ => Ok(links),
         }
     }
-}
-
-/// The name of a group on the wire. A longer one would name another group if it were cut.
-pub(crate) fn group_name(name: &str) -> Result<Text<128>> {
-    if name.is_empty() {
-        return Err(Error::invalid("the name of the consumer group is empty"));
-    }
-    Text::try_from(name)
-        .map_err(|error| Error::invalid(format!("name of a consumer group: {error}")))
 }
 
 /// The error for what a broker of version 0.2 cannot do.

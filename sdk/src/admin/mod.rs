@@ -64,7 +64,6 @@ pub use groups::GroupMember;
 pub use groups::GroupPartition;
 pub use groups::GroupSummary;
 pub use groups::JobCounts;
-pub(crate) use groups::group_name;
 pub use history::HistoryEntry;
 pub use join::ClusterMember;
 pub use join::CreateJoinToken;

@@ -10,8 +10,8 @@ use quorate_protocol::ClusterId;
 use crate::config::identity_text::IdentityText;
 use crate::config::identity_text::IdentityTexts;
 use crate::config::option_key::OptionKey;
-use crate::config::value;
-use crate::config::value::MILLISECOND;
+use crate::parse;
+use crate::parse::MILLISECOND;
 
 /// The port of a server without a port in its address.
 const PORT_DEFAULT: u16 = 4747;
@@ -120,7 +120,7 @@ impl ClientOptions {
     ];
 
     pub(super) fn set(&mut self, key: &str, text: &str) -> Result<bool, String> {
-        let wait = |min| value::duration_from(text, MILLISECOND, Duration::from_millis(min));
+        let wait = |min| parse::duration_from(text, MILLISECOND, Duration::from_millis(min));
         match key {
             "servers" => self.servers = servers(text)?,
             "ca_file" | "cert_file" | "key_file" => self.set_file(key, PathBuf::from(text))?,
@@ -136,10 +136,10 @@ impl ClientOptions {
             "reconnect_ms_min" => self.reconnect_min = wait(1)?,
             "reconnect_ms_max" => self.reconnect_max = wait(1)?,
             "in_flight_bytes_max" => {
-                self.in_flight_bytes_max = value::bytes_between(text, 1 << 16, 1 << 40)?;
+                self.in_flight_bytes_max = parse::bytes_between(text, 1 << 16, 1 << 40)?;
             }
             "datagram_bytes_max" => {
-                let bytes = value::bytes_between(text, 1200, 16_384)?;
+                let bytes = parse::bytes_between(text, 1200, 16_384)?;
                 self.datagram_bytes_max = u16::try_from(bytes).unwrap_or(u16::MAX);
             }
             _ => return Ok(false),

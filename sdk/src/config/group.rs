@@ -10,8 +10,8 @@ use quorate_protocol::Start as WireStart;
 use quorate_protocol::Text;
 
 use crate::config::option_key::OptionKey;
-use crate::config::value;
-use crate::config::value::MILLISECOND;
+use crate::parse;
+use crate::parse::MILLISECOND;
 use crate::position::Start;
 
 /// Records that a program may have without an answer, unless it sets another number.
@@ -160,28 +160,28 @@ impl GroupOptions {
                 self.member = Some(text.to_owned());
             }
             "session_timeout_ms" => {
-                let timeout = value::duration(text, MILLISECOND)?;
+                let timeout = parse::duration(text, MILLISECOND)?;
                 if !(Duration::from_secs(2)..=Duration::from_secs(3_600)).contains(&timeout) {
                     return Err(format!("{timeout:?} is not between 2s and 1h"));
                 }
                 self.session_timeout = timeout;
             }
             "in_flight_max" => {
-                let most: usize = value::count(text)?;
+                let most: usize = parse::count(text)?;
                 if !(1..=LENT_MAX).contains(&most) {
                     return Err(format!("{most} is not between 1 and {LENT_MAX}"));
                 }
                 self.in_flight_max = Some(most);
             }
             "handle_timeout_ms" => {
-                let timeout = value::duration(text, MILLISECOND)?;
+                let timeout = parse::duration(text, MILLISECOND)?;
                 if timeout > HANDLE_TIMEOUT_MAX {
                     return Err(format!("{timeout:?} is more than 7 days"));
                 }
                 self.handle_timeout = (!timeout.is_zero()).then_some(timeout);
             }
-            "commit" => self.commit = value::word(text, Self::COMMITS)?,
-            "commit_interval_ms" => self.commit_interval = value::duration(text, MILLISECOND)?,
+            "commit" => self.commit = parse::word(text, Self::COMMITS)?,
+            "commit_interval_ms" => self.commit_interval = parse::duration(text, MILLISECOND)?,
             "from" => self.start_at(text.parse()?)?,
             shared if GroupSettings::has(shared) => self.share(shared, text.to_owned())?,
             _ => return Ok(false),

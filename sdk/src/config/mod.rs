@@ -12,7 +12,6 @@ mod producer;
 mod read;
 mod subscribe;
 mod topic;
-pub(crate) mod value;
 mod variables;
 
 pub(crate) use client::ClientOptions;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::config::option_key::OptionKey;
-use crate::config::value;
-use crate::config::value::MICROSECOND;
-use crate::config::value::MILLISECOND;
 use crate::level::AckLevel;
+use crate::parse;
+use crate::parse::MICROSECOND;
+use crate::parse::MILLISECOND;
 
 /// How the records of a batch are compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -104,19 +104,19 @@ impl ProducerOptions {
 
     pub(super) fn set(&mut self, key: &str, text: &str) -> Result<bool, String> {
         match key {
-            "ack" => self.ack = Some(value::word(text, AckLevel::REQUESTABLE)?),
-            "linger_us" => self.linger = value::duration(text, MICROSECOND)?,
+            "ack" => self.ack = Some(parse::word(text, AckLevel::REQUESTABLE)?),
+            "linger_us" => self.linger = parse::duration(text, MICROSECOND)?,
             "batch_bytes_max" => {
-                self.batch_bytes_max = value::bytes_between(text, 4 << 10, 8 << 20)?;
+                self.batch_bytes_max = parse::bytes_between(text, 4 << 10, 8 << 20)?;
             }
             "in_flight_bytes_max" => {
-                self.in_flight_bytes_max = value::bytes_between(text, 1 << 16, 1 << 40)?;
+                self.in_flight_bytes_max = parse::bytes_between(text, 1 << 16, 1 << 40)?;
             }
-            "compression" => self.compression = value::word(text, Self::COMPRESSIONS)?,
-            "partitioner" => self.partitioner = value::word(text, Self::PARTITIONERS)?,
+            "compression" => self.compression = parse::word(text, Self::COMPRESSIONS)?,
+            "partitioner" => self.partitioner = parse::word(text, Self::PARTITIONERS)?,
             "delivery_timeout_ms" => {
                 let min = Duration::from_millis(1);
-                self.delivery_timeout = value::duration_from(text, MILLISECOND, min)?;
+                self.delivery_timeout = parse::duration_from(text, MILLISECOND, min)?;
             }
             "name" => self.name = Some(text.to_owned()),
             _ => return Ok(false),

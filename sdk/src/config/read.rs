@@ -1,7 +1,7 @@
 //! Section `read`: a page of a partition's history.
 
 use crate::config::option_key::OptionKey;
-use crate::config::value;
+use crate::parse;
 use crate::position::End;
 use crate::position::Start;
 
@@ -37,10 +37,10 @@ impl ReadOptions {
 
     pub(super) fn set(&mut self, key: &str, text: &str) -> Result<bool, String> {
         match key {
-            "partition" => self.partition = value::count(text)?,
+            "partition" => self.partition = parse::count(text)?,
             "from" => self.from = text.parse()?,
             "until" => self.until = text.parse()?,
-            "limit" => self.limit = value::count(text)?,
+            "limit" => self.limit = parse::count(text)?,
             "cursor" => self.cursor = Some(text.to_owned()),
             _ => return Ok(false),
         }

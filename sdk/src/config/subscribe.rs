@@ -12,8 +12,8 @@ use quorate_protocol::RecordFilter;
 use quorate_protocol::Text;
 
 use crate::config::option_key::OptionKey;
-use crate::config::value;
-use crate::config::value::MILLISECOND;
+use crate::parse;
+use crate::parse::MILLISECOND;
 use crate::position::End;
 use crate::position::Start;
 
@@ -149,12 +149,12 @@ impl SubscribeOptions {
             "only_key" => self.only_key(text.to_owned().into())?,
             "only_header" => self.only_headers(text)?,
             "prefetch_bytes" => {
-                self.prefetch_bytes = value::bytes_between(text, 1 << 16, 1 << 30)?;
+                self.prefetch_bytes = parse::bytes_between(text, 1 << 16, 1 << 30)?;
             }
-            "on_truncated" => self.on_truncated = value::word(text, Self::TRUNCATED)?,
-            "when_slow" => self.when_slow = value::word(text, Self::SLOW)?,
+            "on_truncated" => self.on_truncated = parse::word(text, Self::TRUNCATED)?,
+            "when_slow" => self.when_slow = parse::word(text, Self::SLOW)?,
             "ordered_within_ms" => {
-                self.ordered_within = value::duration(text, MILLISECOND)?;
+                self.ordered_within = parse::duration(text, MILLISECOND)?;
             }
             _ => return Ok(false),
         }
@@ -220,7 +220,7 @@ fn partitions(text: &str) -> Result<Vec<u32>, String> {
         return Ok(Vec::new());
     }
     text.split(',')
-        .map(|part| value::count(part.trim()))
+        .map(|part| parse::count(part.trim()))
         .collect()
 }
 

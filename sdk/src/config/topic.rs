@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::config::option_key::OptionKey;
-use crate::config::value;
-use crate::config::value::MILLISECOND;
 use crate::level::AckLevel;
+use crate::parse;
+use crate::parse::MILLISECOND;
 
 /// Where the records of a topic are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -126,20 +126,20 @@ impl TopicOptions {
     ];
 
     pub(super) fn set(&mut self, key: &str, text: &str) -> Result<bool, String> {
-        let wait = || value::duration(text, MILLISECOND);
+        let wait = || parse::duration(text, MILLISECOND);
         match key {
-            "partitions" => self.partitions = value::count(text)?,
-            "replicas" => self.replicas = value::count(text)?,
-            "retention_bytes" => self.retention_bytes = value::bytes(text)?,
+            "partitions" => self.partitions = parse::count(text)?,
+            "replicas" => self.replicas = parse::count(text)?,
+            "retention_bytes" => self.retention_bytes = parse::bytes(text)?,
             "retention_time_ms" => self.retention_time = wait()?,
-            "storage" => self.storage = value::word(text, Self::STORAGES)?,
+            "storage" => self.storage = parse::word(text, Self::STORAGES)?,
             "flush" => self.flush = flush(text)?,
-            "ack" => self.ack = value::word(text, AckLevel::REQUESTABLE)?,
+            "ack" => self.ack = parse::word(text, AckLevel::REQUESTABLE)?,
             "dedup_window_ms" => self.dedup_window = wait()?,
-            "dedup_ids_max" => self.dedup_ids_max = value::count(text)?,
+            "dedup_ids_max" => self.dedup_ids_max = parse::count(text)?,
             "segment_age_ms" => self.segment_age = wait()?,
             "record_bytes_max" => {
-                let size = value::bytes_between(text, 1 << 10, 8 << 20)?;
+                let size = parse::bytes_between(text, 1 << 10, 8 << 20)?;
                 self.record_bytes_max = u32::try_from(size).unwrap_or(u32::MAX);
             }
             _ => return Ok(false),
@@ -157,7 +157,7 @@ fn flush(text: &str) -> Result<Flush, String> {
         .strip_prefix("interval:")
         .ok_or_else(|| format!("`{text}` is neither `batch` nor `interval:50ms`"))?;
     let min = Duration::from_micros(1);
-    Ok(Flush::Interval(value::duration_from(
+    Ok(Flush::Interval(parse::duration_from(
         interval,
         MILLISECOND,
         min,

@@ -14,10 +14,10 @@ use quorate_protocol::Term;
 use quorate_protocol::decompress;
 use quorate_protocol::records;
 
-use crate::clock::Clock;
 use crate::clock::time_of;
 use crate::error::Error;
 use crate::error::Result;
+use crate::expiry::Expiry;
 use crate::record::Headers;
 use crate::record::Record;
 
@@ -27,29 +27,6 @@ pub(crate) struct RecordOrigin {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: PartitionId,
     pub(crate) broker: Arc<str>,
-}
-
-/// What programs get instead of records that have expired.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Expiry {
-    pub(crate) clock: Clock,
-    /// The topic is compacted: then the record counts as the deletion of its key. A program that keeps the newest value of each key
-    /// would otherwise keep an older one.
-    pub(crate) deletes: bool,
-}
-
-impl Expiry {
-    /// The record, unless it has expired.
-    pub(crate) fn apply(self, record: Record) -> Option<Record> {
-        match record.is_expired(self.clock.wall_micros_coarse()) {
-            true if self.deletes => Some(Record {
-                value: None,
-                ..record
-            }),
-            true => None,
-            false => Some(record),
-        }
-    }
 }
 
 /// The records of one batch.

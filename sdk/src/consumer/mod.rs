@@ -8,7 +8,6 @@ mod decode;
 mod feed;
 mod feed_progress;
 mod filter;
-mod issued;
 mod lent_records;
 mod merged;
 mod order;
@@ -19,9 +18,7 @@ mod queue;
 mod topics;
 
 pub(crate) use decode::BatchReader;
-pub(crate) use decode::Expiry;
 pub(crate) use decode::RecordOrigin;
-pub(crate) use issued::IssuedPositions;
 pub(crate) use lent_records::LentRecords;
 pub(crate) use partition_feed::FollowedPartition;
 pub(crate) use partition_feed::PartitionFeed;

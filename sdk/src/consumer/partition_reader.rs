@@ -7,7 +7,6 @@ use quorate_protocol::Offset;
 use quorate_protocol::TopicId;
 
 use crate::consumer::decode::BatchReader;
-use crate::consumer::decode::Expiry;
 use crate::consumer::decode::RecordOrigin;
 use crate::consumer::order::SilentPartition;
 use crate::consumer::order::Upcoming;
@@ -15,6 +14,7 @@ use crate::consumer::queue::PartitionQueue;
 use crate::consumer::queue::QueueItem;
 use crate::error::Error;
 use crate::error::Result;
+use crate::expiry::Expiry;
 use crate::record::Record;
 
 /// Reads one partition.

@@ -49,12 +49,12 @@ use crate::event::Event;
 use crate::group::assigned::dead_letter::DeadLetter;
 use crate::group::assigned::state::AssignedState;
 use crate::group::assigned::state::Ending;
-use crate::group::inherited::InheritedSetting;
 use crate::group::notice_queue::NoticeQueue;
 use crate::group::owned::OwnedPartition;
 use crate::group::owned::PartitionKey;
 use crate::group::owned::PartitionSource;
 use crate::group::progress::RetryRules;
+use crate::inherited::InheritedSetting;
 
 /// The least that one partition may buffer.
 const SHARE_MIN: usize = 64 << 10;

@@ -17,7 +17,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::admin::group_name;
 use crate::client_handle::ClientHandle;
 use crate::config::Commit;
 use crate::config::GroupOptions;
@@ -28,6 +27,7 @@ use crate::group::Group;
 use crate::group::assigned::Assigned;
 use crate::group::member::MemberIdentity;
 use crate::group::member::MemberStream;
+use crate::group::name::group_name;
 use crate::position::Start;
 use crate::random::random_id;
 use crate::timers::Timers;

@@ -90,7 +90,7 @@ impl FailedDelivery<'_> {
 
     /// Publishes the dead letter, and waits until a majority has stored it.
     pub(super) async fn publish(&self, handle: &Arc<ClientHandle>, topic: &str) -> Result<()> {
-        Publish::new(handle, topic, self.letter())
+        Publish::new(handle.clone(), topic, self.letter())
             .ack(AckLevel::Quorum)
             .await?;
         Ok(())

@@ -7,9 +7,9 @@
 mod assigned;
 mod builder;
 mod crash_guard;
-mod inherited;
 pub(crate) mod letter;
 mod member;
+mod name;
 mod notice_queue;
 mod notices;
 mod outage;
@@ -23,7 +23,7 @@ mod run;
 mod settle;
 
 pub use builder::JoinGroup;
-pub use inherited::InheritedSetting;
+pub(crate) use name::group_name;
 pub use notice_queue::PartitionChange;
 pub use notices::PartitionNotice;
 pub use notices::PartitionNotices;
@@ -57,6 +57,7 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::group::assigned::Assigned;
 use crate::group::owned::NextDelivery;
+use crate::inherited::InheritedSetting;
 use crate::timers::Timers;
 
 /// How long a member that closes waits until what it has acknowledged is stored.

@@ -21,7 +21,6 @@ use quorate_protocol::SettleLoans;
 use quorate_protocol::Text;
 use quorate_protocol::rpc;
 
-use crate::admin::group_name;
 use crate::client_handle::ClientHandle;
 use crate::connection::Link;
 use crate::core::Core;
@@ -29,6 +28,7 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::group::letter::FailedDelivery;
 use crate::group::letter::without_letter;
+use crate::group::name::group_name;
 use crate::group::receipt::LoanReceipt;
 use crate::reader::Read;
 use crate::timers::Timers;

@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::backoff::random;
 use crate::budget::ProducerBudget;
-use crate::client_handle::ClientHandle;
 use crate::config::Compression;
 use crate::config::Options;
 use crate::config::Partitioner;
@@ -33,6 +32,7 @@ use crate::producer::batcher::Limits;
 use crate::producer::lane::LaneContext;
 use crate::producer::message_limit::MessageLimit;
 use crate::producer::partitioner::PartitionChooser;
+use crate::producer::registry::ProducerOwner;
 use crate::producer::shared::Shared;
 
 /// Opens a [`Producer`] when awaited. The methods are named like the `producer.*` options.
@@ -45,7 +45,7 @@ use crate::producer::shared::Shared;
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct ProducerBuilder {
-    handle: Arc<ClientHandle>,
+    owner: Arc<dyn ProducerOwner>,
     topic: String,
     options: ProducerOptions,
     /// Whether the producer keeps the client running.
@@ -55,10 +55,10 @@ pub struct ProducerBuilder {
 }
 
 impl ProducerBuilder {
-    pub(crate) fn new(handle: &Arc<ClientHandle>, topic: &str) -> Self {
+    pub(crate) fn new(owner: Arc<dyn ProducerOwner>, topic: &str) -> Self {
         Self {
-            options: handle.core.options.producer.clone(),
-            handle: Arc::clone(handle),
+            options: owner.core().options.producer.clone(),
+            owner,
             topic: topic.to_owned(),
             keeps_client: true,
             sink: None,
@@ -150,7 +150,7 @@ impl ProducerBuilder {
         if let Some(error) = self.wrong {
             return Err(error);
         }
-        let core = Arc::clone(&self.handle.core);
+        let core = Arc::clone(self.owner.core());
         let name = match &self.options.name {
             Some(name) => Some(
                 Text::try_from(name.as_str())
@@ -195,7 +195,7 @@ impl ProducerBuilder {
             shared: Arc::new(Shared {
                 topic: Arc::from(self.topic),
                 identity,
-                all_lanes: Arc::clone(&self.handle.producers.lock().lanes),
+                all_lanes: Arc::clone(&self.owner.producers().lock().lanes),
                 lanes: topic.partitions.iter().map(|_| OnceLock::new()).collect(),
                 later_lanes: OnceLock::new(),
                 _growth: growth.clone().drop_guard(),
@@ -206,20 +206,18 @@ impl ProducerBuilder {
                 bytes_since_yield: AtomicUsize::new(0),
                 closed: AtomicBool::new(false),
                 context,
-                _client: self
-                    .keeps_client
-                    .then(|| Arc::clone(&self.handle) as Arc<_>),
+                _client: self.keeps_client.then(|| Arc::clone(&self.owner)),
             }),
         };
-        self.handle.producers.lock().add(&opened.shared);
-        follow_growth(&self.handle, &opened, growth);
+        self.owner.producers().lock().add(&opened.shared);
+        follow_growth(&*self.owner, &opened, growth);
         Ok(opened)
     }
 }
 
 /// Lets the producer use partitions that the topic gets later, until `end` is cancelled.
-fn follow_growth(handle: &ClientHandle, producer: &Producer, end: CancellationToken) {
-    let core = &handle.core;
+fn follow_growth(owner: &dyn ProducerOwner, producer: &Producer, end: CancellationToken) {
+    let core = owner.core();
     let shared = Arc::downgrade(&producer.shared);
     let following = Shared::follow_growth(shared, Arc::clone(&core.topology));
     core.spawn(async move {

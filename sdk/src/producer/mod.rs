@@ -20,6 +20,7 @@ mod stream;
 mod unanswered;
 mod window;
 
+pub(crate) use registry::ProducerOwner;
 pub(crate) use registry::ProducerRegistry;
 pub(crate) use unanswered::Unanswered;
 

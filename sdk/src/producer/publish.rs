@@ -10,7 +10,6 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::MessageId;
 use quorate_protocol::Outcome;
 
-use crate::client_handle::ClientHandle;
 use crate::error::Error;
 use crate::error::Result;
 use crate::error::in_topic;
@@ -19,6 +18,7 @@ use crate::message::Message;
 use crate::producer::Producer;
 use crate::producer::ProducerBuilder;
 use crate::producer::lane::maybe_stored;
+use crate::producer::registry::ProducerOwner;
 use crate::record::Receipt;
 use crate::throttling::within_unthrottled;
 
@@ -33,7 +33,7 @@ const TOPICS_MAX: usize = 3;
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct Publish {
-    handle: Arc<ClientHandle>,
+    owner: Arc<dyn ProducerOwner>,
     topic: String,
     message: Message,
     ack: Option<AckLevel>,
@@ -41,10 +41,10 @@ pub struct Publish {
 }
 
 impl Publish {
-    pub(crate) fn new(handle: &Arc<ClientHandle>, topic: &str, message: Message) -> Self {
+    pub(crate) fn new(owner: Arc<dyn ProducerOwner>, topic: &str, message: Message) -> Self {
         Self {
-            ack: handle.core.options.producer.ack,
-            handle: Arc::clone(handle),
+            ack: owner.core().options.producer.ack,
+            owner,
             topic: topic.to_owned(),
             message,
             timeout: None,
@@ -101,13 +101,13 @@ impl Publish {
     }
 
     async fn publish(self) -> Result<Receipt> {
-        let default = self.handle.core.options.producer.delivery_timeout;
+        let default = self.owner.core().options.producer.delivery_timeout;
         let timeout = self.timeout.unwrap_or(default);
         let mut accepted = false;
         let publishing = self.send(timeout, &mut accepted);
         // The delivery has the same timeout. A little later its error is known, which says more than ours.
         let limit = timeout.saturating_add(Duration::from_millis(100));
-        let core = &self.handle.core;
+        let core = self.owner.core();
         let (time, throttled) = ((core.clock.monotonic(), limit), &core.throttling.publishing);
         let Some(published) = within_unthrottled(&core.executor, time, throttled, publishing).await
         else {
@@ -126,7 +126,7 @@ impl Publish {
         let mut topics = 1;
         loop {
             *accepted = false;
-            let producer = kept(&self.handle, &self.topic, self.ack).await;
+            let producer = kept(&self.owner, &self.topic, self.ack).await;
             let producer = producer.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
             let sent = producer.send_within(self.message.clone(), timeout).await;
             *accepted = sent.is_ok();
@@ -136,7 +136,7 @@ impl Publish {
             };
             match published {
                 Err(error) if is_outdated(&error) && topics < TOPICS_MAX => {
-                    self.handle.producers.lock().forget(&producer.shared);
+                    self.owner.producers().lock().forget(&producer.shared);
                     topics += 1;
                 }
                 published => return published,
@@ -166,18 +166,22 @@ impl IntoFuture for Publish {
 }
 
 /// The producer that the client keeps for a topic and level; opened at first use, and after it has ended.
-async fn kept(handle: &Arc<ClientHandle>, topic: &str, ack: Option<AckLevel>) -> Result<Producer> {
+async fn kept(
+    owner: &Arc<dyn ProducerOwner>,
+    topic: &str,
+    ack: Option<AckLevel>,
+) -> Result<Producer> {
     let key = (topic.to_owned(), ack);
-    let found = handle.producers.lock().kept(&key);
+    let found = owner.producers().lock().kept(&key);
     if let Some(shared) = found {
         return Ok(Producer { shared });
     }
-    let mut builder = ProducerBuilder::new(handle, topic).kept_by_client();
+    let mut builder = ProducerBuilder::new(Arc::clone(owner), topic).kept_by_client();
     if let Some(ack) = ack {
         builder = builder.ack(ack);
     }
     let producer = builder.await?;
-    let mut producers = handle.producers.lock();
+    let mut producers = owner.producers().lock();
     // Another call may have opened one meanwhile.
     if let Some(shared) = producers.kept(&key) {
         return Ok(Producer { shared });

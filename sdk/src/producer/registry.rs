@@ -1,15 +1,25 @@
 //! The producers of a client, so that closing the client closes them.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::Weak;
 
+use parking_lot::Mutex;
+
+use crate::core::Core;
 use crate::level::AckLevel;
 use crate::producer::shared::LaneRegistry;
 use crate::producer::shared::Shared;
 
 /// Producers that are kept for `Client::publish`; beyond that the first by topic name is closed.
 const KEPT_MAX: usize = 64;
+
+/// The client that a producer belongs to.
+pub(crate) trait ProducerOwner: Debug + Send + Sync {
+    fn core(&self) -> &Arc<Core>;
+    fn producers(&self) -> &Mutex<ProducerRegistry>;
+}
 
 /// A topic, and the level that was asked for.
 pub(super) type KeptKey = (String, Option<AckLevel>);

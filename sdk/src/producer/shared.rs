@@ -1,6 +1,5 @@
 //! The state that all clones of a producer share: its settings, and one lane per partition.
 
-use std::any::Any;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::Weak;
@@ -29,6 +28,7 @@ use crate::producer::lane::Lane;
 use crate::producer::lane::LaneContext;
 use crate::producer::message_limit::MessageLimit;
 use crate::producer::partitioner::PartitionChooser;
+use crate::producer::registry::ProducerOwner;
 use crate::producer::sender;
 use crate::producer::sender::SenderGuard;
 use crate::topology::Topology;
@@ -57,7 +57,7 @@ pub(crate) struct Shared {
     pub(super) bytes_since_yield: AtomicUsize,
     pub(super) closed: AtomicBool,
     /// The client's handle: a client lives as long as the producers that a program holds.
-    pub(super) _client: Option<Arc<dyn Any + Send + Sync>>,
+    pub(super) _client: Option<Arc<dyn ProducerOwner>>,
 }
 
 impl Shared {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_protocol::quantity;
 
 /// The unit of a number without a suffix, for options whose name ends in `_us`.
-pub(super) const MICROSECOND: Duration = Duration::from_micros(1);
+pub(crate) const MICROSECOND: Duration = Duration::from_micros(1);
 /// The unit of a number without a suffix, for options whose name ends in `_ms`.
 pub(crate) const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -16,13 +16,13 @@ pub(crate) fn duration(text: &str, unit: Duration) -> Result<Duration, String> {
 }
 
 /// Reads a size in bytes, such as `65536`, `64KiB` or `1MB`.
-pub(super) fn bytes(text: &str) -> Result<u64, String> {
+pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     quantity::size(text)
         .ok_or_else(|| format!("`{text}` is no size; write for example `65536` or `64KiB`"))
 }
 
 /// Reads a size from `min` to `max` bytes.
-pub(super) fn bytes_between(text: &str, min: u64, max: u64) -> Result<usize, String> {
+pub(crate) fn bytes_between(text: &str, min: u64, max: u64) -> Result<usize, String> {
     let size = bytes(text)?;
     if !(min..=max).contains(&size) {
         return Err(format!("{size} is outside {min}..={max} bytes"));
@@ -31,7 +31,7 @@ pub(super) fn bytes_between(text: &str, min: u64, max: u64) -> Result<usize, Str
 }
 
 /// Reads a duration of at least `min`.
-pub(super) fn duration_from(text: &str, unit: Duration, min: Duration) -> Result<Duration, String> {
+pub(crate) fn duration_from(text: &str, unit: Duration, min: Duration) -> Result<Duration, String> {
     let value = duration(text, unit)?;
     if value < min {
         return Err(format!("{value:?} is below the minimum {min:?}"));
@@ -40,13 +40,13 @@ pub(super) fn duration_from(text: &str, unit: Duration, min: Duration) -> Result
 }
 
 /// Reads a whole number.
-pub(super) fn count<N: std::str::FromStr>(text: &str) -> Result<N, String> {
+pub(crate) fn count<N: std::str::FromStr>(text: &str) -> Result<N, String> {
     text.parse()
         .map_err(|_| format!("`{text}` is no number in the allowed range"))
 }
 
 /// Reads one of several words.
-pub(super) fn word<T: Copy>(text: &str, words: &[(&str, T)]) -> Result<T, String> {
+pub(crate) fn word<T: Copy>(text: &str, words: &[(&str, T)]) -> Result<T, String> {
     let found = words.iter().find(|(word, _)| *word == text);
     found.map(|(_, value)| *value).ok_or_else(|| {
         let known: Vec<_> = words.iter().map(|(word, _)| *word).collect();

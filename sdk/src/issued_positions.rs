@@ -20,7 +20,7 @@ pub(crate) struct IssuedPositions {
 }
 
 impl IssuedPositions {
-    pub(super) fn note(&mut self, name: &str, topic: TopicId, next: Offsets) {
+    pub(crate) fn note(&mut self, name: &str, topic: TopicId, next: Offsets) {
         if let Some(last) = self.last.get_mut(name) {
             *last = (topic, next);
             return;
@@ -33,7 +33,7 @@ impl IssuedPositions {
 
     /// The topic that these offsets were returned for. None if they are unknown, or if all are 0: a
     /// subscription from the first offset skips nothing, whatever the topic.
-    pub(super) fn topic_of(&self, name: &str, next: &Offsets) -> Option<TopicId> {
+    pub(crate) fn topic_of(&self, name: &str, next: &Offsets) -> Option<TopicId> {
         let skips = next.values().any(|next| *next > Offset::ZERO);
         let last = self.last.get(name);
         let last = last.filter(|(_, issued)| skips && issued == next);

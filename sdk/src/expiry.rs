@@ -1,0 +1,27 @@
+//! Filters out records whose `quorate-expires` time has passed.
+
+use crate::clock::Clock;
+use crate::record::Record;
+
+/// What programs get instead of records that have expired.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Expiry {
+    pub(crate) clock: Clock,
+    /// The topic is compacted: then the record counts as the deletion of its key. A program that keeps the newest value of each key
+    /// would otherwise keep an older one.
+    pub(crate) deletes: bool,
+}
+
+impl Expiry {
+    /// The record, unless it has expired.
+    pub(crate) fn apply(self, record: Record) -> Option<Record> {
+        match record.is_expired(self.clock.wall_micros_coarse()) {
+            true if self.deletes => Some(Record {
+                value: None,
+                ..record
+            }),
+            true => None,
+            false => Some(record),
+        }
+    }
+}
