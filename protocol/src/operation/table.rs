@@ -6,7 +6,6 @@ use crate::admin;
 use crate::bounded::Text;
 use crate::certificate;
 use crate::cluster;
-use crate::control;
 use crate::debug;
 use crate::gateway;
 use crate::group_admin;
@@ -17,15 +16,16 @@ use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::quota;
 use crate::revocation;
+use crate::session;
 use crate::stream;
 
 operations! {
     clients {
         /// The topics and brokers. Later changes of the requested topics are pushed.
-        METADATA = 1: Metadata(control::MetadataRequest) -> control::MetadataReply,
+        METADATA = 1: Metadata(session::MetadataRequest) -> session::MetadataReply,
             Read, Connect, "metadata", |r| only_topic(&r.topics);
         /// Id and epoch for a producer.
-        INIT_PRODUCER = 2: InitProducer(control::InitProducer) -> control::ProducerGranted,
+        INIT_PRODUCER = 2: InitProducer(session::InitProducer) -> session::ProducerGranted,
             Write, InitProducer, "init_producer", |_r| Resource::NONE;
         /// A new certificate for the client.
         RENEW_CERTIFICATE = 3: RenewCertificate(certificate::RenewCertificate) -> certificate::CertificateRenewed,

@@ -16,9 +16,10 @@ use quorate_protocol::Outcome;
 use quorate_protocol::rpc;
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 23] = [
+const MESSAGES: [&str; 24] = [
     "hello",
     "control",
+    "session",
     "certificate",
     "topology",
     "stream",
