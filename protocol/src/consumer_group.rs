@@ -20,7 +20,7 @@ use crate::ids::PartitionId;
 use crate::ids::ProducerEpoch;
 use crate::ids::Term;
 use crate::ids::TopicId;
-use crate::loan_answers::LentRecord;
+use crate::leases::LentRecord;
 use crate::message::bodies;
 use crate::message::messages;
 

@@ -11,7 +11,7 @@ use crate::gateway;
 use crate::group_admin;
 use crate::history;
 use crate::join;
-use crate::loan_answers;
+use crate::leases;
 use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::quota;
@@ -61,7 +61,7 @@ operations! {
         CHANGE_GROUP = 26: ChangeGroup(group_admin::ChangeGroup) -> group_admin::GroupChanged,
             Change, ManageGroup, "group.change", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Answer for records of a work queue that another program has, by their receipts.
-        SETTLE_LOANS = 27: SettleLoans(loan_answers::SettleLoans) -> loan_answers::LoansSettled,
+        SETTLE_LOANS = 27: SettleLoans(leases::SettleLoans) -> leases::LoansSettled,
             Write, Subscribe, "settle_loans", |r| receipts(r);
         /// Create a consumer group, or change its settings.
         SET_GROUP = 28: SetGroup(group_admin::SetGroup) -> group_admin::GroupSet,
@@ -70,7 +70,7 @@ operations! {
         LIST_ASIDE = 29: ListAside(group_admin::ListAside) -> group_admin::AsideList,
             Read, DescribeGroup, "list_aside", |r| Resource::group(&r.name).in_topic(&r.topic);
         /// Answers for records of a work queue, and leases that outlast their member.
-        ANSWER_LEASES = 30: AnswerLeases(loan_answers::AnswerLeases) -> loan_answers::LeasesAnswered,
+        ANSWER_LEASES = 30: AnswerLeases(leases::AnswerLeases) -> leases::LeasesAnswered,
             Write, Subscribe, "settle_loans", |r| receipts(&r.answers);
         /// The topics, which of their partitions the broker leads, and whether a consumer group has positions there.
         SURVEY_GROUP = 31: SurveyGroup(group_admin::SurveyGroup) -> group_admin::GroupSurvey,
@@ -210,6 +210,6 @@ fn only_topic(topics: &[Text<128>]) -> Resource<'_> {
     }
 }
 
-fn receipts(answers: &loan_answers::SettleLoans) -> Resource<'_> {
+fn receipts(answers: &leases::SettleLoans) -> Resource<'_> {
     Resource::group(&answers.group).in_topic_with_id(answers.topic)
 }

@@ -28,7 +28,7 @@ const MESSAGES: [&str; 24] = [
     "filter",
     "consumer_group",
     "group_admin",
-    "loan_answers",
+    "leases",
     "admin",
     "cluster",
     "access",

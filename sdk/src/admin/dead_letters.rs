@@ -26,8 +26,8 @@ use crate::config::Storage;
 use crate::error::Error;
 use crate::error::Result;
 use crate::get::Get;
+use crate::group::dead_letter;
 use crate::group::group_name;
-use crate::group::letter;
 use crate::level::AckLevel;
 use crate::message::Message;
 use crate::position::Start;
@@ -196,7 +196,7 @@ impl RedriveDeadLetters {
             if self.dry_run {
                 let letters = page.records.iter();
                 done.letters += letters
-                    .filter_map(|one| letter::origin::<RecordAddress>(one, &self.name))
+                    .filter_map(|one| dead_letter::origin::<RecordAddress>(one, &self.name))
                     .count();
             } else if let Some(last) = page.records.last() {
                 let positions = self.open_positions(&positions_topic(topic), done).await?;
@@ -231,7 +231,7 @@ impl RedriveDeadLetters {
     ) -> (Option<Offset>, Result<()>) {
         let (mut sent, mut failure) = (Vec::new(), None);
         for letter in letters {
-            let Some(origin) = letter::origin(letter, &self.name) else {
+            let Some(origin) = dead_letter::origin(letter, &self.name) else {
                 continue;
             };
             match self.send(letter, &origin, done).await {
@@ -281,7 +281,7 @@ impl RedriveDeadLetters {
                 new.insert((self.producer(&origin.topic).await?, topic))
             }
         };
-        let copy = letter::copy(letter).derived(letter, ID_NUMBER);
+        let copy = dead_letter::copy(letter).derived(letter, ID_NUMBER);
         let exists = topic
             .partitions
             .iter()

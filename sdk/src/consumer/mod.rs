@@ -8,7 +8,7 @@ mod decode;
 mod feed;
 mod feed_progress;
 mod filter;
-mod lent_records;
+mod leased_records;
 mod merged;
 mod order;
 mod partition_feed;
@@ -19,7 +19,7 @@ mod topics;
 
 pub(crate) use decode::BatchReader;
 pub(crate) use decode::RecordOrigin;
-pub(crate) use lent_records::LentRecords;
+pub(crate) use leased_records::LentRecords;
 pub(crate) use partition_feed::FollowedPartition;
 pub(crate) use partition_feed::PartitionFeed;
 pub(crate) use partition_reader::NextRecord;

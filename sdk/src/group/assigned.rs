@@ -2,12 +2,7 @@
 
 mod answers;
 mod dead_letter;
-mod demand;
-mod lent;
-mod loan_answers;
 mod next;
-mod noticed;
-mod state;
 mod turns;
 
 use std::collections::BTreeMap;
@@ -47,13 +42,13 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::event::Event;
 use crate::group::assigned::dead_letter::DeadLetter;
-use crate::group::assigned::state::AssignedState;
-use crate::group::assigned::state::Ending;
-use crate::group::notice_queue::NoticeQueue;
 use crate::group::owned::OwnedPartition;
 use crate::group::owned::PartitionKey;
 use crate::group::owned::PartitionSource;
+use crate::group::partitioned::notice_queue::NoticeQueue;
 use crate::group::progress::RetryRules;
+use crate::group::state::AssignedState;
+use crate::group::state::Ending;
 use crate::inherited::InheritedSetting;
 
 /// The least that one partition may buffer.
@@ -64,7 +59,7 @@ const SHARE_MIN: usize = 64 << 10;
 pub(super) struct Assigned {
     pub(super) core: Arc<Core>,
     pub(super) name: String,
-    member: MemberId,
+    pub(super) member: MemberId,
     pub(super) options: GroupOptions,
     /// Wakes the task that waits for records.
     pub(super) signals: Arc<SubscriptionSignals>,
@@ -73,7 +68,7 @@ pub(super) struct Assigned {
     pub(super) inherited: Mutex<Inherited>,
     /// Publishes to the dead-letter topic.
     handle: Weak<ClientHandle>,
-    state: Mutex<AssignedState>,
+    pub(super) state: Mutex<AssignedState>,
 }
 
 impl Assigned {
@@ -275,7 +270,11 @@ impl Assigned {
         PartitionFeed::start(&self.core, followed, assign.next, &self.signals, share)
     }
 
-    fn key_of(state: &AssignedState, broker: BrokerId, assignment: u32) -> Option<PartitionKey> {
+    pub(super) fn key_of(
+        state: &AssignedState,
+        broker: BrokerId,
+        assignment: u32,
+    ) -> Option<PartitionKey> {
         let mut partitions = state.partitions.iter();
         let is_it = |owned: &OwnedPartition| {
             owned.broker == broker && owned.progress.number == Some(assignment)

@@ -6,32 +6,30 @@
 
 mod assigned;
 mod builder;
+mod circuit_breaker;
 mod crash_guard;
-pub(crate) mod letter;
+pub(crate) mod dead_letter;
 mod member;
 mod name;
-mod notice_queue;
-mod notices;
-mod outage;
 mod owned;
-mod pace;
+mod partitioned;
 mod priority;
 mod progress;
-mod receipt;
+mod queue;
 mod record;
 mod run;
-mod settle;
+mod state;
 
 pub use builder::JoinGroup;
 pub(crate) use name::group_name;
-pub use notice_queue::PartitionChange;
-pub use notices::PartitionNotice;
-pub use notices::PartitionNotices;
-pub use receipt::LoanReceipt;
+pub use partitioned::notice_queue::PartitionChange;
+pub use partitioned::notices::PartitionNotice;
+pub use partitioned::notices::PartitionNotices;
+pub use queue::receipt::LoanReceipt;
+pub use queue::settle::SettleRecords;
+pub use queue::settle::SettledRecords;
 pub use record::GroupRecord;
 pub use record::RecordPlace;
-pub use settle::SettleRecords;
-pub use settle::SettledRecords;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

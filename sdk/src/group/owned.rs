@@ -17,11 +17,11 @@ use crate::consumer::NextRecord;
 use crate::consumer::PartitionFeed;
 use crate::error::Error;
 use crate::error::Result;
-use crate::group::pace::Pace;
 use crate::group::progress::Answer;
-use crate::group::progress::KeyTurns;
 use crate::group::progress::PartitionProgress;
 use crate::group::progress::RetryRules;
+use crate::group::queue::key_order::KeyTurns;
+use crate::group::queue::rate::Pace;
 use crate::record::Record;
 
 pub(super) type PartitionKey = (TopicId, PartitionId);

@@ -1,8 +1,7 @@
 //! One partition that a member owns: which records the program has, which are done, and what the broker
 //! has confirmed. No I/O, no clock.
 
-mod key_turns;
-mod lent;
+mod leases;
 mod requests;
 mod retry_rules;
 
@@ -24,9 +23,9 @@ use tokio::sync::oneshot;
 
 use crate::error::Error;
 use crate::error::Result;
+use crate::group::queue::key_order::KeyTurns;
 use crate::record::Record;
 
-pub(super) use key_turns::KeyTurns;
 pub(super) use retry_rules::RetryRules;
 
 /// How far the program may be ahead of the first record that is not done.

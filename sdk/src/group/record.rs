@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::group::assigned::Assigned;
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
-use crate::group::receipt::LoanReceipt;
+use crate::group::queue::receipt::LoanReceipt;
 use crate::record::Record;
 
 /// Where a record is stored. No other record has the same place, also if its topic is deleted and created again.

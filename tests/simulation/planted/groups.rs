@@ -26,7 +26,7 @@ pub(super) const ALL: &[Planted] = &[
     },
     Planted {
         name: "claim-without-held",
-        file: "sdk/src/group/progress/lent.rs",
+        file: "sdk/src/group/progress/leases.rs",
         right: "        let mut held = lent.open.clone();",
         wrong: "        let mut held = match PLANTED {
             true => RangeSet::default(),
@@ -56,7 +56,7 @@ pub(super) const ALL: &[Planted] = &[
     },
     Planted {
         name: "claim-without-unconfirmed",
-        file: "sdk/src/group/progress/lent.rs",
+        file: "sdk/src/group/progress/leases.rs",
         right: "        held.extend(self.settled.clone());",
         wrong: "        if !PLANTED {
             held.extend(self.settled.clone());

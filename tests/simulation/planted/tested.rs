@@ -72,7 +72,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         test: "next_leader_gets_a_failure_before_a_claim_without_it",
         bug: Planted {
             name: "claim-before-failures",
-            file: "sdk/src/group/progress/lent.rs",
+            file: "sdk/src/group/progress/leases.rs",
             right: "self.number.filter(|_| self.failed.is_empty())?",
             wrong: "self.number.filter(|_| PLANTED || self.failed.is_empty())?",
         },

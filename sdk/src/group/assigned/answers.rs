@@ -4,11 +4,11 @@ use crate::config::Commit;
 use crate::error::Error;
 use crate::error::Result;
 use crate::group::assigned::Assigned;
-use crate::group::assigned::state::AssignedState;
 use crate::group::owned::Delivered;
 use crate::group::owned::late;
 use crate::group::owned::lost;
 use crate::group::progress::Answer;
+use crate::group::state::AssignedState;
 
 impl Assigned {
     /// Whether an answer for a record would count.

@@ -9,8 +9,8 @@ use quorate_protocol::GroupSettings;
 
 use crate::error::Error;
 use crate::group::assigned::Assigned;
-use crate::group::letter::FailedDelivery;
-use crate::group::letter::without_letter;
+use crate::group::dead_letter::FailedDelivery;
+use crate::group::dead_letter::without_letter;
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
 

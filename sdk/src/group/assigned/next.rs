@@ -6,13 +6,13 @@ use std::time::Duration;
 use quorate_protocol::DELIVER_AT_HEADER;
 
 use crate::group::assigned::Assigned;
-use crate::group::assigned::state::Ending;
 use crate::group::assigned::turns::earliest;
-use crate::group::outage::Trial;
+use crate::group::circuit_breaker::Trial;
 use crate::group::owned::Delivered;
 use crate::group::owned::NextDelivery;
 use crate::group::owned::Wanted;
 use crate::group::progress::Answer;
+use crate::group::state::Ending;
 
 /// By how much this clock may be behind that of a broker that keeps the time of delayed records.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);

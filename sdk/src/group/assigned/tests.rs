@@ -7,7 +7,7 @@ use quorate_protocol::Text;
 use quorate_protocol::TopicId;
 
 use super::*;
-use crate::group::outage::FAILURES_MAX;
+use crate::group::circuit_breaker::FAILURES_MAX;
 use crate::group::owned::BrokerSession;
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;

@@ -3,11 +3,11 @@
 use std::ops::Bound;
 use std::time::Duration;
 
-use crate::group::assigned::state::AssignedState;
 use crate::group::owned::NextDelivery;
 use crate::group::owned::PartitionKey;
 use crate::group::owned::Wanted;
 use crate::group::priority::Reserve;
+use crate::group::state::AssignedState;
 
 /// Records of one partition that are delivered before those of the next one.
 const TURN: u32 = 256;

@@ -6,7 +6,7 @@ use quorate_protocol::LoansAnswered;
 
 use crate::group::assigned::Assigned;
 use crate::group::owned::Delivered;
-use crate::group::receipt::LoanReceipt;
+use crate::group::queue::receipt::LoanReceipt;
 
 impl Assigned {
     /// The receipt of a record that the program has. `None` unless the group is a work queue.

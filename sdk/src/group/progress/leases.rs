@@ -9,8 +9,8 @@ use quorate_protocol::RangeSet;
 use quorate_protocol::offset_runs;
 
 use crate::error::Result;
-use crate::group::progress::KeyTurns;
 use crate::group::progress::PartitionProgress;
+use crate::group::queue::key_order::KeyTurns;
 use crate::record::Record;
 
 /// Pairs of numbers in a claim.

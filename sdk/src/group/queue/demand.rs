@@ -6,9 +6,9 @@ use quorate_protocol::BrokerId;
 use quorate_protocol::Demand;
 
 use crate::group::assigned::Assigned;
-use crate::group::assigned::state::AssignedState;
-use crate::group::assigned::state::Ending;
 use crate::group::owned::BrokerSession;
+use crate::group::state::AssignedState;
+use crate::group::state::Ending;
 
 /// A program that has more records than this probably collects them before it answers, as for one insert into a database. By its
 /// answers alone it would count as slow, and get one record per round trip.
@@ -32,7 +32,7 @@ fn share(ahead: usize, leaders: usize, (sent, all): (usize, usize)) -> usize {
 
 impl AssignedState {
     /// The program waits for a record. The brokers have to know that there is capacity for one.
-    pub(super) fn starve(&mut self, untried: bool) {
+    pub(in crate::group) fn starve(&mut self, untried: bool) {
         let now = (true, false, untried);
         if self.is_work_queue() && (self.starving, self.is_standby, self.wants_untried) != now {
             (self.starving, self.is_standby, self.wants_untried) = now;
@@ -41,7 +41,7 @@ impl AssignedState {
     }
 
     /// The program has begun a record. If it is slow, other members may get the next ones.
-    pub(super) fn begin_lent(&mut self, now: Duration) {
+    pub(in crate::group) fn begin_lent(&mut self, now: Duration) {
         if self.is_work_queue() {
             (self.starving, self.is_standby) = (false, false);
             if self.in_flight > COLLECTING_ABOVE {
@@ -54,7 +54,7 @@ impl AssignedState {
     }
 
     /// About how many records the program needs in a tenth of a second, or in a few round trips if that is longer.
-    pub(super) fn speed(&mut self, now: Duration) -> usize {
+    pub(in crate::group) fn speed(&mut self, now: Duration) -> usize {
         self.pace.recent(now).max(self.collecting.recent(now))
     }
 

@@ -14,9 +14,9 @@ use quorate_protocol::offset_ranges;
 
 use crate::error::Result;
 use crate::group::assigned::Assigned;
-use crate::group::assigned::state::AssignedState;
 use crate::group::owned::PartitionSource;
 use crate::group::progress::Answer;
+use crate::group::state::AssignedState;
 
 /// How long answers to records of a work queue wait for others.
 const WAIT_MAX: Duration = Duration::from_millis(5);
@@ -25,7 +25,7 @@ const CHECK_MIN: Duration = Duration::from_millis(50);
 const CHECK_MAX: Duration = Duration::from_secs(5);
 
 impl AssignedState {
-    pub(super) fn is_work_queue(&self) -> bool {
+    pub(in crate::group) fn is_work_queue(&self) -> bool {
         self.rules.order != GroupOrder::Partition
     }
 }

@@ -7,28 +7,28 @@ const WINDOW: Duration = Duration::from_millis(100);
 
 /// Counts records in windows of a tenth of a second, or longer ones.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(in crate::group) struct Pace {
     /// When the current window began.
     began: Duration,
     current: usize,
     before: usize,
     /// The length of a window, if it is longer.
-    pub(super) window: Duration,
+    pub(in crate::group) window: Duration,
 }
 
 impl Pace {
     /// Counts a record.
-    pub(super) fn add(&mut self, now: Duration) {
+    pub(in crate::group) fn add(&mut self, now: Duration) {
         self.add_many(now, 1);
     }
 
-    pub(super) fn add_many(&mut self, now: Duration, records: usize) {
+    pub(in crate::group) fn add_many(&mut self, now: Duration, records: usize) {
         self.turn(now);
         self.current += records;
     }
 
     /// About how many records the program handles in a window.
-    pub(super) fn recent(&mut self, now: Duration) -> usize {
+    pub(in crate::group) fn recent(&mut self, now: Duration) -> usize {
         self.turn(now);
         self.current.max(self.before)
     }

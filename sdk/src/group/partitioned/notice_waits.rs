@@ -4,11 +4,11 @@ use std::task::Context;
 use std::task::Poll;
 
 use crate::group::assigned::Assigned;
-use crate::group::assigned::state::Ending;
-use crate::group::notice_queue::NoticeQueue;
-use crate::group::notice_queue::QueuedNotice;
 use crate::group::owned::BrokerSession;
 use crate::group::owned::PartitionKey;
+use crate::group::partitioned::notice_queue::NoticeQueue;
+use crate::group::partitioned::notice_queue::QueuedNotice;
+use crate::group::state::Ending;
 
 impl Assigned {
     /// Begins with the partitions that the member owns. Returns false for a work queue, and if notices are read already.

@@ -10,8 +10,8 @@ use futures_core::Stream;
 use quorate_protocol::PartitionId;
 
 use crate::group::assigned::Assigned;
-use crate::group::notice_queue::PartitionChange;
 use crate::group::owned::PartitionKey;
+use crate::group::partitioned::notice_queue::PartitionChange;
 
 /// The changes of a member's partitions, in the order in which they happen. A `Stream`; see [`Group::notices`](crate::Group::notices).
 ///
@@ -59,7 +59,7 @@ impl Drop for NoticeWait {
 }
 
 impl PartitionNotices {
-    pub(super) fn new(assigned: &Arc<Assigned>) -> Self {
+    pub(in crate::group) fn new(assigned: &Arc<Assigned>) -> Self {
         Self {
             assigned: assigned.start_notices().then(|| Arc::clone(assigned)),
         }

@@ -26,10 +26,10 @@ use crate::connection::Link;
 use crate::core::Core;
 use crate::error::Error;
 use crate::error::Result;
-use crate::group::letter::FailedDelivery;
-use crate::group::letter::without_letter;
+use crate::group::dead_letter::FailedDelivery;
+use crate::group::dead_letter::without_letter;
 use crate::group::name::group_name;
-use crate::group::receipt::LoanReceipt;
+use crate::group::queue::receipt::LoanReceipt;
 use crate::reader::Read;
 use crate::timers::Timers;
 

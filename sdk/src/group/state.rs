@@ -17,12 +17,10 @@ use tokio::sync::Notify;
 
 use crate::error::Error;
 use crate::error::Result;
+use crate::group::circuit_breaker::FAILURES_MAX;
+use crate::group::circuit_breaker::Outage;
 use crate::group::crash_guard::CrashGuard;
 use crate::group::crash_guard::GuardedRecord;
-use crate::group::notice_queue::NoticeQueue;
-use crate::group::notice_queue::PartitionChange;
-use crate::group::outage::FAILURES_MAX;
-use crate::group::outage::Outage;
 use crate::group::owned::BrokerSession;
 use crate::group::owned::Delivered;
 use crate::group::owned::NextDelivery;
@@ -31,11 +29,13 @@ use crate::group::owned::PartitionKey;
 use crate::group::owned::PartitionSource;
 use crate::group::owned::Wanted;
 use crate::group::owned::lost;
-use crate::group::pace::Pace;
+use crate::group::partitioned::notice_queue::NoticeQueue;
+use crate::group::partitioned::notice_queue::PartitionChange;
 use crate::group::priority::TopicPriority;
 use crate::group::progress::Answer;
 use crate::group::progress::PartitionProgress;
 use crate::group::progress::RetryRules;
+use crate::group::queue::rate::Pace;
 
 /// The partitions of one member, and its sessions with the brokers.
 #[derive(Debug)]

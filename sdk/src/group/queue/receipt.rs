@@ -16,12 +16,12 @@ use quorate_protocol::TopicId;
 /// Its text form can be sent to the program that does the work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LoanReceipt {
-    pub(super) member: MemberId,
-    pub(super) topic: TopicId,
-    pub(super) partition: PartitionId,
-    pub(super) record: LentRecord,
+    pub(in crate::group) member: MemberId,
+    pub(in crate::group) topic: TopicId,
+    pub(in crate::group) partition: PartitionId,
+    pub(in crate::group) record: LentRecord,
     /// The broker that has lent the record. Another one may lead the partition by now.
-    pub(super) broker: BrokerId,
+    pub(in crate::group) broker: BrokerId,
 }
 
 impl LoanReceipt {

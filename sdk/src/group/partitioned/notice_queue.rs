@@ -23,25 +23,25 @@ pub enum PartitionChange {
 
 /// A notice before the program has read it.
 #[derive(Debug)]
-pub(super) struct QueuedNotice {
-    pub(super) number: u64,
-    pub(super) change: PartitionChange,
-    pub(super) topic: Arc<str>,
-    pub(super) partition: PartitionKey,
+pub(in crate::group) struct QueuedNotice {
+    pub(in crate::group) number: u64,
+    pub(in crate::group) change: PartitionChange,
+    pub(in crate::group) topic: Arc<str>,
+    pub(in crate::group) partition: PartitionKey,
 }
 
 /// Holds at most two notices of each partition: the end of an assignment cancels its unread beginning.
 #[derive(Debug)]
-pub(super) struct NoticeQueue {
-    pub(super) unread: VecDeque<QueuedNotice>,
-    pub(super) waker: Option<Waker>,
+pub(in crate::group) struct NoticeQueue {
+    pub(in crate::group) unread: VecDeque<QueuedNotice>,
+    pub(in crate::group) waker: Option<Waker>,
     last_number: u64,
     /// How long a partition waits for its notice to be dropped.
     wait: Duration,
 }
 
 impl NoticeQueue {
-    pub(super) const fn new(wait: Duration) -> Self {
+    pub(in crate::group) const fn new(wait: Duration) -> Self {
         Self {
             unread: VecDeque::new(),
             waker: None,
@@ -51,7 +51,12 @@ impl NoticeQueue {
     }
 
     /// Adds a notice if a partition was assigned, or can be given back.
-    pub(super) fn update(&mut self, key: PartitionKey, owned: &mut OwnedPartition, now: Duration) {
+    pub(in crate::group) fn update(
+        &mut self,
+        key: PartitionKey,
+        owned: &mut OwnedPartition,
+        now: Duration,
+    ) {
         let change = match (owned.is_noticed, owned.progress.recalled) {
             (false, false) => PartitionChange::Assigned,
             (true, true) if owned.progress.delivered() == 0 => PartitionChange::Revoked,
@@ -64,7 +69,7 @@ impl NoticeQueue {
     }
 
     /// Returns the number of the notice, unless it cancels an unread one.
-    pub(super) fn push(
+    pub(in crate::group) fn push(
         &mut self,
         partition: PartitionKey,
         topic: &Arc<str>,
@@ -90,7 +95,7 @@ impl NoticeQueue {
         Some(self.last_number)
     }
 
-    pub(super) fn wake(&mut self) {
+    pub(in crate::group) fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
