@@ -1,22 +1,15 @@
 //! Descriptions of topics and of the cluster.
 
-use std::time::Duration;
-
-use quorate_protocol::AckLevel as WireLevel;
 use quorate_protocol::BrokerId;
 use quorate_protocol::ClusterId;
 use quorate_protocol::Offset;
 use quorate_protocol::PartitionDescription as PartitionBody;
 use quorate_protocol::PartitionId;
-use quorate_protocol::StorageMode;
 use quorate_protocol::Term;
 use quorate_protocol::TopicId;
-use quorate_protocol::TopicSettings as SettingsBody;
 use quorate_protocol::TopicSummary as SummaryBody;
 
-use crate::config::Flush;
-use crate::config::Storage;
-use crate::level::AckLevel;
+use crate::config::TopicSettings;
 
 /// The result of creating a topic.
 #[derive(Debug, Clone)]
@@ -54,30 +47,6 @@ pub struct TopicSummary {
     pub bytes: u64,
     /// How many subscriptions there are now.
     pub subscribers: u64,
-}
-
-/// The settings of a topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TopicSettings {
-    /// The most bytes that a partition keeps. 0: no limit.
-    pub retention_bytes: u64,
-    /// How long records are kept. Zero: for ever.
-    pub retention_time: Duration,
-    /// Where records are stored.
-    pub storage: Storage,
-    /// When records are flushed to the disk.
-    pub flush: Flush,
-    /// The acknowledgement that producers wait for by default.
-    pub ack: AckLevel,
-    /// How long message ids are remembered to detect duplicates.
-    pub dedup_window: Duration,
-    /// How many message ids are remembered.
-    pub dedup_ids_max: u32,
-    /// The age at which a segment file is closed.
-    pub segment_age: Duration,
-    /// The largest record, in bytes.
-    pub record_bytes_max: u32,
 }
 
 /// A topic and each of its partitions.
@@ -140,29 +109,6 @@ pub struct Broker {
     pub name: String,
     /// The address for clients.
     pub client_address: String,
-}
-
-impl From<&SettingsBody> for TopicSettings {
-    fn from(settings: &SettingsBody) -> Self {
-        Self {
-            retention_bytes: settings.retention_bytes,
-            retention_time: Duration::from_millis(settings.retention_time_ms),
-            storage: match settings.storage {
-                StorageMode::MEMORY => Storage::Memory,
-                StorageMode::COMPACTED => Storage::Compacted,
-                _ => Storage::File,
-            },
-            flush: match settings.flush_interval_us {
-                0 => Flush::Batch,
-                every => Flush::Interval(Duration::from_micros(every)),
-            },
-            ack: AckLevel::granted(settings.ack.min(WireLevel::QUORUM)),
-            dedup_window: Duration::from_millis(settings.dedup_window_ms),
-            dedup_ids_max: settings.dedup_ids_max,
-            segment_age: Duration::from_millis(settings.segment_age_ms),
-            record_bytes_max: settings.record_bytes_max,
-        }
-    }
 }
 
 impl From<&SummaryBody> for TopicSummary {

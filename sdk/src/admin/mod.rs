@@ -47,7 +47,6 @@ pub use description::Cluster;
 pub use description::CreatedTopic;
 pub use description::PartitionDescription;
 pub use description::TopicDescription;
-pub use description::TopicSettings;
 pub use description::TopicSummary;
 pub use gateway_tokens::GatewayTokenKind;
 pub use gateway_tokens::GatewayTokenSummary;

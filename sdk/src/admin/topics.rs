@@ -6,22 +6,20 @@ use std::time::Duration;
 
 use quorate_protocol::CreateTopic as CreateTopicBody;
 use quorate_protocol::DeleteTopic as DeleteTopicBody;
-use quorate_protocol::StorageMode;
 use quorate_protocol::TopicCreated;
 use quorate_protocol::TopicDeleted;
-use quorate_protocol::TopicSettings as SettingsBody;
 use quorate_protocol::rpc;
 
 use crate::admin::Admin;
 use crate::admin::CreatedTopic;
 use crate::admin::LostAnswer;
 use crate::admin::Repeat;
-use crate::admin::TopicSettings;
 use crate::admin::valid;
 use crate::config::Flush;
 use crate::config::Options;
 use crate::config::Storage;
 use crate::config::TopicOptions;
+use crate::config::TopicSettings;
 use crate::error::Error;
 use crate::error::Result;
 use crate::error::in_topic;
@@ -99,49 +97,49 @@ impl CreateTopic {
 
     /// The most bytes that a partition keeps. 0: no limit.
     pub fn retention_bytes(mut self, bytes: u64) -> Self {
-        self.options.retention_bytes = bytes;
+        self.options.settings.retention_bytes = bytes;
         self
     }
 
     /// How long records are kept. Zero: for ever.
     pub fn retention_time(mut self, time: Duration) -> Self {
-        self.options.retention_time = time;
+        self.options.settings.retention_time = time;
         self
     }
 
     /// Where records are stored.
     pub fn storage(mut self, storage: Storage) -> Self {
-        self.options.storage = storage;
+        self.options.settings.storage = storage;
         self
     }
 
     /// When records are flushed to the disk.
     pub fn flush(mut self, flush: Flush) -> Self {
-        self.options.flush = flush;
+        self.options.settings.flush = flush;
         self
     }
 
     /// The acknowledgement that producers wait for by default.
     pub fn ack(mut self, level: AckLevel) -> Self {
-        self.options.ack = level;
+        self.options.settings.ack = level;
         self
     }
 
     /// How long message ids are remembered to detect duplicates.
     pub fn dedup_window(mut self, window: Duration) -> Self {
-        self.options.dedup_window = window;
+        self.options.settings.dedup_window = window;
         self
     }
 
     /// How many message ids are remembered.
     pub fn dedup_ids_max(mut self, count: u32) -> Self {
-        self.options.dedup_ids_max = count;
+        self.options.settings.dedup_ids_max = count;
         self
     }
 
     /// The largest record, in bytes.
     pub fn record_bytes_max(mut self, bytes: u32) -> Self {
-        self.options.record_bytes_max = bytes;
+        self.options.settings.record_bytes_max = bytes;
         self
     }
 
@@ -166,7 +164,7 @@ impl CreateTopic {
     /// The requested settings.
     #[must_use]
     pub fn settings(&self) -> TopicSettings {
-        TopicSettings::from(&settings(&self.options))
+        TopicSettings::from(&self.options.settings.to_wire())
     }
 
     async fn create(self) -> Result<CreatedTopic> {
@@ -177,7 +175,7 @@ impl CreateTopic {
             name: valid(&self.name)?.to_text(),
             partitions: self.options.partitions,
             replicas: self.options.replicas,
-            settings: settings(&self.options),
+            settings: self.options.settings.to_wire(),
             if_not_exists: self.if_not_exists,
             dry_run: self.dry_run,
         };
@@ -280,26 +278,4 @@ impl IntoFuture for DeleteTopic {
 
 fn how_to_check(topic: &str) -> String {
     format!("see whether it exists: quorate topic describe {topic}")
-}
-
-fn settings(options: &TopicOptions) -> SettingsBody {
-    let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    SettingsBody {
-        retention_bytes: options.retention_bytes,
-        retention_time_ms: milliseconds(options.retention_time),
-        storage: match options.storage {
-            Storage::File => StorageMode::FILE,
-            Storage::Memory => StorageMode::MEMORY,
-            Storage::Compacted => StorageMode::COMPACTED,
-        },
-        flush_interval_us: match options.flush {
-            Flush::Batch => 0,
-            Flush::Interval(every) => u64::try_from(every.as_micros()).unwrap_or(u64::MAX).max(1),
-        },
-        ack: options.ack.to_wire(),
-        dedup_window_ms: milliseconds(options.dedup_window),
-        dedup_ids_max: options.dedup_ids_max,
-        segment_age_ms: milliseconds(options.segment_age),
-        record_bytes_max: options.record_bytes_max,
-    }
 }

@@ -1,5 +1,6 @@
 //! The names of all options, with their defaults and what they do.
 
+use quorate_protocol::TopicSetting;
 use quorate_protocol::edit_distance;
 
 use crate::config::client::ClientOptions;
@@ -8,39 +9,43 @@ use crate::config::option_key::OptionKey;
 use crate::config::producer::ProducerOptions;
 use crate::config::read::ReadOptions;
 use crate::config::subscribe::SubscribeOptions;
-use crate::config::topic::TopicOptions;
 use crate::error::Error;
 
-/// Each section with its keys.
-pub(super) const SECTIONS: &[(&str, &[OptionKey])] = &[
+/// Each section with its keys, except `topic`, whose keys are in [`TopicSetting::ALL`].
+const SECTIONS: &[(&str, &[OptionKey])] = &[
     ("client", ClientOptions::KEYS),
     ("producer", ProducerOptions::KEYS),
     ("subscribe", SubscribeOptions::KEYS),
     ("group", GroupOptions::KEYS),
     ("read", ReadOptions::KEYS),
-    ("topic", TopicOptions::KEYS),
 ];
 
-/// What an option does, for the error of a wrong value.
+/// Every option, with its section.
+pub(super) fn all_keys() -> impl Iterator<Item = (&'static str, OptionKey)> {
+    let topic = TopicSetting::ALL
+        .iter()
+        .map(|setting| OptionKey::new(setting.name, setting.default, setting.about));
+    SECTIONS
+        .iter()
+        .flat_map(|(section, keys)| keys.iter().map(|key| (*section, *key)))
+        .chain(topic.map(|key| ("topic", key)))
+}
+
+/// Describes an option, for the error about an invalid value.
 pub(super) fn help(name: &str) -> String {
-    let (section, wanted) = name.split_once('.').unwrap_or_default();
-    let keys = SECTIONS.iter().filter(|(known, _)| *known == section);
-    let mut keys = keys.flat_map(|(_, keys)| keys.iter());
-    match keys.find(|key| key.name == wanted) {
+    let wanted = name.split_once('.');
+    match all_keys().find(|(section, key)| wanted == Some((*section, key.name))) {
         None => String::new(),
-        Some(key) if key.default.is_empty() => format!("{name}: {}", key.about),
-        Some(key) => format!("{name}: {} (default: {})", key.about, key.default),
+        Some((_, key)) if key.default.is_empty() => format!("{name}: {}", key.about),
+        Some((_, key)) => format!("{name}: {} (default: {})", key.about, key.default),
     }
 }
 
 /// The error for an option that does not exist. Its help names the most similar one.
 pub(super) fn unknown_key(name: &str) -> Error {
     let error = Error::invalid(format!("unknown option `{name}`"));
-    let names = SECTIONS.iter().flat_map(|(section, keys)| {
-        keys.iter()
-            .map(move |key| format!("{section}.{}", key.name))
-    });
-    let near = names
+    let near = all_keys()
+        .map(|(section, key)| format!("{section}.{}", key.name))
         .map(|known| (edit_distance(&known, name), known))
         .min()
         .filter(|(edits, _)| *edits <= 3);
@@ -76,6 +81,8 @@ mod tests {
         A number is in the unit that the name ends with; a value may have its own: `5s`, `1MiB`. Options of producers,\n\
         subscriptions, groups and reads that are set for the client are defaults for each of them.\n";
 
+    const TOPIC: &str = "\n## `topic`\n\nSee [topic settings](topic-settings.md).\n";
+
     fn page() -> String {
         let mut page = HEAD.to_owned();
         for (section, keys) in SECTIONS {
@@ -97,7 +104,7 @@ mod tests {
                 writeln!(page, "| `{section}.{name}` | {default} | {about} |").unwrap();
             }
         }
-        page
+        page + TOPIC
     }
 
     #[test]
@@ -115,23 +122,21 @@ mod tests {
     #[test]
     fn documented_defaults_are_the_defaults() {
         let defaults = Options::default();
-        for (section, keys) in SECTIONS {
-            for key in keys.iter().filter(|key| !key.default.is_empty()) {
-                let name = format!("{section}.{}", key.name);
-                // What all members of a group share is sent only if it was set.
-                let unset = match name.as_str() {
-                    "group.in_flight_max" => Some(defaults.group.in_flight_max().to_string()),
-                    name if name.starts_with("group.") => GroupSettings::default().get(key.name),
-                    _ => None,
-                };
-                if let Some(default) = unset {
-                    assert_eq!(default, key.default, "{name}");
-                    continue;
-                }
-                let mut options = Options::default();
-                options.set(&name, key.default).unwrap();
-                assert_eq!(format!("{options:?}"), format!("{defaults:?}"), "{name}");
+        for (section, key) in all_keys().filter(|(_, key)| !key.default.is_empty()) {
+            let name = format!("{section}.{}", key.name);
+            // What all members of a group share is sent only if it was set.
+            let unset = match name.as_str() {
+                "group.in_flight_max" => Some(defaults.group.in_flight_max().to_string()),
+                name if name.starts_with("group.") => GroupSettings::default().get(key.name),
+                _ => None,
+            };
+            if let Some(default) = unset {
+                assert_eq!(default, key.default, "{name}");
+                continue;
             }
+            let mut options = Options::default();
+            options.set(&name, key.default).unwrap();
+            assert_eq!(format!("{options:?}"), format!("{defaults:?}"), "{name}");
         }
     }
 }

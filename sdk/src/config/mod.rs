@@ -30,6 +30,7 @@ pub use subscribe::OnTruncated;
 pub use subscribe::WhenSlow;
 pub use topic::Flush;
 pub use topic::Storage;
+pub use topic::TopicSettings;
 pub use variables::Variable;
 pub use variables::environment_options;
 pub use variables::option_of_variable;
@@ -163,17 +164,15 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::keys::SECTIONS;
+    use crate::config::keys::all_keys;
 
     #[test]
     fn each_listed_option_exists_and_its_error_names_it() {
-        for (section, keys) in SECTIONS {
-            for key in *keys {
-                let name = format!("{section}.{}", key.name);
-                if let Err(error) = Options::default().set(&name, "\u{1}") {
-                    assert!(!error.to_string().contains("unknown option"), "{name}");
-                    assert!(error.to_string().contains(&name), "{error}");
-                }
+        for (section, key) in all_keys() {
+            let name = format!("{section}.{}", key.name);
+            if let Err(error) = Options::default().set(&name, "\u{1}") {
+                assert!(!error.to_string().contains("unknown option"), "{name}");
+                assert!(error.to_string().contains(&name), "{error}");
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The name of an option, its default and what it does.
 
 /// One option of a section.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct OptionKey {
     /// The name without the section.
     pub(super) name: &'static str,

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use crate::config::option_key::OptionKey;
+use quorate_protocol::AckLevel as WireLevel;
+use quorate_protocol::StorageMode;
+use quorate_protocol::TopicSettings as SettingsBody;
+
 use crate::level::AckLevel;
 use crate::parse;
 use crate::parse::MILLISECOND;
@@ -31,20 +34,85 @@ pub enum Flush {
     Interval(Duration),
 }
 
+/// The settings of a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TopicSettings {
+    /// The most bytes that a partition keeps. 0: no limit.
+    pub retention_bytes: u64,
+    /// How long records are kept. Zero: for ever.
+    pub retention_time: Duration,
+    /// Where records are stored.
+    pub storage: Storage,
+    /// When records are flushed to the disk.
+    pub flush: Flush,
+    /// The acknowledgement that producers wait for by default.
+    pub ack: AckLevel,
+    /// How long message ids are remembered to detect duplicates.
+    pub dedup_window: Duration,
+    /// How many message ids are remembered.
+    pub dedup_ids_max: u32,
+    /// The age at which a segment file is closed.
+    pub segment_age: Duration,
+    /// The largest record, in bytes.
+    pub record_bytes_max: u32,
+}
+
+impl From<&SettingsBody> for TopicSettings {
+    fn from(settings: &SettingsBody) -> Self {
+        Self {
+            retention_bytes: settings.retention_bytes,
+            retention_time: Duration::from_millis(settings.retention_time_ms),
+            storage: match settings.storage {
+                StorageMode::MEMORY => Storage::Memory,
+                StorageMode::COMPACTED => Storage::Compacted,
+                _ => Storage::File,
+            },
+            flush: match settings.flush_interval_us {
+                0 => Flush::Batch,
+                every => Flush::Interval(Duration::from_micros(every)),
+            },
+            ack: AckLevel::granted(settings.ack.min(WireLevel::QUORUM)),
+            dedup_window: Duration::from_millis(settings.dedup_window_ms),
+            dedup_ids_max: settings.dedup_ids_max,
+            segment_age: Duration::from_millis(settings.segment_age_ms),
+            record_bytes_max: settings.record_bytes_max,
+        }
+    }
+}
+
+impl TopicSettings {
+    pub(crate) fn to_wire(self) -> SettingsBody {
+        let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        SettingsBody {
+            retention_bytes: self.retention_bytes,
+            retention_time_ms: milliseconds(self.retention_time),
+            storage: match self.storage {
+                Storage::File => StorageMode::FILE,
+                Storage::Memory => StorageMode::MEMORY,
+                Storage::Compacted => StorageMode::COMPACTED,
+            },
+            flush_interval_us: match self.flush {
+                Flush::Batch => 0,
+                Flush::Interval(every) => {
+                    u64::try_from(every.as_micros()).unwrap_or(u64::MAX).max(1)
+                }
+            },
+            ack: self.ack.to_wire(),
+            dedup_window_ms: milliseconds(self.dedup_window),
+            dedup_ids_max: self.dedup_ids_max,
+            segment_age_ms: milliseconds(self.segment_age),
+            record_bytes_max: self.record_bytes_max,
+        }
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct TopicOptions {
     pub(crate) partitions: u32,
     /// 0: the default of the cluster.
     pub(crate) replicas: u32,
-    pub(crate) retention_bytes: u64,
-    pub(crate) retention_time: Duration,
-    pub(crate) storage: Storage,
-    pub(crate) flush: Flush,
-    pub(crate) ack: AckLevel,
-    pub(crate) dedup_window: Duration,
-    pub(crate) dedup_ids_max: u32,
-    pub(crate) segment_age: Duration,
-    pub(crate) record_bytes_max: u32,
+    pub(crate) settings: TopicSettings,
 }
 
 impl Default for TopicOptions {
@@ -52,73 +120,12 @@ impl Default for TopicOptions {
         Self {
             partitions: 1,
             replicas: 0,
-            retention_bytes: 0,
-            retention_time: Duration::ZERO,
-            storage: Storage::File,
-            flush: Flush::Batch,
-            ack: AckLevel::Quorum,
-            dedup_window: Duration::from_secs(3600),
-            dedup_ids_max: 131_072,
-            segment_age: Duration::from_secs(7 * 86_400),
-            record_bytes_max: 1 << 20,
+            settings: TopicSettings::from(&SettingsBody::default()),
         }
     }
 }
 
 impl TopicOptions {
-    pub(super) const KEYS: &[OptionKey] = &[
-        OptionKey::new("partitions", "1", "how many partitions the topic has"),
-        OptionKey::new(
-            "replicas",
-            "0",
-            "brokers that store each partition; 0: three, or as many as there are",
-        ),
-        OptionKey::new(
-            "retention_bytes",
-            "0",
-            "the oldest records are removed when a partition is larger; 0: never",
-        ),
-        OptionKey::new(
-            "retention_time_ms",
-            "0",
-            "the time to live of records: older ones are removed; 0: for ever",
-        ),
-        OptionKey::new(
-            "storage",
-            "file",
-            "`file`, `memory`, or `compacted`: in files, only the newest record of each key",
-        ),
-        OptionKey::new(
-            "flush",
-            "batch",
-            "`batch`: the disk has a record before it is acknowledged; `interval:D`: it is flushed at this interval",
-        ),
-        OptionKey::new(
-            "ack",
-            "quorum",
-            "the acknowledgement for producers that ask for none in particular",
-        ),
-        OptionKey::new(
-            "dedup_window_ms",
-            "1h",
-            "how long the topic remembers message ids",
-        ),
-        OptionKey::new(
-            "dedup_ids_max",
-            "131072",
-            "how many message ids a partition remembers",
-        ),
-        OptionKey::new(
-            "segment_age_ms",
-            "7d",
-            "a new file of the log begins after this time",
-        ),
-        OptionKey::new(
-            "record_bytes_max",
-            "1MiB",
-            "the largest record: 1 KiB to 8 MiB",
-        ),
-    ];
     const STORAGES: &[(&str, Storage)] = &[
         ("file", Storage::File),
         ("memory", Storage::Memory),
@@ -130,17 +137,17 @@ impl TopicOptions {
         match key {
             "partitions" => self.partitions = parse::count(text)?,
             "replicas" => self.replicas = parse::count(text)?,
-            "retention_bytes" => self.retention_bytes = parse::bytes(text)?,
-            "retention_time_ms" => self.retention_time = wait()?,
-            "storage" => self.storage = parse::word(text, Self::STORAGES)?,
-            "flush" => self.flush = flush(text)?,
-            "ack" => self.ack = parse::word(text, AckLevel::REQUESTABLE)?,
-            "dedup_window_ms" => self.dedup_window = wait()?,
-            "dedup_ids_max" => self.dedup_ids_max = parse::count(text)?,
-            "segment_age_ms" => self.segment_age = wait()?,
+            "retention_bytes" => self.settings.retention_bytes = parse::bytes(text)?,
+            "retention_time_ms" => self.settings.retention_time = wait()?,
+            "storage" => self.settings.storage = parse::word(text, Self::STORAGES)?,
+            "flush" => self.settings.flush = flush(text)?,
+            "ack" => self.settings.ack = parse::word(text, AckLevel::REQUESTABLE)?,
+            "dedup_window_ms" => self.settings.dedup_window = wait()?,
+            "dedup_ids_max" => self.settings.dedup_ids_max = parse::count(text)?,
+            "segment_age_ms" => self.settings.segment_age = wait()?,
             "record_bytes_max" => {
                 let size = parse::bytes_between(text, 1 << 10, 8 << 20)?;
-                self.record_bytes_max = u32::try_from(size).unwrap_or(u32::MAX);
+                self.settings.record_bytes_max = u32::try_from(size).unwrap_or(u32::MAX);
             }
             _ => return Ok(false),
         }

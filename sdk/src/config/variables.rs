@@ -3,7 +3,7 @@
 use std::env;
 use std::ffi::OsString;
 
-use crate::config::keys::SECTIONS;
+use crate::config::keys::all_keys;
 use crate::contexts;
 use crate::contexts::Contexts;
 use crate::error::Error;
@@ -31,7 +31,7 @@ pub struct Variable {
 pub fn option_of_variable(variable: &str) -> Option<String> {
     let (section, key) = variable.strip_prefix("QUORATE_")?.split_once("__")?;
     let section = section.to_ascii_lowercase();
-    let ours = SECTIONS.iter().any(|(known, _)| *known == section);
+    let ours = all_keys().any(|(known, _)| known == section);
     ours.then(|| format!("{section}.{}", key.to_ascii_lowercase()))
 }
 

@@ -1,109 +1,15 @@
 //! The changes of a topic: parsed from what an administrator names, and carried by a metadata command.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use quorate_protocol::AckLevel;
+use quorate_protocol::SettingUpdate;
+use quorate_protocol::TopicSetting;
 use quorate_protocol::TopicSettings;
-use quorate_protocol::quantity;
 
 use crate::metadata::error::MetadataError;
 use crate::partition::codec::CodecError;
 use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
-
-/// How the value of a setting is written.
-#[derive(Clone, Copy)]
-enum Notation {
-    Size,
-    Duration,
-    Level,
-    Count,
-}
-
-/// A setting that can change.
-struct ChangeableSetting {
-    /// Its number in the log of group 0.
-    tag: u8,
-    /// The name of its `topic.*` option.
-    name: &'static str,
-    notation: Notation,
-    /// Sets it, unless the value is out of range.
-    set: fn(&mut TopicSettings, u64) -> Option<()>,
-}
-
-const SETTINGS: [ChangeableSetting; 7] = [
-    ChangeableSetting {
-        tag: 1,
-        name: "retention_bytes",
-        notation: Notation::Size,
-        set: |settings, value| {
-            settings.retention_bytes = value;
-            Some(())
-        },
-    },
-    ChangeableSetting {
-        tag: 2,
-        name: "retention_time_ms",
-        notation: Notation::Duration,
-        set: |settings, value| {
-            settings.retention_time_ms = value;
-            Some(())
-        },
-    },
-    ChangeableSetting {
-        tag: 3,
-        name: "ack",
-        notation: Notation::Level,
-        set: |settings, value| {
-            settings.ack = AckLevel::new(u8::try_from(value).ok()?);
-            Some(())
-        },
-    },
-    ChangeableSetting {
-        tag: 4,
-        name: "dedup_window_ms",
-        notation: Notation::Duration,
-        set: |settings, value| {
-            settings.dedup_window_ms = value;
-            Some(())
-        },
-    },
-    ChangeableSetting {
-        tag: 5,
-        name: "dedup_ids_max",
-        notation: Notation::Count,
-        set: |settings, value| {
-            settings.dedup_ids_max = u32::try_from(value).ok()?;
-            Some(())
-        },
-    },
-    ChangeableSetting {
-        tag: 6,
-        name: "segment_age_ms",
-        notation: Notation::Duration,
-        set: |settings, value| {
-            settings.segment_age_ms = value;
-            Some(())
-        },
-    },
-    ChangeableSetting {
-        tag: 7,
-        name: "record_bytes_max",
-        notation: Notation::Size,
-        set: |settings, value| {
-            settings.record_bytes_max = u32::try_from(value).ok()?;
-            Some(())
-        },
-    },
-];
-
-/// Levels that a topic can have, by name.
-const LEVELS: [(&str, AckLevel); 3] = [
-    ("quorum", AckLevel::QUORUM),
-    ("leader", AckLevel::LEADER),
-    ("none", AckLevel::NONE),
-];
 
 /// What changes of a topic. Everything else stays as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -130,22 +36,22 @@ impl TopicChange {
                 Ok(count @ 1..) => Ok(Some(count)),
                 _ => Err(invalid("a number from 1 on")),
             };
-            match name {
-                "partitions" => change.partitions = count()?,
-                "replicas" => change.replicas = count()?,
-                "storage" | "flush" => {
+            let setting = TopicSetting::named(name).ok_or_else(|| {
+                MetadataError::invalid(format!("a topic has no setting {name:?}"))
+            })?;
+            match setting.update {
+                SettingUpdate::Partitions => change.partitions = count()?,
+                SettingUpdate::Replicas => change.replicas = count()?,
+                SettingUpdate::Never => {
                     return Err(MetadataError::invalid(format!(
                         "{name} of an existing topic cannot change: create a topic with the new value, and publish \
                          there"
                     )));
                 }
-                _ => {
-                    let known = SETTINGS.iter().find(|setting| setting.name == name);
-                    let setting = known.ok_or_else(|| {
-                        MetadataError::invalid(format!("a topic has no setting {name:?}"))
-                    })?;
-                    let value = setting.notation.read(text).map_err(invalid)?;
-                    change.settings.insert(setting.tag, value);
+                SettingUpdate::Field { tag, .. } => {
+                    let kind = setting.kind;
+                    let value = kind.number(text).ok_or_else(|| invalid(kind.expected()))?;
+                    change.settings.insert(tag, value);
                 }
             }
         }
@@ -156,8 +62,8 @@ impl TopicChange {
     pub(crate) fn apply_to(&self, before: &TopicSettings) -> Result<TopicSettings, MetadataError> {
         let mut settings = *before;
         for (tag, value) in &self.settings {
-            let setting = SETTINGS.iter().find(|setting| setting.tag == *tag);
-            let set = setting.and_then(|setting| (setting.set)(&mut settings, *value));
+            let setting = TopicSetting::tagged(*tag);
+            let set = setting.and_then(|setting| setting.apply(&mut settings, *value));
             if set.is_none() {
                 let name = setting.map_or("a setting", |setting| setting.name);
                 return Err(MetadataError::invalid(format!("{name} cannot be {value}")));
@@ -183,10 +89,11 @@ impl TopicChange {
             replicas: Some(reader.u32()?).filter(|count| *count > 0),
             settings: BTreeMap::new(),
         };
+        let tags = TopicSetting::ALL.iter().filter_map(TopicSetting::tag);
         let mut last = 0;
-        for _ in 0..reader.count("changed settings", SETTINGS.len())? {
+        for _ in 0..reader.count("changed settings", tags.count())? {
             let (tag, value) = (reader.u8()?, reader.u64()?);
-            if tag <= last || SETTINGS.iter().all(|setting| setting.tag != tag) {
+            if tag <= last || TopicSetting::tagged(tag).is_none() {
                 return Err(CodecError::Invalid("unknown or repeated topic setting"));
             }
             last = tag;
@@ -196,26 +103,10 @@ impl TopicChange {
     }
 }
 
-impl Notation {
-    /// The value of a text, or what is expected instead.
-    fn read(self, text: &str) -> Result<u64, &'static str> {
-        match self {
-            Self::Size => quantity::size(text).ok_or("a size such as 10GiB"),
-            Self::Duration => quantity::duration(text, Duration::from_millis(1))
-                .and_then(|time| u64::try_from(time.as_millis()).ok())
-                .ok_or("a duration such as 30d"),
-            Self::Level => {
-                let found = LEVELS.iter().find(|(name, _)| *name == text);
-                let level = found.map(|(_, level)| u64::from(level.get()));
-                level.ok_or("one of quorum, leader, none")
-            }
-            Self::Count => quantity::scaled(text, 1, &[]).ok_or("a number"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use quorate_protocol::AckLevel;
+
     use super::*;
 
     fn parsed(named: &[(&str, &str)]) -> Result<TopicChange, String> {
