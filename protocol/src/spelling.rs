@@ -11,23 +11,8 @@ const SIMILAR_MAX: usize = 3;
 /// distance).
 #[must_use]
 pub fn edit_distance(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().take(CHARACTERS_MAX).collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (at, a) in from.chars().take(CHARACTERS_MAX).enumerate() {
-        let mut diagonal = at;
-        let mut left = at + 1;
-        if let Some(first) = row.first_mut() {
-            *first = left;
-        }
-        for (b, cell) in to.iter().zip(row.iter_mut().skip(1)) {
-            let above = *cell;
-            let replaced = diagonal + usize::from(a != *b);
-            *cell = replaced.min(above + 1).min(left + 1);
-            diagonal = above;
-            left = *cell;
-        }
-    }
-    row.last().copied().unwrap_or_default()
+    let clip = |text: &str| text.chars().take(CHARACTERS_MAX).collect::<String>();
+    strsim::levenshtein(&clip(from), &clip(to))
 }
 
 /// The names that differ from `name` by a few typing errors, the most similar first; at most three.

@@ -1,4 +1,4 @@
-//! Variable-length integers in the records of a batch: 7 bits per byte, low bits first.
+//! Variable-length integers in records and on disk: 7 bits per byte, low bits first.
 
 /// Maximum length of an encoded `u64`.
 pub(crate) const VARINT_LEN_MAX: usize = 10;
@@ -13,11 +13,21 @@ pub(crate) const fn varint_len(value: u64) -> usize {
     bits.div_ceil(7) as usize
 }
 
+/// Appends an integer, 7 bits per byte, low bits first.
+pub fn put_varint(bytes: &mut Vec<u8>, value: u64) {
+    let mut rest = value;
+    while rest >= 0x80 {
+        bytes.push(rest.to_le_bytes()[0] | 0x80);
+        rest >>= 7;
+    }
+    bytes.push(rest.to_le_bytes()[0]);
+}
+
 /// Decodes an integer and removes it from `input`.
 ///
 /// `None` if the input ends inside the integer or the integer does not fit into 64 bits.
 #[inline]
-pub(crate) fn read_varint(input: &mut &[u8]) -> Option<u64> {
+pub fn take_varint(input: &mut &[u8]) -> Option<u64> {
     let (&first, rest) = input.split_first()?;
     if first < 0x80 {
         *input = rest;
@@ -131,12 +141,12 @@ mod tests {
     #[test]
     fn overlong_and_truncated_integers_are_refused() {
         let mut eleven = &[0x80; 11][..];
-        assert_eq!(read_varint(&mut eleven), None);
+        assert_eq!(take_varint(&mut eleven), None);
         let mut too_big = &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02][..];
-        assert_eq!(read_varint(&mut too_big), None);
+        assert_eq!(take_varint(&mut too_big), None);
         let mut cut = &[0x80][..];
-        assert_eq!(read_varint(&mut cut), None);
-        assert_eq!(read_varint(&mut &[][..]), None);
+        assert_eq!(take_varint(&mut cut), None);
+        assert_eq!(take_varint(&mut &[][..]), None);
     }
 
     proptest! {
@@ -145,7 +155,7 @@ mod tests {
             let bytes = written(value);
             prop_assert_eq!(bytes.len(), varint_len(value));
             let mut input = &bytes[..];
-            prop_assert_eq!(read_varint(&mut input), Some(value));
+            prop_assert_eq!(take_varint(&mut input), Some(value));
             prop_assert!(input.is_empty());
             prop_assert_eq!(unzigzag(zigzag(delta)), delta);
         }

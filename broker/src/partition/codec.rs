@@ -1,6 +1,8 @@
 //! Little-endian fields and varints of checkpoints. Each value has exactly one encoding: padded
 //! numbers, missing bytes and trailing bytes are errors.
 
+use quorate_protocol::put_varint;
+
 /// Why the bytes of a checkpoint were refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -67,12 +69,8 @@ impl Writer {
         self.bytes.extend_from_slice(&value.to_le_bytes());
     }
 
-    pub(crate) fn varint(&mut self, mut value: u64) {
-        while value >= 0x80 {
-            self.bytes.push(low_seven_bits(value) | 0x80);
-            value >>= 7;
-        }
-        self.bytes.push(low_seven_bits(value));
+    pub(crate) fn varint(&mut self, value: u64) {
+        put_varint(&mut self.bytes, value);
     }
 
     pub(crate) fn count(&mut self, count: usize) {
@@ -87,10 +85,6 @@ impl Writer {
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
-}
-
-fn low_seven_bits(value: u64) -> u8 {
-    value.to_le_bytes().first().map_or(0, |byte| byte & 0x7f)
 }
 
 /// Reads fields from a buffer, in the order in which they were written.

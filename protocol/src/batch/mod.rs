@@ -56,5 +56,3 @@ pub use records::records;
 pub use run::RecordRun;
 pub use run::RunOrigin;
 pub use run::RunPosition;
-pub use run::put_varint;
-pub use run::take_varint;

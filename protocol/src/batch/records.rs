@@ -6,7 +6,7 @@
 use std::iter::FusedIterator;
 
 use crate::batch::layout::BatchError;
-use crate::varint::read_varint;
+use crate::varint::take_varint;
 use crate::varint::unzigzag;
 
 /// A record, borrowed from its batch.
@@ -122,16 +122,16 @@ impl FusedIterator for Headers<'_> {}
 
 #[inline]
 fn read_record<'a>(input: &mut &'a [u8], base: u64) -> Result<RecordView<'a>, &'static str> {
-    let len = read_varint(input).ok_or("its length is truncated or too large")?;
+    let len = take_varint(input).ok_or("its length is truncated or too large")?;
     let mut record = take(input, len).ok_or("it is longer than the batch")?;
     if record.split_off_first() != Some(&0) {
         return Err("its attributes are not zero");
     }
-    let delta = read_varint(&mut record).ok_or("its timestamp is truncated or too large")?;
+    let delta = take_varint(&mut record).ok_or("its timestamp is truncated or too large")?;
     let key = read_optional(&mut record).ok_or("its key is longer than the record")?;
     let value = read_optional(&mut record).ok_or("its value is longer than the record")?;
     let header_count =
-        read_varint(&mut record).ok_or("its header count is truncated or too large")?;
+        take_varint(&mut record).ok_or("its header count is truncated or too large")?;
     let header_bytes = record;
     if header_count > 0 {
         check_headers(&mut record, header_count)?;
@@ -157,7 +157,7 @@ fn check_headers(input: &mut &[u8], count: u64) -> Result<(), &'static str> {
 }
 
 fn read_header<'a>(input: &mut &'a [u8]) -> Result<(&'a str, Option<&'a [u8]>), &'static str> {
-    let len = read_varint(input).ok_or("the length of a header name is truncated or too large")?;
+    let len = take_varint(input).ok_or("the length of a header name is truncated or too large")?;
     let name = take(input, len).ok_or("a header name is longer than the record")?;
     let name = std::str::from_utf8(name).map_err(|_| "a header name is not UTF-8")?;
     let value = read_optional(input).ok_or("a header value is longer than the record")?;
@@ -167,7 +167,7 @@ fn read_header<'a>(input: &mut &'a [u8]) -> Result<(&'a str, Option<&'a [u8]>), 
 /// Reads optional bytes. Their length is stored plus one; zero means none.
 #[inline]
 fn read_optional<'a>(input: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
-    match read_varint(input)?.checked_sub(1) {
+    match take_varint(input)?.checked_sub(1) {
         None => Some(None),
         Some(len) => take(input, len).map(Some),
     }

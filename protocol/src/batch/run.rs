@@ -15,7 +15,8 @@ use crate::ids::GroupId;
 use crate::ids::HybridTime;
 use crate::ids::Offset;
 use crate::ids::Term;
-use crate::varint::read_varint;
+use crate::varint::put_varint;
+use crate::varint::take_varint;
 use crate::varint::unzigzag;
 use crate::varint::zigzag;
 
@@ -115,7 +116,7 @@ impl RecordBatch {
 /// Removes this many records.
 pub(crate) fn skip(records: &mut &[u8], count: usize) -> Option<()> {
     for _ in 0..count {
-        let length = usize::try_from(read_varint(records)?).ok()?;
+        let length = usize::try_from(take_varint(records)?).ok()?;
         *records = records.get(length..)?;
     }
     Some(())
@@ -184,14 +185,14 @@ impl<'a> RecordRun<'a> {
 
     /// Reads the next run of a block and removes it from `block`. `None` if the bytes are no run.
     pub fn decode(block: &mut &'a [u8], before: &mut RunPosition) -> Option<Self> {
-        let base_offset = before.offset.checked_add(read_varint(block)?)?;
-        let count = u32::try_from(read_varint(block)?).ok()?;
-        let length = read_varint(block)?;
-        let term = Term::new(before.term.get().wrapping_add(read_varint(block)?));
-        let time = HybridTime::new(before.time.get().wrapping_add(read_varint(block)?));
-        let timestamp = unzigzag(read_varint(block)?);
+        let base_offset = before.offset.checked_add(take_varint(block)?)?;
+        let count = u32::try_from(take_varint(block)?).ok()?;
+        let length = take_varint(block)?;
+        let term = Term::new(before.term.get().wrapping_add(take_varint(block)?));
+        let time = HybridTime::new(before.time.get().wrapping_add(take_varint(block)?));
+        let timestamp = unzigzag(take_varint(block)?);
         let base_timestamp_us = time.micros().wrapping_add_signed(timestamp);
-        let max_timestamp_us = base_timestamp_us.wrapping_add(read_varint(block)?);
+        let max_timestamp_us = base_timestamp_us.wrapping_add(take_varint(block)?);
         let id_bytes = match length & 1 {
             1 => usize::try_from(count).ok()?.checked_mul(MESSAGE_ID_LEN)?,
             _ => 0,
@@ -272,22 +273,6 @@ impl RunPosition {
             time: run.append_time,
         }
     }
-}
-
-/// Appends an integer, 7 bits per byte, low bits first.
-pub fn put_varint(bytes: &mut Vec<u8>, value: u64) {
-    let mut rest = value;
-    while rest >= 0x80 {
-        bytes.push(rest.to_le_bytes()[0] | 0x80);
-        rest >>= 7;
-    }
-    bytes.push(rest.to_le_bytes()[0]);
-}
-
-/// Reads an integer that [`put_varint`] has written, and removes it from `input`. `None` if the input does not begin with
-/// one.
-pub fn take_varint(input: &mut &[u8]) -> Option<u64> {
-    read_varint(input)
 }
 
 #[cfg(test)]
