@@ -101,7 +101,7 @@ impl Client {
     /// ```
     pub fn from_context(name: &str) -> ClientBuilder {
         let mut builder = Self::builder();
-        builder.wrong = builder.load(Some(name)).err();
+        builder.error = builder.load(Some(name)).err();
         builder
     }
 
@@ -111,7 +111,7 @@ impl Client {
         ClientBuilder {
             options: Options::default(),
             environment: Environment::default(),
-            wrong: None,
+            error: None,
         }
     }
 
@@ -281,7 +281,7 @@ impl Client {
 pub struct ClientBuilder {
     options: Options,
     environment: Environment,
-    wrong: Option<Error>,
+    error: Option<Error>,
 }
 
 impl ClientBuilder {
@@ -289,7 +289,7 @@ impl ClientBuilder {
     /// the builder is awaited.
     pub fn set(mut self, name: &str, value: &str) -> Self {
         if let Err(error) = self.options.set(name, value) {
-            self.wrong.get_or_insert(error);
+            self.error.get_or_insert(error);
         }
         self
     }
@@ -352,7 +352,7 @@ impl ClientBuilder {
     fn file(mut self, key: &str, path: PathBuf) -> Self {
         if let Err(problem) = self.options.client.set_file(key, path) {
             let error = Error::invalid(format!("option `client.{key}`: {problem}"));
-            self.wrong.get_or_insert(error);
+            self.error.get_or_insert(error);
         }
         self
     }
@@ -390,7 +390,7 @@ impl ClientBuilder {
     }
 
     async fn connect(self) -> Result<Client> {
-        match self.wrong {
+        match self.error {
             Some(error) => Err(error),
             None => Client::start(self.options, self.environment).await,
         }

@@ -155,10 +155,10 @@ impl Core {
         &self,
         link: &Link,
         op: Rpc<Question, Answer>,
-        question: &Question,
+        request: &Question,
         timeout: Duration,
     ) -> Result<Answer> {
-        link.request_for(self.caller.as_deref(), op, question, timeout)
+        link.request_for(self.caller.as_deref(), op, request, timeout)
             .await
     }
 
@@ -217,13 +217,13 @@ impl Core {
             return Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
                 .with_help("quorate cluster restart --rolling"));
         }
-        let question = MetadataRequest {
+        let request = MetadataRequest {
             topics: Bounded::clipped(patterns.iter().map(|name| Text::clipped(name))),
             create: false,
         };
         let reply = self
             .own()
-            .ask(rpc::METADATA, &question, Hedging::IfLate)
+            .ask(rpc::METADATA, &request, Hedging::IfLate)
             .await?;
         self.pool.learn_brokers(&reply.brokers);
         self.topology.learn(&reply);
@@ -233,15 +233,15 @@ impl Core {
 
     /// Asks a broker for a topic. With `create`, the broker may create it.
     async fn look_up(&self, name: &TopicName, create: bool) -> Result<Option<Arc<TopicInfo>>> {
-        let question = MetadataRequest {
+        let request = MetadataRequest {
             topics: Bounded::clipped([name.to_text()]),
             create,
         };
         let reply = match create {
-            true => self.ask(rpc::METADATA, &question, Hedging::IfLate).await,
+            true => self.ask(rpc::METADATA, &request, Hedging::IfLate).await,
             false => {
                 self.own()
-                    .ask(rpc::METADATA, &question, Hedging::IfLate)
+                    .ask(rpc::METADATA, &request, Hedging::IfLate)
                     .await
             }
         };
@@ -262,8 +262,8 @@ impl Core {
     /// Publishes an event for a topic that the cluster created, with similar names that may have been
     /// meant.
     async fn report_created(&self, topic: &TopicInfo) {
-        let question = ListTopics { internal: false };
-        let listing = self.ask(rpc::LIST_TOPICS, &question, Hedging::IfLate);
+        let request = ListTopics { internal: false };
+        let listing = self.ask(rpc::LIST_TOPICS, &request, Hedging::IfLate);
         let listed: Option<TopicList> = match self.executor.timeout(PROBE_LIMIT, listing).await {
             Ok(listed) => listed.ok(),
             Err(_) => None,
@@ -291,10 +291,10 @@ impl Core {
     /// The error for a topic that does not exist. The broker's own text is preferred, because it suggests
     /// similar names.
     async fn absent(&self, name: &TopicName) -> Error {
-        let question = DescribeTopic {
+        let request = DescribeTopic {
             name: name.to_text(),
         };
-        let asking = self.ask(rpc::DESCRIBE_TOPIC, &question, Hedging::IfLate);
+        let asking = self.ask(rpc::DESCRIBE_TOPIC, &request, Hedging::IfLate);
         let message = match self.executor.timeout(PROBE_LIMIT, asking).await {
             Ok(Err(error)) if error.code() == ErrorCode::UNKNOWN_TOPIC => error.to_string(),
             _ => format!("there is no topic {}", name.as_str()),
@@ -353,29 +353,27 @@ impl Core {
     /// Asks a broker which brokers there are.
     pub(crate) async fn refresh_brokers(&self) -> Result<()> {
         // The answer has all brokers, whatever the topic. No topic has this name.
-        let question = MetadataRequest {
+        let request = MetadataRequest {
             topics: Bounded::clipped([Text::clipped("__brokers")]),
             create: false,
         };
         let reply = self
             .own()
-            .ask(rpc::METADATA, &question, Hedging::IfLate)
+            .ask(rpc::METADATA, &request, Hedging::IfLate)
             .await?;
         self.pool.learn_brokers(&reply.brokers);
         Ok(())
     }
 
     /// Gets a producer id and epoch.
-    pub(crate) async fn init_producer(&self, question: &InitProducer) -> Result<ProducerGranted> {
-        let Some(name) = &question.name else {
-            let granted = self
-                .ask(rpc::INIT_PRODUCER, question, Hedging::IfLate)
-                .await;
+    pub(crate) async fn init_producer(&self, request: &InitProducer) -> Result<ProducerGranted> {
+        let Some(name) = &request.name else {
+            let granted = self.ask(rpc::INIT_PRODUCER, request, Hedging::IfLate).await;
             // A producer id whose reply was lost is never used.
             return granted.map_err(|error| error.with_outcome(Outcome::NotApplied));
         };
         // A second request would fence the producer that the first one opened.
-        let granted = self.ask(rpc::INIT_PRODUCER, question, Hedging::Never).await;
+        let granted = self.ask(rpc::INIT_PRODUCER, request, Hedging::Never).await;
         granted.map_err(|error| match error.outcome() {
             Outcome::Unknown => error.with_unknown_outcome(
                 &format!(
@@ -393,7 +391,7 @@ impl Core {
     async fn ask<Question: Body, Answer: Body>(
         &self,
         op: Rpc<Question, Answer>,
-        question: &Question,
+        request: &Question,
         hedging: Hedging,
     ) -> Result<Answer> {
         let limit = self.options.client.request_timeout;
@@ -411,7 +409,7 @@ impl Core {
                 };
                 // The timeout drops this future at any await, so the state is noted before.
                 let earlier = std::mem::replace(&mut open, true);
-                let error = match self.exchange(&link, op, question, hedging).await {
+                let error = match self.exchange(&link, op, request, hedging).await {
                     Ok(answer) => return Ok(answer),
                     Err(error) => error,
                 };
@@ -444,11 +442,11 @@ impl Core {
         &self,
         link: &Link,
         op: Rpc<Question, Answer>,
-        question: &Question,
+        request: &Question,
         hedging: Hedging,
     ) -> Result<Answer> {
         let limit = self.options.client.request_timeout;
-        let asked = self.request(link, op, question, limit);
+        let asked = self.request(link, op, request, limit);
         tokio::pin!(asked);
         match self.executor.timeout(ANSWER_WAIT, &mut asked).await {
             Ok(answer) => return answer,
@@ -465,7 +463,7 @@ impl Core {
         let Some(other) = other else {
             return asked.await;
         };
-        let also = self.request(&other, op, question, limit);
+        let also = self.request(&other, op, request, limit);
         tokio::pin!(also);
         tokio::select! {
             answer = &mut asked => match answer {

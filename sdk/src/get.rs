@@ -91,7 +91,7 @@ impl Get {
     /// has failed, which is handled there.
     async fn ask_leader(&self, place: PartitionRef<'_>) -> Option<Option<Record>> {
         let core = &self.handle.core;
-        let question = FindNewest {
+        let request = FindNewest {
             topic: place.topic,
             partition: place.partition,
             key: Blob::new(self.key.clone()).ok()?,
@@ -100,7 +100,7 @@ impl Get {
         let link = core.pool.connection_to(leader).await.ok()?;
         let _turn = core.lookups.acquire().await.ok()?;
         let asking = async {
-            let answer = core.request(&link, rpc::FIND_NEWEST, &question, ANSWER_LIMIT);
+            let answer = core.request(&link, rpc::FIND_NEWEST, &request, ANSWER_LIMIT);
             Ok::<NewestFound, Rejected>(answer.await?)
         };
         let found = core.while_leader_unchanged(place, leader, asking).await;

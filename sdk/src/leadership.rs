@@ -126,11 +126,11 @@ impl Core {
         let Some(link) = self.pool.other_than(broker) else {
             return Ok(());
         };
-        let question = MetadataRequest {
+        let request = MetadataRequest {
             topics: Bounded::clipped([Text::clipped(name)]),
             create: false,
         };
-        let reply = link.request(rpc::METADATA, &question, PROBE_LIMIT).await?;
+        let reply = link.request(rpc::METADATA, &request, PROBE_LIMIT).await?;
         self.learn(name, &reply);
         Ok(())
     }

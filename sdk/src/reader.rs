@@ -85,7 +85,7 @@ pub struct Read {
     topic_id: Option<TopicId>,
     /// Only the newest record of this key.
     key: Option<Bytes>,
-    wrong: Option<Error>,
+    error: Option<Error>,
 }
 
 impl Read {
@@ -96,7 +96,7 @@ impl Read {
             topic: topic.to_owned(),
             topic_id: None,
             key: None,
-            wrong: None,
+            error: None,
         };
         read.at_cursor()
     }
@@ -106,7 +106,7 @@ impl Read {
         match self.options.cursor.take().map(|cursor| cursor.parse()) {
             Some(Ok(cursor)) => self.after(cursor),
             Some(Err(why)) => {
-                self.wrong.get_or_insert_with(|| Error::invalid(why));
+                self.error.get_or_insert_with(|| Error::invalid(why));
                 self
             }
             None => self,
@@ -128,7 +128,7 @@ impl Read {
                 self.options = options.read;
             }
             Err(error) => {
-                self.wrong.get_or_insert(error);
+                self.error.get_or_insert(error);
             }
         }
         self.at_cursor()
@@ -217,7 +217,7 @@ impl Read {
     }
 
     async fn page(self) -> Result<Page> {
-        if let Some(error) = self.wrong {
+        if let Some(error) = self.error {
             return Err(error);
         }
         let core = &self.handle.core;

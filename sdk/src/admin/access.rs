@@ -115,10 +115,10 @@ impl Admin {
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn access_rules(&self) -> Result<AccessRules> {
-        let question = ListAccessRules {
+        let request = ListAccessRules {
             principal: Text::clipped(""),
         };
-        let list: AccessRuleList = self.ask(rpc::LIST_ACCESS_RULES, &question).await?;
+        let list: AccessRuleList = self.ask(rpc::LIST_ACCESS_RULES, &request).await?;
         Ok(AccessRules {
             version: list.version,
             rules: list.rules.iter().map(AccessRule::from).collect(),
@@ -138,12 +138,12 @@ impl Admin {
         action: &str,
         topic: &str,
     ) -> Result<AccessTest> {
-        let question = TestAccess {
+        let request = TestAccess {
             principal: text("principal", principal)?,
             action: text("action", action)?,
             on: text("topic", topic)?,
         };
-        let tested: AccessTested = self.ask(rpc::TEST_ACCESS, &question).await?;
+        let tested: AccessTested = self.ask(rpc::TEST_ACCESS, &request).await?;
         Ok(AccessTest {
             allowed: tested.allowed,
             reason: tested.reason.into_string(),
@@ -182,9 +182,9 @@ impl Admin {
     async fn used_on(&self, broker: BrokerId) -> Result<Vec<UsedAccess>> {
         let (mut used, mut after) = (Vec::new(), None);
         loop {
-            let question = ListUsedAccess { after };
+            let request = ListUsedAccess { after };
             let list: UsedAccessList = self
-                .ask_broker(broker, rpc::LIST_USED_ACCESS, &question)
+                .ask_broker(broker, rpc::LIST_USED_ACCESS, &request)
                 .await?;
             used.extend(list.used.iter().map(|one| UsedAccess {
                 principal: one.principal.to_string(),
@@ -205,8 +205,8 @@ impl Admin {
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn access_trial(&self) -> Result<Option<SystemTime>> {
-        let question = ShowAccessTrial { version: 0 };
-        let trial: AccessTrial = self.ask(rpc::SHOW_ACCESS_TRIAL, &question).await?;
+        let request = ShowAccessTrial { version: 0 };
+        let trial: AccessTrial = self.ask(rpc::SHOW_ACCESS_TRIAL, &request).await?;
         Ok((trial.until_us > 0).then(|| time_of(trial.until_us)))
     }
 
@@ -217,7 +217,7 @@ impl Admin {
     /// # Errors
     /// No rules are on trial, no broker answers within `client.request_timeout_ms`, or this client is no administrator.
     pub async fn end_access_trial(&self, keep: bool) -> Result<()> {
-        let question = EndAccessTrial { keep };
+        let request = EndAccessTrial { keep };
         let lost_answer = LostAnswer {
             maybe_done: "the trial of access rules may have ended".to_owned(),
             check_with: "quorate acl list".to_owned(),
@@ -225,7 +225,7 @@ impl Admin {
         let ended: Result<AccessTrialEnded> = self
             .change(
                 rpc::END_ACCESS_TRIAL,
-                &question,
+                &request,
                 Repeat::Forbidden,
                 &lost_answer,
             )
@@ -326,7 +326,7 @@ impl ChangeAccess {
             )
         };
         let added = self.add.iter().map(encode).collect::<Result<Vec<_>>>()?;
-        let question = ChangeAccessRules {
+        let request = ChangeAccessRules {
             version: self.version,
             remove: Bounded::new(self.remove).map_err(too_many)?,
             add: Bounded::new(added).map_err(too_many)?,
@@ -340,15 +340,15 @@ impl ChangeAccess {
         let changed: AccessRulesChanged = match self.trial {
             None => {
                 let op = rpc::CHANGE_ACCESS_RULES;
-                admin.change(op, &question, once, &lost_answer).await?
+                admin.change(op, &request, once, &lost_answer).await?
             }
             Some(trial) => {
-                let question = TryAccessRules {
-                    change: question,
+                let request = TryAccessRules {
+                    change: request,
                     trial_s: u32::try_from(trial.as_secs()).unwrap_or(u32::MAX),
                 };
                 let op = rpc::TRY_ACCESS_RULES;
-                admin.change(op, &question, once, &lost_answer).await?
+                admin.change(op, &request, once, &lost_answer).await?
             }
         };
         Ok(changed.added.iter().map(AccessRule::from).collect())

@@ -136,7 +136,7 @@ impl AlterTopic {
             let message = format!("more than {CHANGES_MAX} changes of a topic in one request");
             return Err(Error::invalid(message));
         }
-        let question = AlterTopicBody {
+        let request = AlterTopicBody {
             name: valid(&self.name)?.to_text(),
             changes: Bounded::clipped(changes),
             dry_run: self.dry_run,
@@ -147,11 +147,11 @@ impl AlterTopic {
         };
         let op = rpc::ALTER_TOPIC;
         let altered: TopicAltered = match self.dry_run {
-            true => self.admin.ask(op, &question).await?,
+            true => self.admin.ask(op, &request).await?,
             false => {
                 let changing = self
                     .admin
-                    .change(op, &question, Repeat::Allowed, &lost_answer);
+                    .change(op, &request, Repeat::Allowed, &lost_answer);
                 changing.await?
             }
         };

@@ -187,11 +187,11 @@ impl Admin {
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn cluster_status(&self) -> Result<ClusterStatus> {
-        let question = ClusterStatusRequest {
+        let request = ClusterStatusRequest {
             partitions: false,
             after: None,
         };
-        let status: StatusBody = self.ask(rpc::CLUSTER_STATUS, &question).await?;
+        let status: StatusBody = self.ask(rpc::CLUSTER_STATUS, &request).await?;
         Ok(ClusterStatus::from(&status))
     }
 
@@ -206,11 +206,11 @@ impl Admin {
         let mut all = Vec::new();
         let mut after = None;
         loop {
-            let question = ClusterStatusRequest {
+            let request = ClusterStatusRequest {
                 partitions: true,
                 after,
             };
-            let status: StatusBody = self.ask(rpc::CLUSTER_STATUS, &question).await?;
+            let status: StatusBody = self.ask(rpc::CLUSTER_STATUS, &request).await?;
             all.extend(status.partitions.iter().map(PartitionHealth::from));
             match status.partitions.last() {
                 Some(last) if status.more => {
@@ -319,7 +319,7 @@ impl Admin {
 pub struct ChangeCluster {
     admin: Admin,
     body: ChangeBody,
-    wrong: Option<Error>,
+    error: Option<Error>,
 }
 
 impl ChangeCluster {
@@ -336,14 +336,14 @@ impl ChangeCluster {
                 replicas: Bounded::empty(),
                 dry_run: false,
             },
-            wrong: None,
+            error: None,
         }
     }
 
     fn of_partition(mut self, topic: &str, partition: PartitionId) -> Self {
         match valid(topic) {
             Ok(topic) => self.body.topic = topic.to_text(),
-            Err(error) => self.wrong = Some(error),
+            Err(error) => self.error = Some(error),
         }
         self.body.partition = partition;
         self
@@ -357,7 +357,7 @@ impl ChangeCluster {
     }
 
     fn mistake(&mut self, message: String) {
-        self.wrong.get_or_insert_with(|| Error::invalid(message));
+        self.error.get_or_insert_with(|| Error::invalid(message));
     }
 
     /// Only checks whether the change is possible.
@@ -367,7 +367,7 @@ impl ChangeCluster {
     }
 
     async fn change(self) -> Result<ClusterChanged> {
-        if let Some(error) = self.wrong {
+        if let Some(error) = self.error {
             return Err(error);
         }
         // A second attempt of these would be another change. The others can be repeated.

@@ -98,9 +98,9 @@ impl fmt::Debug for RedriveDeadLetters {
 }
 
 /// The time and offset of a letter. The time comes first, because the offsets of a topic in memory begin anew after a restart.
-type LetterPlace = (u64, u64);
+type DeadLetterPosition = (u64, u64);
 
-fn place(letter: &Record) -> LetterPlace {
+fn place(letter: &Record) -> DeadLetterPosition {
     (micros_of(letter.timestamp), letter.offset.get())
 }
 
@@ -328,7 +328,7 @@ fn positions_topic(letters: &TopicInfo) -> String {
 async fn store(
     positions: &Producer,
     key: &str,
-    (time, offset): LetterPlace,
+    (time, offset): DeadLetterPosition,
     version: Option<u64>,
 ) -> Result<Option<u64>> {
     let position = Message::new(format!("{time} {offset}")).key_from(key);
@@ -342,7 +342,7 @@ async fn store(
     }
 }
 
-fn stored_place(stored: &Record) -> Result<LetterPlace> {
+fn stored_place(stored: &Record) -> Result<DeadLetterPosition> {
     let parse = || {
         let (time, offset) = stored.text()?.split_once(' ')?;
         Some((time.parse().ok()?, offset.parse().ok()?))

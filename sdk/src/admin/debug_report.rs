@@ -50,11 +50,11 @@ impl Admin {
     /// The broker does not answer within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn cluster_status_at(&self, broker: BrokerId) -> Result<ClusterStatus> {
         let limit = self.handle.core.options.client.request_timeout;
-        let question = ClusterStatusRequest {
+        let request = ClusterStatusRequest {
             partitions: false,
             after: None,
         };
-        let status = self.ask_broker_within(limit, broker, rpc::CLUSTER_STATUS, &question);
+        let status = self.ask_broker_within(limit, broker, rpc::CLUSTER_STATUS, &request);
         Ok(ClusterStatus::from(&status.await?))
     }
 }

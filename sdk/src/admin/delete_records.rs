@@ -85,14 +85,14 @@ impl DeleteRecords {
             Some(partition) => partition..partition + 1,
             None => 0..count,
         };
-        let question = DeleteRecordsBody {
+        let request = DeleteRecordsBody {
             name: valid(&self.topic)?.to_text(),
             partition: self.partition.map(PartitionId::new),
             before: self.before.to_wire(core.clock.wall_micros()),
             dry_run: self.dry_run,
         };
         let answers: Vec<RecordsDeleted> =
-            self.admin.ask_all(rpc::DELETE_RECORDS, &question).await?;
+            self.admin.ask_all(rpc::DELETE_RECORDS, &request).await?;
         let ranges = answers.iter().flat_map(|answer| answer.ranges.iter());
         let deleted = ranges.map(|range| DeletedRecords {
             partition: range.partition,

@@ -91,7 +91,7 @@ impl Admin {
         hash: &str,
         valid_for: Option<Duration>,
     ) -> Result<NewGatewayToken> {
-        let question = CreateGatewayToken {
+        let request = CreateGatewayToken {
             hash: text("the hash of a token", hash)?,
             principal: text("the principal of a token", principal)?,
             login: kind == GatewayTokenKind::Login,
@@ -101,19 +101,19 @@ impl Admin {
         let lost_answer = lost_answer("stored");
         let created = self.change(
             rpc::CREATE_GATEWAY_TOKEN,
-            &question,
+            &request,
             Repeat::Forbidden,
             &lost_answer,
         );
         let created = created.await.map_err(if_too_old)?;
-        let question = FindGateway {
+        let request = FindGateway {
             epoch: created.epoch,
         };
         cluster
             .brokers
             .sort_by_key(|broker| (broker.id != cluster.broker, broker.id));
         let gateways = cluster.brokers.iter().map(|broker| async {
-            let found = self.ask_broker(broker.id, rpc::FIND_GATEWAY, &question);
+            let found = self.ask_broker(broker.id, rpc::FIND_GATEWAY, &request);
             let port = found.await.ok()?.port?;
             let (host, _) = broker.client_address.rsplit_once(':')?;
             Some(format!("https://{host}:{port}"))
@@ -132,9 +132,9 @@ impl Admin {
     /// No broker answers within `client.request_timeout_ms`, or this client is no administrator.
     pub async fn gateway_tokens(&self, principal: &str) -> Result<Vec<GatewayTokenSummary>> {
         let principal = text("the principal of a token", principal)?;
-        let question = ListGatewayTokens { principal };
+        let request = ListGatewayTokens { principal };
         let list = self
-            .ask(rpc::LIST_GATEWAY_TOKENS, &question)
+            .ask(rpc::LIST_GATEWAY_TOKENS, &request)
             .await
             .map_err(if_too_old)?;
         Ok(list.tokens.iter().map(GatewayTokenSummary::from).collect())
@@ -148,13 +148,13 @@ impl Admin {
     /// There is no such token, or this client is no administrator. If no answer comes within `client.request_timeout_ms`, the
     /// outcome of the error is `Unknown`.
     pub async fn withdraw_gateway_token(&self, id: &str) -> Result<GatewayTokenSummary> {
-        let question = WithdrawGatewayToken {
+        let request = WithdrawGatewayToken {
             id: text("the id of a token", id)?,
         };
         let lost_answer = lost_answer("withdrawn");
         let withdrawn = self.change(
             rpc::WITHDRAW_GATEWAY_TOKEN,
-            &question,
+            &request,
             Repeat::Forbidden,
             &lost_answer,
         );

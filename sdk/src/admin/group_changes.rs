@@ -82,7 +82,7 @@ impl Admin {
 
     async fn redrive(&self, name: &str, topic: Option<&str>, dry_run: bool) -> Result<u64> {
         let scope = self.survey_of(group_name(name)?, topic, true).await?;
-        let question = &ChangeGroup {
+        let request = &ChangeGroup {
             kind: GroupChangeKind::REDRIVE,
             name: scope.name.clone(),
             topic: scope.topic.clone(),
@@ -92,13 +92,13 @@ impl Admin {
         let sum = |answers: &[GroupChanged]| answers.iter().map(|one| one.redriven).sum::<u64>();
         if dry_run {
             let count = |survey: Arc<Survey>| async move {
-                let (answers, failure) = self.change_everywhere(&survey, question).await;
+                let (answers, failure) = self.change_everywhere(&survey, request).await;
                 failure.map_or_else(|| Ok(sum(&answers)), Err)
             };
             return self.read_surveyed(&scope, count).await?.complete();
         }
         let survey = self.survey(&scope).await?;
-        let (answers, failure) = self.change_everywhere(&survey, question).await;
+        let (answers, failure) = self.change_everywhere(&survey, request).await;
         let records = sum(&answers);
         let bound = if failure.is_some() { "at least " } else { "" };
         let done = format!("{bound}{}", counted(records, "record"));
@@ -119,11 +119,11 @@ impl Admin {
     async fn change_everywhere(
         &self,
         survey: &Survey,
-        question: &ChangeGroup,
+        request: &ChangeGroup,
     ) -> (Vec<GroupChanged>, Option<Error>) {
         let mut asking = Vec::new();
         for link in &survey.links {
-            asking.push(self.change_at(link.broker, rpc::CHANGE_GROUP, question));
+            asking.push(self.change_at(link.broker, rpc::CHANGE_GROUP, request));
         }
         let answers = join_all(asking).await;
         let failure = answers.iter().find_map(|one| one.as_ref().err()).cloned();
@@ -135,13 +135,13 @@ impl Admin {
         &self,
         broker: BrokerId,
         op: Rpc<Question, GroupChanged>,
-        question: &Question,
+        request: &Question,
     ) -> Result<GroupChanged> {
         let limit = self.handle.core.options.client.request_timeout;
         let (mut asked, mut sent) = (None, SendState::default());
         let exchange = self.exchange(
             op.spec,
-            question.to_bytes(),
+            request.to_bytes(),
             Some(broker),
             &mut asked,
             &mut sent,
@@ -210,7 +210,7 @@ impl ResetGroup {
         // The positions of one topic always fit an answer.
         let topics: Vec<&String> = survey.concerned().map(|(topic, _)| topic).collect();
         for topic in topics {
-            let question = ChangeGroup {
+            let request = ChangeGroup {
                 kind: GroupChangeKind::RESET,
                 name: scope.name.clone(),
                 topic: Text::clipped(topic),
@@ -218,7 +218,7 @@ impl ResetGroup {
                 dry_run: self.dry_run,
             };
             let answers;
-            (answers, failure) = admin.change_everywhere(&survey, &question).await;
+            (answers, failure) = admin.change_everywhere(&survey, &request).await;
             for at in answers.iter().flat_map(|answer| answer.positions.iter()) {
                 let position = MovedPosition {
                     topic: topic.clone(),

@@ -94,7 +94,7 @@ impl ConfigureGroup {
             return Err(Error::invalid(message));
         }
         let now = core.clock.wall_micros();
-        let question = SetGroup {
+        let request = SetGroup {
             name: group_name(&self.name)?,
             settings: options.group.expected(now),
             create: self.create,
@@ -107,7 +107,7 @@ impl ConfigureGroup {
             check_with: format!("quorate group describe {}", self.name),
         };
         let admin = &self.admin;
-        let changing = admin.change(rpc::SET_GROUP, &question, Repeat::Allowed, &lost_answer);
+        let changing = admin.change(rpc::SET_GROUP, &request, Repeat::Allowed, &lost_answer);
         let GroupSet { changed, settings } = changing.await?;
         Ok(ConfiguredGroup {
             name: self.name,

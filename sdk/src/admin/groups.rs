@@ -153,8 +153,8 @@ impl Admin {
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn partial_groups(&self) -> Result<Partial<Vec<GroupSummary>>> {
-        let question = self.survey_of(Text::default(), None, false).await?;
-        let listing = self.read_surveyed(&question, |survey| self.list_groups(survey));
+        let request = self.survey_of(Text::default(), None, false).await?;
+        let listing = self.read_surveyed(&request, |survey| self.list_groups(survey));
         let mut groups = listing.await?;
         // Every broker knows every group, so an empty list is complete.
         groups.missing.take_if(|_| groups.found.is_empty());
@@ -167,8 +167,8 @@ impl Admin {
             for summary in self.groups_at(link).await? {
                 let mut topics: BTreeSet<_> = summary.topics.iter().map(Text::to_string).collect();
                 if topics.len() == TOPICS_LISTED_MAX {
-                    let question = self.survey_of(summary.name.clone(), None, false).await?;
-                    let (_, all) = self.survey_broker(Arc::clone(link), &question).await?;
+                    let request = self.survey_of(summary.name.clone(), None, false).await?;
+                    let (_, all) = self.survey_broker(Arc::clone(link), &request).await?;
                     let consumed = all.iter().filter(|topic| topic.consumed);
                     topics.extend(consumed.map(|topic| topic.name.to_string()));
                 }
@@ -226,9 +226,9 @@ impl Admin {
     /// # Errors
     /// There is no such group, no broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn partial_group(&self, name: &str) -> Result<Partial<GroupDescription>> {
-        let question = self.survey_of(group_name(name)?, None, false).await?;
-        let describe = |survey| self.describe_group(survey, &question.name);
-        let Partial { found, missing } = self.read_surveyed(&question, describe).await?;
+        let request = self.survey_of(group_name(name)?, None, false).await?;
+        let describe = |survey| self.describe_group(survey, &request.name);
+        let Partial { found, missing } = self.read_surveyed(&request, describe).await?;
         Ok(Partial {
             found: found.found,
             missing: missing.or(found.missing),
@@ -278,15 +278,15 @@ impl Admin {
     pub(super) async fn group_at(&self, link: &Link, name: &Text<128>) -> Result<GroupDescription> {
         let mut found = GroupDescription::empty(name);
         let (name, after) = (name.clone(), None);
-        let mut question = DescribeGroup { name, after };
+        let mut request = DescribeGroup { name, after };
         loop {
             let GroupWork { group, work } = match link.knows_failing_jobs {
                 true => {
-                    self.ask_link(link, rpc::DESCRIBE_GROUP_WORK, &question)
+                    self.ask_link(link, rpc::DESCRIBE_GROUP_WORK, &request)
                         .await?
                 }
                 false => GroupWork {
-                    group: self.ask_link(link, rpc::DESCRIBE_GROUP, &question).await?,
+                    group: self.ask_link(link, rpc::DESCRIBE_GROUP, &request).await?,
                     work: Bounded::empty(),
                 },
             };
@@ -309,16 +309,16 @@ impl Admin {
                 break;
             };
             let (topic, partition) = (last.topic.clone(), last.partition);
-            question.after = Some(PartitionCursor { topic, partition });
+            request.after = Some(PartitionCursor { topic, partition });
         }
         let mut more = link.knows_failing_jobs;
         while more {
-            let question = ListGroupMembers {
-                name: question.name.clone(),
+            let request = ListGroupMembers {
+                name: request.name.clone(),
                 after: found.members.last().map(|last| last.id),
             };
             let page: GroupMembers = self
-                .ask_link(link, rpc::LIST_GROUP_MEMBERS, &question)
+                .ask_link(link, rpc::LIST_GROUP_MEMBERS, &request)
                 .await?;
             found.members.extend(page.members.iter().map(member));
             more = page.more && !page.members.is_empty();
@@ -334,7 +334,7 @@ impl Admin {
     /// There is no such group, or this client is not authorized. If no answer comes within
     /// `client.request_timeout_ms`, the outcome of the error is `Unknown`.
     pub async fn delete_group(&self, name: &str) -> Result<()> {
-        let question = ChangeGroup {
+        let request = ChangeGroup {
             kind: GroupChangeKind::DELETE,
             name: group_name(name)?,
             topic: Text::default(),
@@ -345,12 +345,7 @@ impl Admin {
             maybe_done: format!("the group {name} may have been deleted"),
             check_with: "quorate group list".to_owned(),
         };
-        let changed = self.change(
-            rpc::CHANGE_GROUP,
-            &question,
-            Repeat::Forbidden,
-            &lost_answer,
-        );
+        let changed = self.change(rpc::CHANGE_GROUP, &request, Repeat::Forbidden, &lost_answer);
         let _changed: GroupChanged = changed.await?;
         Ok(())
     }
@@ -360,21 +355,21 @@ impl Admin {
         &self,
         link: &Link,
         op: Rpc<Question, Answer>,
-        question: &Question,
+        request: &Question,
     ) -> Result<Answer> {
         let limit = self.handle.core.options.client.request_timeout;
-        self.handle.core.request(link, op, question, limit).await
+        self.handle.core.request(link, op, request, limit).await
     }
 
     /// Asks every broker that can be reached.
     pub(super) async fn ask_all<Question: Body, Answer: Body>(
         &self,
         op: Rpc<Question, Answer>,
-        question: &Question,
+        request: &Question,
     ) -> Result<Vec<Answer>> {
         let mut answers = Vec::new();
         for broker in self.reachable().await? {
-            answers.push(self.ask_link(&broker, op, question).await?);
+            answers.push(self.ask_link(&broker, op, request).await?);
         }
         Ok(answers)
     }

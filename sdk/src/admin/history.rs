@@ -36,10 +36,10 @@ impl Admin {
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
     pub async fn history(&self, about: &str) -> Result<Vec<HistoryEntry>> {
-        let question = ListHistory {
+        let request = ListHistory {
             about: Text::clipped(about),
         };
-        let list: HistoryList = self.ask(rpc::CLUSTER_HISTORY, &question).await?;
+        let list: HistoryList = self.ask(rpc::CLUSTER_HISTORY, &request).await?;
         let entries = list.entries.iter().map(|entry| HistoryEntry {
             time: time_of(entry.time_us),
             principal: entry.principal.to_string(),

@@ -26,14 +26,14 @@ const POSITIONS_MAX: usize = 4_096;
 
 impl Admin {
     /// Has only the topics that this client may see.
-    pub(super) async fn survey_earlier_broker(
+    pub(super) async fn survey_legacy_broker(
         &self,
         link: &Link,
-        question: &SurveyGroup,
+        request: &SurveyGroup,
     ) -> Result<Vec<TopicSurvey>> {
-        let (mut names, mut consumed) = (vec![question.topic.clone()], BTreeSet::new());
-        if question.topic.is_empty() {
-            consumed = self.topics_consumed_at(link, question).await?;
+        let (mut names, mut consumed) = (vec![request.topic.clone()], BTreeSet::new());
+        if request.topic.is_empty() {
+            consumed = self.topics_consumed_at(link, request).await?;
             let topics = self.topics().await?.into_iter();
             names = topics.map(|topic| Text::clipped(&topic.name)).collect();
         }
@@ -64,21 +64,21 @@ impl Admin {
     async fn topics_consumed_at(
         &self,
         link: &Link,
-        question: &SurveyGroup,
+        request: &SurveyGroup,
     ) -> Result<BTreeSet<String>> {
-        if question.name.is_empty() {
+        if request.name.is_empty() {
             let groups = self.groups_at(link).await?;
             let topics = groups.iter().flat_map(|group| group.topics.iter());
             return Ok(topics.map(ToString::to_string).collect());
         }
-        if !question.for_change {
-            let group = self.group_at(link, &question.name).await?;
+        if !request.for_change {
+            let group = self.group_at(link, &request.name).await?;
             return Ok(group.partitions.into_iter().map(|at| at.topic).collect());
         }
         // A client that may change a group need not be allowed to describe it.
         let plan = ChangeGroup {
             kind: GroupChangeKind::RESET,
-            name: question.name.clone(),
+            name: request.name.clone(),
             topic: Text::default(),
             start: Start::Latest.to_wire(0),
             dry_run: true,

@@ -160,24 +160,24 @@ impl Admin {
             return Err(Error::invalid(message));
         }
         let scope = self.survey_of(group_name(name)?, topic, false).await?;
-        let question = ListParked {
+        let request = ListParked {
             name: scope.name.clone(),
             topic: scope.topic.clone(),
             after: after.map(|after| (after.cursor(), after.offset)),
         };
-        let read = |survey| self.aside_page(survey, &question, limit);
+        let read = |survey| self.aside_page(survey, &request, limit);
         self.read_surveyed(&scope, read).await?.complete()
     }
 
     async fn aside_page(
         &self,
         survey: Arc<Survey>,
-        question: &ListParked,
+        request: &ListParked,
         limit: usize,
     ) -> Result<AsideRecords> {
         let (mut records, mut total, mut ends) = (Vec::new(), 0, Vec::new());
         for link in &survey.links {
-            let list = self.parked_at(link, question).await?;
+            let list = self.parked_at(link, request).await?;
             total += list.total;
             records.extend(list.records.iter().map(|record| AsideRecord {
                 topic: record.at.topic.to_string(),
@@ -206,11 +206,11 @@ impl Admin {
         })
     }
 
-    async fn parked_at(&self, link: &Link, question: &ListParked) -> Result<ParkedList> {
+    async fn parked_at(&self, link: &Link, request: &ListParked) -> Result<ParkedList> {
         if link.knows_failing_jobs {
-            return self.ask_link(link, rpc::LIST_PARKED, question).await;
+            return self.ask_link(link, rpc::LIST_PARKED, request).await;
         }
-        let ListParked { name, topic, after } = question.clone();
+        let ListParked { name, topic, after } = request.clone();
         let first = ListAside { name, topic };
         let AsideList { records, total } = self.ask_link(link, rpc::LIST_ASIDE, &first).await?;
         let more = total > records.len() as u64;
@@ -247,8 +247,8 @@ impl Admin {
     /// dropped; a later failure says how many were.
     pub async fn drop_aside(&self, name: &str, records: &[RecordAddress]) -> Result<u64> {
         let mut requests = self.drop_requests(name, records).await?;
-        for (broker, question) in &requests {
-            let checked = self.change_at(*broker, rpc::DROP_PARKED, question).await;
+        for (broker, request) in &requests {
+            let checked = self.change_at(*broker, rpc::DROP_PARKED, request).await;
             checked.map_err(|error| match error.code() {
                 ErrorCode::PRECONDITION_FAILED => {
                     error.with_help(format!("quorate group aside {name}"))
@@ -257,13 +257,13 @@ impl Admin {
             })?;
         }
         let mut dropped = 0;
-        for (broker, question) in &mut requests {
-            question.dry_run = false;
-            if let Err(error) = self.change_at(*broker, rpc::DROP_PARKED, question).await {
+        for (broker, request) in &mut requests {
+            request.dry_run = false;
+            if let Err(error) = self.change_at(*broker, rpc::DROP_PARKED, request).await {
                 let done = format!("{} dropped", counted(dropped, "record"));
                 return Err(partly(error, dropped > 0, &done));
             }
-            dropped += question.offsets.len();
+            dropped += request.offsets.len();
         }
         Ok(dropped as u64)
     }
@@ -296,13 +296,13 @@ impl Admin {
                 }
                 for offsets in Vec::from_iter(offsets).chunks(AsideRecords::PAGE_MAX) {
                     let topic = scope.topic.clone();
-                    let question = DropParked {
+                    let request = DropParked {
                         name: scope.name.clone(),
                         at: PartitionCursor { topic, partition },
                         offsets: Bounded::clipped(offsets.iter().copied()),
                         dry_run: true,
                     };
-                    requests.push((link.broker, question));
+                    requests.push((link.broker, request));
                 }
             }
         }

@@ -111,10 +111,10 @@ impl Admin {
     /// # Errors
     /// No broker answers, or this client lacks the right `monitor`.
     pub async fn quotas(&self) -> Result<QuotaReport> {
-        let question = ListQuotas {
+        let request = ListQuotas {
             principals: Text::clipped(""),
         };
-        let list: QuotaList = self.ask(rpc::LIST_QUOTAS, &question).await?;
+        let list: QuotaList = self.ask(rpc::LIST_QUOTAS, &request).await?;
         let quotas = list.quotas.iter().map(|one| Quota::from(&one.quota));
         let mut report = QuotaReport {
             quotas: quotas.collect(),
@@ -124,10 +124,7 @@ impl Admin {
             return Ok(report);
         }
         for broker in self.cluster().await?.brokers {
-            match self
-                .ask_broker(broker.id, rpc::LIST_QUOTAS, &question)
-                .await
-            {
+            match self.ask_broker(broker.id, rpc::LIST_QUOTAS, &request).await {
                 Ok(list) => report.add_use(broker.id, &list),
                 Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => return Err(error),
                 Err(_) => report.unanswered.push(broker.id),
@@ -199,7 +196,7 @@ impl SetQuota {
             ));
         }
         let too_long = |_| Error::invalid("the pattern of a quota has at most 160 bytes");
-        let question = ChangeQuota {
+        let request = ChangeQuota {
             principals: Text::try_from(self.principals).map_err(too_long)?,
             publish: self.publish.map(Option::unwrap_or_default),
             deliver: self.deliver.map(Option::unwrap_or_default),
@@ -212,12 +209,7 @@ impl SetQuota {
         };
         let changed: QuotaText = self
             .admin
-            .change(
-                rpc::CHANGE_QUOTA,
-                &question,
-                Repeat::Forbidden,
-                &lost_answer,
-            )
+            .change(rpc::CHANGE_QUOTA, &request, Repeat::Forbidden, &lost_answer)
             .await?;
         Ok(Quota::from(&changed))
     }

@@ -90,10 +90,10 @@ impl Admin {
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is no administrator.
     pub async fn revocations(&self) -> Result<Vec<Revocation>> {
-        let question = ListRevocations {
+        let request = ListRevocations {
             principal: Text::clipped(""),
         };
-        let list: RevocationList = self.ask(rpc::LIST_REVOCATIONS, &question).await?;
+        let list: RevocationList = self.ask(rpc::LIST_REVOCATIONS, &request).await?;
         Ok(list.revocations.iter().map(Revocation::from).collect())
     }
 }
@@ -143,7 +143,7 @@ impl Revoke {
     /// See [`Revoke`].
     pub async fn report(self) -> Result<RevocationReport> {
         let too_long = |what: &str| Error::invalid(format!("the {what} is too long"));
-        let question = ChangeRevocation {
+        let request = ChangeRevocation {
             principal: Text::try_from(self.principal).map_err(|_| too_long("principal"))?,
             serial: Text::try_from(self.serial).map_err(|_| too_long("serial number"))?,
             ban: self.ban,
@@ -156,7 +156,7 @@ impl Revoke {
         };
         let (admin, once) = (&self.admin, Repeat::Forbidden);
         let changed: Result<RevocationChanged> = admin
-            .change(rpc::REVOKE, &question, once, &lost_answer)
+            .change(rpc::REVOKE, &request, once, &lost_answer)
             .await;
         let tokens = |tokens: &[JoinTokenInfo]| tokens.iter().map(JoinTokenSummary::from).collect();
         match changed {
@@ -168,7 +168,7 @@ impl Revoke {
             Err(error) if is_unknown_request(&error) => {
                 let op = rpc::CHANGE_REVOCATION;
                 let changed: RevocationText =
-                    admin.change(op, &question, once, &lost_answer).await?;
+                    admin.change(op, &request, once, &lost_answer).await?;
                 Ok(RevocationReport {
                     revocation: Revocation::from(&changed),
                     withdrawn: Vec::new(),

@@ -92,11 +92,11 @@ pub(super) struct Survey {
 type BrokerSurvey = (Arc<Link>, Vec<TopicSurvey>);
 
 impl Survey {
-    fn of<'a>(question: &SurveyGroup, answers: impl Iterator<Item = &'a BrokerSurvey>) -> Self {
+    fn of<'a>(request: &SurveyGroup, answers: impl Iterator<Item = &'a BrokerSurvey>) -> Self {
         let mut survey = Self::default();
         for (link, topics) in answers {
             survey.links.push(Arc::clone(link));
-            survey.add(link.broker, topics, !question.topic.is_empty());
+            survey.add(link.broker, topics, !request.topic.is_empty());
         }
         survey
     }
@@ -197,7 +197,7 @@ impl Admin {
     }
 
     /// Asks all brokers until no partition is missing, or the time for elections is over.
-    pub(super) async fn survey(&self, question: &SurveyGroup) -> Result<Survey> {
+    pub(super) async fn survey(&self, request: &SurveyGroup) -> Result<Survey> {
         let core = &self.handle.core;
         core.refresh_brokers().await?;
         let (began, limit) = (core.clock.monotonic(), core.options.client.request_timeout);
@@ -205,7 +205,7 @@ impl Admin {
             core.executor.sleep(pause).await;
             let answer = async {
                 let link = core.pool.connection_to(broker).await?;
-                self.survey_broker(link, question).await
+                self.survey_broker(link, request).await
             };
             (broker, answer.await)
         };
@@ -216,7 +216,7 @@ impl Admin {
         }
         let (mut answers, mut failure) = (BTreeMap::new(), None);
         loop {
-            let survey = Survey::of(question, answers.values());
+            let survey = Survey::of(request, answers.values());
             let patience = match (answers.is_empty(), survey.missing()) {
                 (true, _) => limit,
                 (false, Some(_)) => ELECTION_WAIT.min(limit / 2),
@@ -250,35 +250,35 @@ impl Admin {
     /// their leader.
     pub(super) async fn missing_since(
         &self,
-        question: &SurveyGroup,
+        request: &SurveyGroup,
         survey: &Survey,
     ) -> Option<Error> {
         let mut asking = Vec::new();
         for link in &survey.links {
-            asking.push(self.survey_broker(Arc::clone(link), question));
+            asking.push(self.survey_broker(Arc::clone(link), request));
         }
         // The partitions of a broker that fails are reported as missing.
         let answers = join_all(asking).await;
-        survey.missing_until(&Survey::of(question, answers.iter().flatten()))
+        survey.missing_until(&Survey::of(request, answers.iter().flatten()))
     }
 
     /// Lets `read` ask the brokers of a survey, and repeats that if a leader changes meanwhile.
     pub(super) async fn read_surveyed<T, Reading: Future<Output = Result<T>>>(
         &self,
-        question: &SurveyGroup,
+        request: &SurveyGroup,
         read: impl Fn(Arc<Survey>) -> Reading,
     ) -> Result<Partial<T>> {
         let mut reads = 0;
         loop {
             reads += 1;
-            let survey = Arc::new(self.survey(question).await?);
+            let survey = Arc::new(self.survey(request).await?);
             let is_last = reads == READS_MAX || survey.missing().is_some();
             let found = match read(Arc::clone(&survey)).await {
                 Ok(found) => found,
                 Err(error) if is_last || is_final(&error) => return Err(error),
                 Err(_) => continue,
             };
-            let missing = self.missing_since(question, &survey).await;
+            let missing = self.missing_since(request, &survey).await;
             if is_last || missing.is_none() {
                 return Ok(Partial { found, missing });
             }
@@ -288,17 +288,17 @@ impl Admin {
     pub(super) async fn survey_broker(
         &self,
         link: Arc<Link>,
-        question: &SurveyGroup,
+        request: &SurveyGroup,
     ) -> Result<BrokerSurvey> {
         if !link.knows_failing_jobs {
-            let topics = self.survey_earlier_broker(&link, question).await?;
+            let topics = self.survey_legacy_broker(&link, request).await?;
             return Ok((link, topics));
         }
-        let (mut question, mut topics) = (question.clone(), Vec::new());
+        let (mut request, mut topics) = (request.clone(), Vec::new());
         loop {
-            let page: GroupSurvey = self.ask_link(&link, rpc::SURVEY_GROUP, &question).await?;
+            let page: GroupSurvey = self.ask_link(&link, rpc::SURVEY_GROUP, &request).await?;
             match page.topics.last().filter(|_| page.more) {
-                Some(last) => question.after = last.name.clone(),
+                Some(last) => request.after = last.name.clone(),
                 None => {
                     topics.extend(page.topics.into_vec());
                     return Ok((link, topics));

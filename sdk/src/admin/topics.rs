@@ -52,7 +52,7 @@ pub struct CreateTopic {
     options: TopicOptions,
     if_not_exists: bool,
     dry_run: bool,
-    wrong: Option<Error>,
+    error: Option<Error>,
 }
 
 impl CreateTopic {
@@ -63,7 +63,7 @@ impl CreateTopic {
             options: admin.handle.core.options.topic.clone(),
             if_not_exists: false,
             dry_run: false,
-            wrong: None,
+            error: None,
         }
     }
 
@@ -77,7 +77,7 @@ impl CreateTopic {
         match options.set(name, value) {
             Ok(()) => self.options = options.topic,
             Err(error) => {
-                self.wrong.get_or_insert(error);
+                self.error.get_or_insert(error);
             }
         }
         self
@@ -168,10 +168,10 @@ impl CreateTopic {
     }
 
     async fn create(self) -> Result<CreatedTopic> {
-        if let Some(error) = self.wrong {
+        if let Some(error) = self.error {
             return Err(error);
         }
-        let question = CreateTopicBody {
+        let request = CreateTopicBody {
             name: valid(&self.name)?.to_text(),
             partitions: self.options.partitions,
             replicas: self.options.replicas,
@@ -189,10 +189,10 @@ impl CreateTopic {
         };
         let op = rpc::CREATE_TOPIC;
         let created: TopicCreated = match self.dry_run {
-            true => self.admin.ask(op, &question).await?,
+            true => self.admin.ask(op, &request).await?,
             false => {
                 self.admin
-                    .change(op, &question, repeat, &lost_answer)
+                    .change(op, &request, repeat, &lost_answer)
                     .await?
             }
         };
@@ -244,13 +244,13 @@ impl DeleteTopic {
     }
 
     async fn delete(self) -> Result<()> {
-        let question = DeleteTopicBody {
+        let request = DeleteTopicBody {
             name: valid(&self.name)?.to_text(),
             dry_run: self.dry_run,
         };
         let op = rpc::DELETE_TOPIC;
         if self.dry_run {
-            let _would_be: TopicDeleted = self.admin.ask(op, &question).await?;
+            let _would_be: TopicDeleted = self.admin.ask(op, &request).await?;
             return Ok(());
         }
         let lost_answer = LostAnswer {
@@ -260,7 +260,7 @@ impl DeleteTopic {
         // A second request could delete a new topic of the same name.
         let deleted = self
             .admin
-            .change(op, &question, Repeat::Forbidden, &lost_answer);
+            .change(op, &request, Repeat::Forbidden, &lost_answer);
         let _gone: TopicDeleted = deleted.await?;
         self.admin.handle.core.topology.forget(&self.name);
         Ok(())

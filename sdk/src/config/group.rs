@@ -19,7 +19,7 @@ const IN_FLIGHT_MAX: usize = 1_000;
 /// The longest `group.handle_timeout_ms`.
 const HANDLE_TIMEOUT_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// The most records that a member may have.
-const LENT_MAX: usize = 16_384;
+const LEASES_MAX: usize = 16_384;
 
 /// When a group stores that records are done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -72,8 +72,8 @@ impl GroupOptions {
 
     /// How many records of a work queue this member may have, including those that the program has not begun. A limit
     /// that was set holds for both.
-    pub(crate) fn lent_max(&self) -> usize {
-        self.in_flight_max.unwrap_or(LENT_MAX)
+    pub(crate) fn leases_max(&self) -> usize {
+        self.in_flight_max.unwrap_or(LEASES_MAX)
     }
 
     pub(super) const KEYS: &[OptionKey] = &[
@@ -168,8 +168,8 @@ impl GroupOptions {
             }
             "in_flight_max" => {
                 let most: usize = parse::count(text)?;
-                if !(1..=LENT_MAX).contains(&most) {
-                    return Err(format!("{most} is not between 1 and {LENT_MAX}"));
+                if !(1..=LEASES_MAX).contains(&most) {
+                    return Err(format!("{most} is not between 1 and {LEASES_MAX}"));
                 }
                 self.in_flight_max = Some(most);
             }

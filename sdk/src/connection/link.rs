@@ -273,10 +273,10 @@ impl Link {
     pub(crate) async fn request<Question: Body, Answer: Body>(
         &self,
         op: Rpc<Question, Answer>,
-        question: &Question,
+        request: &Question,
         timeout: Duration,
     ) -> Result<Answer> {
-        self.request_for(None, op, question, timeout).await
+        self.request_for(None, op, request, timeout).await
     }
 
     /// The same for a caller of the gateway. A broker of an earlier version relies on the gateway's own check.
@@ -284,10 +284,10 @@ impl Link {
         &self,
         caller: Option<&Text<256>>,
         op: Rpc<Question, Answer>,
-        question: &Question,
+        request: &Question,
         timeout: Duration,
     ) -> Result<Answer> {
-        let (mut op, mut body) = (op.op(), question.to_bytes());
+        let (mut op, mut body) = (op.op(), request.to_bytes());
         if let Some(caller) = caller.filter(|_| self.knows_callers).cloned() {
             let inner = Blob::new(body)
                 .map_err(|error| Error::invalid(format!("the request is too large: {error}")))?;

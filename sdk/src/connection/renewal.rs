@@ -78,12 +78,12 @@ impl CertificateFile {
                 cert_file,
                 ca_file,
             } => {
-                add_authority(&ca_file, peer_ca)?;
+                add_ca(&ca_file, peer_ca)?;
                 let written = replacement.finish(certificate);
                 written.map_err(|error| unwritable(&cert_file, &error))?;
             }
             Place::Memory(text) => {
-                if let Some(authorities) = with_authority(&text.get().ca, peer_ca) {
+                if let Some(authorities) = with_ca(&text.get().ca, peer_ca) {
                     text.replace_authorities(&authorities);
                 }
                 text.replace_certificate(certificate);
@@ -119,10 +119,10 @@ impl CertificateFile {
 }
 
 /// Adds the CA of the brokers to `client.ca_file`, unless it is there.
-fn add_authority(ca_file: &Path, peer_ca: &str) -> Result<()> {
+fn add_ca(ca_file: &Path, peer_ca: &str) -> Result<()> {
     let unreadable = |error: std::io::Error| unwritable(ca_file, &error);
     let text = fs::read(ca_file).map_err(unreadable)?;
-    let Some(text) = with_authority(&text, peer_ca) else {
+    let Some(text) = with_ca(&text, peer_ca) else {
         return Ok(());
     };
     Replacement::begin(ca_file)
@@ -131,7 +131,7 @@ fn add_authority(ca_file: &Path, peer_ca: &str) -> Result<()> {
 }
 
 /// The CAs in `text`, and another one. `None` if it is there.
-fn with_authority(text: &[u8], added: &str) -> Option<String> {
+fn with_ca(text: &[u8], added: &str) -> Option<String> {
     let known = quorate_pem::certificates(text).unwrap_or_default();
     let certificate = quorate_pem::certificate(added.as_bytes());
     if certificate.is_ok_and(|certificate| known.contains(&certificate)) {

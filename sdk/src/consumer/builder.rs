@@ -42,7 +42,7 @@ pub struct Subscribe {
     /// The id of the topic that the position to resume from belongs to, if it is known.
     topic_id: Option<TopicId>,
     chosen_by: PartitionChoice,
-    wrong: Option<Error>,
+    error: Option<Error>,
 }
 
 /// What determined the list of partitions.
@@ -73,7 +73,7 @@ impl Subscribe {
             topic: topic.to_owned(),
             topic_id: None,
             chosen_by: PartitionChoice::Program,
-            wrong: None,
+            error: None,
         }
     }
 
@@ -81,7 +81,7 @@ impl Subscribe {
     /// awaited.
     pub fn set(mut self, name: &str, value: &str) -> Self {
         if let Err(error) = set_option(&mut self.options, name, value) {
-            self.wrong.get_or_insert(error);
+            self.error.get_or_insert(error);
         }
         self
     }
@@ -153,7 +153,7 @@ impl Subscribe {
     /// ```
     pub fn only_key(mut self, key: impl Into<Bytes>) -> Self {
         let set = self.options.only_key(key.into());
-        self.note_wrong("subscribe.only_key", set);
+        self.keep_error("subscribe.only_key", set);
         self
     }
 
@@ -163,7 +163,7 @@ impl Subscribe {
     /// A header without a value has an empty one here. There may be 16 headers.
     pub fn only_header(mut self, name: impl AsRef<str>, value: impl Into<Bytes>) -> Self {
         let set = self.options.only_header(name.as_ref(), value.into());
-        self.note_wrong("subscribe.only_header", set);
+        self.keep_error("subscribe.only_header", set);
         self
     }
 
@@ -199,15 +199,15 @@ impl Subscribe {
     }
 
     /// Keeps the first problem until the builder is awaited.
-    fn note_wrong(&mut self, option: &str, set: std::result::Result<(), String>) {
+    fn keep_error(&mut self, option: &str, set: std::result::Result<(), String>) {
         if let Err(problem) = set {
             let error = Error::invalid(format!("option `{option}`: {problem}"));
-            self.wrong.get_or_insert(error);
+            self.error.get_or_insert(error);
         }
     }
 
     async fn open(mut self) -> Result<Subscription> {
-        if let Some(error) = self.wrong {
+        if let Some(error) = self.error {
             return Err(error);
         }
         if let Some(text) = self.options.position.take() {

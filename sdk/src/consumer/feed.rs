@@ -366,7 +366,7 @@ impl Feed {
         if *audience.borrow() != 1 {
             audience.mark_changed();
         }
-        if let Err(error) = self.send_wishes(&mut stream).await {
+        if let Err(error) = self.send_options(&mut stream).await {
             return error.into();
         }
         loop {
@@ -416,7 +416,7 @@ impl Feed {
     }
 
     /// Asks for time marks, and sends the filter and the first credit after it, if the subscription needs them.
-    async fn send_wishes(&mut self, stream: &mut Stream) -> Result<()> {
+    async fn send_options(&mut self, stream: &mut Stream) -> Result<()> {
         if !self.marks_within.is_zero() {
             let every = (self.marks_within / 4).clamp(MARK_INTERVALS.0, MARK_INTERVALS.1);
             let every_ms = milliseconds(every);

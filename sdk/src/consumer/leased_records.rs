@@ -22,12 +22,12 @@ use crate::record::GapReason;
 
 /// Holds records in the order of their arrival. The broker limits their number.
 #[derive(Debug)]
-pub(crate) struct LentRecords {
+pub(crate) struct LeasedRecords {
     queue: Arc<PartitionQueue>,
     reader: PartitionReader,
 }
 
-impl LentRecords {
+impl LeasedRecords {
     pub(crate) fn new(
         topic: &Arc<str>,
         partition: PartitionId,

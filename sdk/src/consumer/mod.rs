@@ -19,7 +19,7 @@ mod topics;
 
 pub(crate) use decode::BatchReader;
 pub(crate) use decode::RecordOrigin;
-pub(crate) use leased_records::LentRecords;
+pub(crate) use leased_records::LeasedRecords;
 pub(crate) use partition_feed::FollowedPartition;
 pub(crate) use partition_feed::PartitionFeed;
 pub(crate) use partition_reader::NextRecord;

@@ -52,7 +52,7 @@ pub struct SubscribeTopics {
     handle: Arc<ClientHandle>,
     patterns: Vec<String>,
     options: SubscribeOptions,
-    wrong: Option<Error>,
+    error: Option<Error>,
 }
 
 impl SubscribeTopics {
@@ -61,14 +61,14 @@ impl SubscribeTopics {
             options: handle.core.options.subscribe.clone(),
             handle: Arc::clone(handle),
             patterns,
-            wrong: None,
+            error: None,
         }
     }
 
     /// Sets a `subscribe.*` option by its name. An invalid name or value is reported when the builder is awaited.
     pub fn set(mut self, name: &str, value: &str) -> Self {
         if let Err(error) = set_option(&mut self.options, name, value) {
-            self.wrong.get_or_insert(error);
+            self.error.get_or_insert(error);
         }
         self
     }
@@ -93,7 +93,7 @@ impl SubscribeTopics {
     }
 
     async fn open(self) -> Result<TopicsSubscription> {
-        if let Some(error) = self.wrong {
+        if let Some(error) = self.error {
             return Err(error);
         }
         if self.patterns.len() > PATTERNS_MAX {

@@ -34,7 +34,7 @@ use crate::client_handle::ClientHandle;
 use crate::config::Commit;
 use crate::config::GroupOptions;
 use crate::consumer::FollowedPartition;
-use crate::consumer::LentRecords;
+use crate::consumer::LeasedRecords;
 use crate::consumer::PartitionFeed;
 use crate::consumer::SubscriptionSignals;
 use crate::core::Core;
@@ -229,9 +229,11 @@ impl Assigned {
                 GroupOrder::Partition => {
                     PartitionSource::Followed(self.follow(assign, &topic, state.partitions.len()))
                 }
-                _ => {
-                    PartitionSource::Lent(LentRecords::new(&topic, assign.partition, &self.signals))
-                }
+                _ => PartitionSource::Leased(LeasedRecords::new(
+                    &topic,
+                    assign.partition,
+                    &self.signals,
+                )),
             };
             state.add((broker, term), assign, topic, source);
         }

@@ -50,7 +50,7 @@ pub struct JoinGroup {
     name: String,
     topics: Vec<String>,
     options: GroupOptions,
-    wrong: Option<Error>,
+    error: Option<Error>,
 }
 
 impl JoinGroup {
@@ -60,7 +60,7 @@ impl JoinGroup {
             handle: Arc::clone(handle),
             name: name.to_owned(),
             topics: Vec::new(),
-            wrong: None,
+            error: None,
         }
     }
 
@@ -80,7 +80,7 @@ impl JoinGroup {
         match options.set(name, value) {
             Ok(()) => self.options = options.group,
             Err(error) => {
-                self.wrong.get_or_insert(error);
+                self.error.get_or_insert(error);
             }
         }
         self
@@ -90,7 +90,7 @@ impl JoinGroup {
     /// first record in the log. A partition that is created later is consumed from its first record.
     pub fn from(mut self, start: Start) -> Self {
         if let Err(problem) = self.options.start_at(start) {
-            self.wrong.get_or_insert_with(|| Error::invalid(problem));
+            self.error.get_or_insert_with(|| Error::invalid(problem));
         }
         self
     }
@@ -158,7 +158,7 @@ impl JoinGroup {
     }
 
     async fn join(self) -> Result<Group> {
-        if let Some(error) = self.wrong {
+        if let Some(error) = self.error {
             return Err(error);
         }
         let (topics, patterns) = self.check_names()?;
@@ -285,11 +285,11 @@ async fn claim(
 ) -> Result<(MemberId, ProducerEpoch)> {
     // Names of members are kept with those of producers; the hash keeps the two apart and short.
     let name = MessageId::hash(format!("{group}\n{member}").as_bytes());
-    let question = InitProducer {
+    let request = InitProducer {
         name: Some(Text::clipped(&format!("member-{name}"))),
         resume: None,
     };
-    let granted = handle.core.init_producer(&question).await?;
+    let granted = handle.core.init_producer(&request).await?;
     let member = MemberId::new(u128::from(granted.producer.get()));
     Ok((member, granted.epoch))
 }

@@ -34,7 +34,7 @@ pub(super) enum Trial {
 
 /// The failures since the last success.
 #[derive(Debug, Default)]
-pub(super) struct Outage {
+pub(super) struct CircuitBreaker {
     failed: BTreeSet<(PartitionKey, Offset)>,
     /// Records that have failed for the first time.
     failures: u32,
@@ -44,7 +44,7 @@ pub(super) struct Outage {
     next_retry: Duration,
 }
 
-impl Outage {
+impl CircuitBreaker {
     /// The program was able to handle a record.
     pub(super) fn succeeded(&mut self) {
         (self.failures, self.retries) = (0, 0);
@@ -100,29 +100,29 @@ mod tests {
 
     /// The trials of untried records and of others in an hour of failures.
     fn hour_of_failures(has_cheap: bool) -> (u64, u64) {
-        let mut outage = Outage::default();
+        let mut breaker = CircuitBreaker::default();
         for offset in 0..u64::from(FAILURES_MAX) {
             assert_eq!(
-                outage.failed(Duration::ZERO, record(offset), has_cheap),
+                breaker.failed(Duration::ZERO, record(offset), has_cheap),
                 offset == 15
             );
         }
         let (mut now, mut untried, mut others) = (Duration::ZERO, 0, 0);
         while now < Duration::from_secs(3600) {
-            match outage.trial(now, has_cheap) {
+            match breaker.trial(now, has_cheap) {
                 Trial::Pause(until) => now = until,
                 Trial::Untried(_) => {
                     untried += 1;
-                    outage.failed(now, record(100 + untried), true);
+                    breaker.failed(now, record(100 + untried), true);
                 }
                 Trial::Any => {
                     others += 1;
-                    outage.failed(now, record(0), false);
+                    breaker.failed(now, record(0), false);
                 }
             }
         }
-        outage.succeeded();
-        assert!(!outage.is_open());
+        breaker.succeeded();
+        assert!(!breaker.is_open());
         (untried, others)
     }
 
@@ -142,13 +142,13 @@ mod tests {
 
     #[test]
     fn failures_of_the_same_records_are_no_outage() {
-        let mut outage = Outage::default();
+        let mut breaker = CircuitBreaker::default();
         for turn in 0..100 {
-            assert!(!outage.failed(Duration::ZERO, record(turn % 5), false));
+            assert!(!breaker.failed(Duration::ZERO, record(turn % 5), false));
         }
         for offset in 0..=REMEMBERED_MAX as u64 {
-            outage.failed(Duration::ZERO, record(offset), true);
+            breaker.failed(Duration::ZERO, record(offset), true);
         }
-        assert_eq!(outage.failed.len(), 1);
+        assert_eq!(breaker.failed.len(), 1);
     }
 }

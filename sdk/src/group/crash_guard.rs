@@ -36,7 +36,7 @@ pub(super) struct GuardedRecord {
 struct Announced {
     candidate: GuardedRecord,
     /// Whether the program has got the record.
-    is_begun: bool,
+    is_delivered: bool,
 }
 
 /// What a member announces, and which deliveries wait for that.
@@ -115,7 +115,7 @@ impl CrashGuard {
         }
         self.first_left = self.first_left.saturating_sub(1);
         if let Some(announced) = &mut self.announced {
-            announced.is_begun = true;
+            announced.is_delivered = true;
         }
         Ok(())
     }
@@ -129,7 +129,7 @@ impl CrashGuard {
         left: Duration,
     ) -> Option<Duration> {
         let is_careful = !left.is_zero();
-        let running = self.announced.filter(|announced| announced.is_begun);
+        let running = self.announced.filter(|announced| announced.is_delivered);
         let is_alone = |candidate: GuardedRecord| candidate.suspicion == Suspicion::Alone;
         if is_careful
             && others > 0
@@ -162,11 +162,11 @@ impl CrashGuard {
     }
 
     /// Announces the only record that the program has, or is to get.
-    pub(super) fn announce(&mut self, now: Duration, candidate: GuardedRecord, is_begun: bool) {
+    pub(super) fn announce(&mut self, now: Duration, candidate: GuardedRecord, is_delivered: bool) {
         if let (None, Some((broker, number))) = (self.announced, candidate.assignment) {
             self.announced = Some(Announced {
                 candidate,
-                is_begun,
+                is_delivered,
             });
             self.tell(now, broker, Some((number, candidate.record)));
         }
@@ -209,7 +209,7 @@ impl CrashGuard {
     pub(super) fn abort(&mut self, now: Duration) {
         if self
             .announced
-            .is_some_and(|one| !one.is_begun || one.candidate.suspicion == Suspicion::None)
+            .is_some_and(|one| !one.is_delivered || one.candidate.suspicion == Suspicion::None)
         {
             self.withdraw(now);
         }
@@ -223,7 +223,11 @@ impl CrashGuard {
 
     /// Withdraws the announcement of a record that the program has not come back for.
     pub(super) fn expire(&mut self, now: Duration) {
-        if now >= self.confirm_by && self.announced.is_some_and(|announced| !announced.is_begun) {
+        if now >= self.confirm_by
+            && self
+                .announced
+                .is_some_and(|announced| !announced.is_delivered)
+        {
             self.withdraw(now);
             self.give_up();
         }

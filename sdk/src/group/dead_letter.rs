@@ -63,7 +63,7 @@ pub(super) struct FailedDelivery<'a> {
 
 impl FailedDelivery<'_> {
     /// The copy, without the times of the record. Its id is made from the record's place, so that a repeated copy is a duplicate.
-    fn letter(&self) -> Message {
+    fn message(&self) -> Message {
         let Record {
             topic,
             partition,
@@ -90,7 +90,7 @@ impl FailedDelivery<'_> {
 
     /// Publishes the dead letter, and waits until a majority has stored it.
     pub(super) async fn publish(&self, handle: &Arc<ClientHandle>, topic: &str) -> Result<()> {
-        Publish::new(handle.clone(), topic, self.letter())
+        Publish::new(handle.clone(), topic, self.message())
             .ack(AckLevel::Quorum)
             .await?;
         Ok(())
@@ -98,7 +98,7 @@ impl FailedDelivery<'_> {
 }
 
 /// The reason with which a record is parked whose dead letter has failed, which is also logged.
-pub(super) fn without_letter(
+pub(super) fn without_dead_letter(
     group: &str,
     topic: &str,
     reason: &str,

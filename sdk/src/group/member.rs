@@ -379,7 +379,7 @@ impl MemberStream {
             }
             Kind::LOANS_ANSWERED => {
                 let answered = frame.decode()?;
-                self.assigned.take_loan_answers(self.broker, &answered);
+                self.assigned.take_lease_answers(self.broker, &answered);
             }
             Kind::MISSED => self.assigned.missed(self.broker, &frame.decode()?),
             Kind::THROTTLED => self
@@ -391,8 +391,12 @@ impl MemberStream {
                 if let Some(lend) = schedule.lend.take() {
                     let (broker, name) = (self.broker, &schedule.broker_name);
                     let suspects = take(&mut schedule.suspects);
-                    self.assigned
-                        .lent(broker, (&lend, &suspects), frame.body.clone(), name)?;
+                    self.assigned.receive_leases(
+                        broker,
+                        (&lend, &suspects),
+                        frame.body.clone(),
+                        name,
+                    )?;
                     schedule
                         .watch_at
                         .get_or_insert_with(|| self.assigned.offer_end());

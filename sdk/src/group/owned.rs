@@ -12,7 +12,7 @@ use quorate_protocol::Term;
 use quorate_protocol::TopicId;
 use tokio::sync::watch;
 
-use crate::consumer::LentRecords;
+use crate::consumer::LeasedRecords;
 use crate::consumer::NextRecord;
 use crate::consumer::PartitionFeed;
 use crate::error::Error;
@@ -20,8 +20,8 @@ use crate::error::Result;
 use crate::group::progress::Answer;
 use crate::group::progress::PartitionProgress;
 use crate::group::progress::RetryRules;
-use crate::group::queue::key_order::KeyTurns;
-use crate::group::queue::rate::Pace;
+use crate::group::queue::key_order::KeyQueues;
+use crate::group::queue::rate::RateMeter;
 use crate::record::Record;
 
 pub(super) type PartitionKey = (TopicId, PartitionId);
@@ -65,7 +65,7 @@ pub(super) enum PartitionSource {
     /// All records of the partition, in order.
     Followed(PartitionFeed),
     /// Those that a work queue lends to this member.
-    Lent(LentRecords),
+    Leased(LeasedRecords),
 }
 
 /// A partition that the member owns, or of which it gets records.
@@ -112,7 +112,7 @@ pub(super) struct BrokerSession {
     /// The shortest round-trip time of the stream.
     pub(super) rtt: Duration,
     /// How fast the broker sends records of a work queue.
-    pub(super) received: Pace,
+    pub(super) received: RateMeter,
 }
 
 impl Default for BrokerSession {
@@ -124,7 +124,7 @@ impl Default for BrokerSession {
             expired: false,
             knows_failing_jobs: false,
             rtt: Duration::ZERO,
-            received: Pace::default(),
+            received: RateMeter::default(),
         }
     }
 }
@@ -171,13 +171,14 @@ impl OwnedPartition {
     }
 
     /// Gives back the lent records that the program has not begun, and frees their memory.
-    pub(super) fn return_unbegun(&mut self) {
-        let PartitionSource::Lent(records) = &mut self.source else {
+    pub(super) fn return_prefetched(&mut self) {
+        let PartitionSource::Leased(records) = &mut self.source else {
             return;
         };
-        self.progress.return_unbegun();
+        self.progress.return_prefetched();
         // No record can be begun any more, so only errors are left.
-        let errors = std::iter::from_fn(|| next_lent(records, &mut self.progress, Duration::ZERO));
+        let errors =
+            std::iter::from_fn(|| next_leased(records, &mut self.progress, Duration::ZERO));
         let errors: Vec<_> = errors.filter_map(|next| next.err().map(Err)).collect();
         if let Some(front) = self.progress.front() {
             front.extend(errors);
@@ -188,7 +189,7 @@ impl OwnedPartition {
     pub(super) fn lag(&self) -> u64 {
         match &self.source {
             PartitionSource::Followed(feed) => feed.lag() + self.progress.put_back_count(),
-            PartitionSource::Lent(_) => self.progress.unbegun(),
+            PartitionSource::Leased(_) => self.progress.prefetched(),
         }
     }
 
@@ -217,7 +218,7 @@ impl OwnedPartition {
     /// Looks at the keys of all records that have arrived: after a failure, the later ones of its key are
     /// given back.
     fn find_keys(&mut self) {
-        let PartitionSource::Lent(records) = &mut self.source else {
+        let PartitionSource::Leased(records) = &mut self.source else {
             return;
         };
         if self.progress.keys().is_none() {
@@ -225,7 +226,7 @@ impl OwnedPartition {
         }
         while let NextRecord::Ready(item) = records.take() {
             let next = match *item {
-                Ok(record) => self.progress.begin_lent(record).map(Ok),
+                Ok(record) => self.progress.admit_leased(record).map(Ok),
                 Err(error) => Some(Err(error)),
             };
             if let Some((keys, next)) = self.progress.keys().zip(next) {
@@ -258,15 +259,15 @@ impl OwnedPartition {
                 return NextDelivery::Wait(None);
             }
             PartitionSource::Followed(feed) => feed,
-            PartitionSource::Lent(records) => {
-                return match next_lent(records, &mut self.progress, now) {
+            PartitionSource::Leased(records) => {
+                return match next_leased(records, &mut self.progress, now) {
                     Some(Ok((record, attempt))) => delivered(record, attempt),
                     Some(Err(error)) => NextDelivery::Item(Err(error)),
                     None => NextDelivery::Wait(None),
                 };
             }
         };
-        match self.progress.take_again(now) {
+        match self.progress.take_retry(now) {
             Some(Ok((record, attempt))) => return delivered(record, attempt),
             Some(Err(due)) => return NextDelivery::Wait(Some(due)),
             None => {}
@@ -310,14 +311,14 @@ impl OwnedPartition {
 }
 
 /// The next lent record that the program has not begun, with the number of the attempt.
-fn next_lent(
-    records: &mut LentRecords,
+fn next_leased(
+    records: &mut LeasedRecords,
     progress: &mut PartitionProgress,
     now: Duration,
 ) -> Option<Result<(Record, u32)>> {
     loop {
         let kept = progress.front().and_then(VecDeque::pop_front);
-        let kept = kept.or_else(|| progress.keys().and_then(KeyTurns::take));
+        let kept = kept.or_else(|| progress.keys().and_then(KeyQueues::take));
         let next = match kept {
             Some(next) => next,
             None => match records.take() {
@@ -327,7 +328,7 @@ fn next_lent(
         };
         match next {
             Ok(record) => {
-                if let Some(record) = progress.begin_lent(record) {
+                if let Some(record) = progress.admit_leased(record) {
                     let attempt = progress.deliver(record.offset, now);
                     return Some(Ok((record, attempt)));
                 }

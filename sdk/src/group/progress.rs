@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 
 use crate::error::Error;
 use crate::error::Result;
-use crate::group::queue::key_order::KeyTurns;
+use crate::group::queue::key_order::KeyQueues;
 use crate::record::Record;
 
 pub(super) use retry_rules::RetryRules;
@@ -65,7 +65,7 @@ pub(super) enum Answer {
 
 /// A record that the program has.
 #[derive(Debug, Clone, Copy)]
-struct Begun {
+struct InFlightRecord {
     /// The number of the attempt, from 1.
     attempt: u32,
     /// When the program got it, or has asked for more time.
@@ -73,12 +73,12 @@ struct Begun {
     /// Differs for each delivery, so that a late answer does not count for the next one.
     serial: u64,
     /// Whether the program has answered, and the dead letter is being published.
-    is_copied: bool,
+    is_dead_lettering: bool,
 }
 
 /// A record that is to be delivered again.
 #[derive(Debug)]
-struct Again {
+struct PendingRetry {
     record: Record,
     due: Duration,
 }
@@ -94,7 +94,7 @@ struct Unconfirmed {
 
 /// What a work queue has lent to this member.
 #[derive(Debug, Default)]
-struct LentState {
+struct LeaseState {
     /// Records without an answer, including those that the program has not begun.
     open: RangeSet,
     /// Records to give back.
@@ -102,7 +102,7 @@ struct LentState {
     /// Whether the broker has to be told what the member has.
     claim_due: bool,
     /// None unless the records of each key stay in order.
-    keys: Option<KeyTurns>,
+    keys: Option<KeyQueues>,
     /// What the program gets before the records that have arrived.
     front: VecDeque<Result<Record>>,
 }
@@ -114,8 +114,8 @@ pub(super) struct PartitionProgress {
     /// The number of the assignment on the broker's stream. None while no broker confirms it.
     pub(super) number: Option<u32>,
     /// Records that the program has.
-    delivered: BTreeMap<Offset, Begun>,
-    again: VecDeque<Again>,
+    delivered: BTreeMap<Offset, InFlightRecord>,
+    retries: VecDeque<PendingRetry>,
     /// Failed attempts of records that are not done.
     attempts: BTreeMap<Offset, u32>,
     /// Done and confirmed by a broker.
@@ -135,21 +135,21 @@ pub(super) struct PartitionProgress {
     /// The broker has asked for the partition.
     pub(super) recalled: bool,
     /// None unless the group is a work queue.
-    lent: Option<LentState>,
+    leases: Option<LeaseState>,
 }
 
 impl PartitionProgress {
     pub(super) fn new(assign: &Assign, order: GroupOrder) -> Self {
-        let lent = (order != GroupOrder::Partition).then(|| LentState {
+        let leases = (order != GroupOrder::Partition).then(|| LeaseState {
             claim_due: true,
-            keys: (order == GroupOrder::Key).then(KeyTurns::default),
-            ..LentState::default()
+            keys: (order == GroupOrder::Key).then(KeyQueues::default),
+            ..LeaseState::default()
         });
         let mut progress = Self {
             generation: assign.generation,
             number: Some(assign.assignment),
             delivered: BTreeMap::new(),
-            again: VecDeque::new(),
+            retries: VecDeque::new(),
             attempts: assign.failed.iter().copied().collect(),
             confirmed: RangeSet::default(),
             settled: RangeSet::default(),
@@ -161,15 +161,15 @@ impl PartitionProgress {
             sent: None,
             waiting: Vec::new(),
             recalled: false,
-            lent,
+            leases,
         };
         progress.confirm(assign);
         progress
     }
 
     fn confirm(&mut self, assign: &Assign) {
-        if let Some(lent) = &mut self.lent {
-            lent.claim_due = true;
+        if let Some(leases) = &mut self.leases {
+            leases.claim_due = true;
             return;
         }
         self.confirmed.insert(Offset::ZERO, assign.next);
@@ -253,7 +253,7 @@ impl PartitionProgress {
         let first = self.delivered.first_key_value().map(|(offset, _)| *offset);
         let span = first.map_or(0, |first| next.distance_from(first));
         // A record that is to be delivered again holds back the records after it.
-        let is_free = self.again.is_empty() && !(one && first.is_some());
+        let is_free = self.retries.is_empty() && !(one && first.is_some());
         is_free && !self.recalled && span < SPAN_MAX && !self.is_congested()
     }
 
@@ -264,38 +264,38 @@ impl PartitionProgress {
 
     /// Whether the next record of a partition in order has failed before.
     pub(super) fn is_retry_next(&self) -> bool {
-        let first = self.again.front();
-        first.is_some_and(|again| self.attempts.contains_key(&again.record.offset))
+        let first = self.retries.front();
+        first.is_some_and(|retries| self.attempts.contains_key(&retries.record.offset))
     }
 
     /// The program does not get a record yet that counts as delivered. It is the next one again.
     pub(super) fn put_back(&mut self, record: Record) {
         self.delivered.remove(&record.offset);
         let due = Duration::ZERO;
-        match &mut self.lent {
-            Some(lent) => lent.front.push_front(Ok(record)),
-            None => self.again.push_front(Again { record, due }),
+        match &mut self.leases {
+            Some(leases) => leases.front.push_front(Ok(record)),
+            None => self.retries.push_front(PendingRetry { record, due }),
         }
     }
 
     /// The number of records of a partition in order that were put back.
     pub(super) fn put_back_count(&self) -> u64 {
-        self.again
+        self.retries
             .iter()
-            .filter(|again| again.due.is_zero())
+            .filter(|retry| retry.due.is_zero())
             .count() as u64
     }
 
     /// The next record to deliver again: at once, or the time when it is due.
-    pub(super) fn take_again(&mut self, now: Duration) -> Option<Result<(Record, u32), Duration>> {
+    pub(super) fn take_retry(&mut self, now: Duration) -> Option<Result<(Record, u32), Duration>> {
         if self.recalled {
             return None;
         }
-        let first = self.again.front()?;
+        let first = self.retries.front()?;
         if first.due > now {
             return Some(Err(first.due));
         }
-        let record = self.again.pop_front()?.record;
+        let record = self.retries.pop_front()?.record;
         let attempt = self.deliver(record.offset, now);
         Some(Ok((record, attempt)))
     }
@@ -304,13 +304,13 @@ impl PartitionProgress {
     pub(super) fn deliver(&mut self, offset: Offset, now: Duration) -> u32 {
         let attempt = self.attempts.get(&offset).copied().unwrap_or_default() + 1;
         self.last_serial += 1;
-        let begun = Begun {
+        let held = InFlightRecord {
             attempt,
             since: now,
             serial: self.last_serial,
-            is_copied: false,
+            is_dead_lettering: false,
         };
-        self.delivered.insert(offset, begun);
+        self.delivered.insert(offset, held);
         attempt
     }
 
@@ -323,28 +323,28 @@ impl PartitionProgress {
     pub(super) fn has(&self, offset: Offset, serial: u64) -> bool {
         self.delivered
             .get(&offset)
-            .is_some_and(|begun| begun.serial == serial)
+            .is_some_and(|held| held.serial == serial)
     }
 
     /// The dead letter of a record is being published. The record counts as delivered until that is over, also if the member closes.
-    pub(super) fn begin_copy(&mut self, offset: Offset) {
+    pub(super) fn begin_dead_letter(&mut self, offset: Offset) {
         self.delivered
             .entry(offset)
-            .and_modify(|begun| begun.is_copied = true);
+            .and_modify(|held| held.is_dead_lettering = true);
     }
 
     /// The program still works on a record. Returns false if it has the record no longer.
     pub(super) fn extend(&mut self, offset: Offset, now: Duration) -> bool {
-        let begun = self.delivered.get_mut(&offset);
-        begun.map(|begun| begun.since = now).is_some()
+        let held = self.delivered.get_mut(&offset);
+        held.map(|held| held.since = now).is_some()
     }
 
     /// The records that the program has since `since` or longer, each with the number of its attempt.
-    pub(super) fn begun_before(&self, since: Duration) -> Vec<(Offset, u32)> {
-        let begun = self.delivered.iter();
-        let early = begun.filter(|(_, begun)| begun.since <= since && !begun.is_copied);
+    pub(super) fn delivered_before(&self, since: Duration) -> Vec<(Offset, u32)> {
+        let held = self.delivered.iter();
+        let early = held.filter(|(_, held)| held.since <= since && !held.is_dead_lettering);
         early
-            .map(|(offset, begun)| (*offset, begun.attempt))
+            .map(|(offset, held)| (*offset, held.attempt))
             .collect()
     }
 
@@ -359,7 +359,9 @@ impl PartitionProgress {
 
     /// All records that the program has are done. Returns their number.
     pub(super) fn finish_delivered(&mut self) -> usize {
-        let done = self.delivered.extract_if(.., |_, begun| !begun.is_copied);
+        let done = self
+            .delivered
+            .extract_if(.., |_, held| !held.is_dead_lettering);
         let done: Vec<Offset> = done.map(|(offset, _)| offset).collect();
         done.iter().for_each(|offset| self.finish(*offset, false));
         done.len()
@@ -380,11 +382,11 @@ impl PartitionProgress {
         for suspects in self.suspects.iter_mut().filter(|set| !set.is_empty()) {
             suspects.remove(offset, offset.next());
         }
-        let Some(lent) = &mut self.lent else {
+        let Some(leases) = &mut self.leases else {
             return;
         };
-        lent.open.remove(offset, offset.next());
-        let Some(keys) = &mut lent.keys else {
+        leases.open.remove(offset, offset.next());
+        let Some(keys) = &mut leases.keys else {
             return;
         };
         if passed {
@@ -392,8 +394,8 @@ impl PartitionProgress {
             return;
         }
         for later in keys.fail(offset) {
-            for (from, to) in lent.open.remove(later, later.next()) {
-                lent.returned.insert(from, to);
+            for (from, to) in leases.open.remove(later, later.next()) {
+                leases.returned.insert(from, to);
             }
         }
     }
@@ -406,16 +408,18 @@ impl PartitionProgress {
         rules: RetryRules,
         now: Duration,
     ) -> bool {
-        let Some(Begun {
-            attempt, is_copied, ..
+        let Some(InFlightRecord {
+            attempt,
+            is_dead_lettering,
+            ..
         }) = self.delivered.remove(&offset)
         else {
             return false;
         };
         let is_last = rules.attempts_max > 0 && attempt >= rules.attempts_max;
-        let (reason, aside) = match &answer {
+        let (reason, park) = match &answer {
             Answer::Done => {
-                self.finish(offset, is_copied);
+                self.finish(offset, is_dead_lettering);
                 return true;
             }
             Answer::Reject { reason } => (reason.as_str(), true),
@@ -436,24 +440,24 @@ impl PartitionProgress {
         self.failed.push(FailedRecord {
             offset,
             attempts: attempt - u32::from(matches!(answer, Answer::Early { .. })),
-            aside,
+            aside: park,
             delay_ms: u64::try_from(delay.as_millis()).unwrap_or(u64::MAX),
             reason: Text::clipped(reason),
         });
-        if self.lent.is_some() {
+        if self.leases.is_some() {
             // The broker sets the record aside, or lends it again later.
-            self.forget(offset, aside);
-        } else if aside {
+            self.forget(offset, park);
+        } else if park {
             self.parked.insert(offset, offset.next());
             self.forget(offset, true);
         } else if let Answer::Retry { record, .. } = answer {
             self.attempts.insert(offset, attempt);
             let due = now.saturating_add(delay);
             let at = self
-                .again
-                .partition_point(|again| again.record.offset < offset);
+                .retries
+                .partition_point(|retry| retry.record.offset < offset);
             let record = *record;
-            self.again.insert(at, Again { record, due });
+            self.retries.insert(at, PendingRetry { record, due });
         }
         true
     }
@@ -489,8 +493,8 @@ impl PartitionProgress {
 
     /// The program has ended: records without an answer count as not delivered.
     pub(super) fn abandon_delivered(&mut self) {
-        self.delivered.retain(|_, begun| begun.is_copied);
-        self.again.clear();
+        self.delivered.retain(|_, held| held.is_dead_lettering);
+        self.retries.clear();
     }
 
     /// The member has lost the partition.

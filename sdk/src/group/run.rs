@@ -61,11 +61,11 @@ impl Group {
         let mut handlers = JoinSet::new();
         tokio::pin!(stop);
         let ended = loop {
-            let room = handlers.len() < parallel.max(1);
+            let has_capacity = handlers.len() < parallel.max(1);
             tokio::select! {
                 () = &mut stop => break Ok(()),
                 Some(_) = handlers.join_next(), if !handlers.is_empty() => {}
-                next = self.next_independent(), if room => match next {
+                next = self.next_independent(), if has_capacity => match next {
                     Some(Ok(record)) => {
                         handlers.spawn_on(handler(record), &core.executor);
                     }

@@ -17,8 +17,8 @@ use tokio::sync::Notify;
 
 use crate::error::Error;
 use crate::error::Result;
+use crate::group::circuit_breaker::CircuitBreaker;
 use crate::group::circuit_breaker::FAILURES_MAX;
-use crate::group::circuit_breaker::Outage;
 use crate::group::crash_guard::CrashGuard;
 use crate::group::crash_guard::GuardedRecord;
 use crate::group::owned::BrokerSession;
@@ -35,7 +35,7 @@ use crate::group::priority::TopicPriority;
 use crate::group::progress::Answer;
 use crate::group::progress::PartitionProgress;
 use crate::group::progress::RetryRules;
-use crate::group::queue::rate::Pace;
+use crate::group::queue::rate::RateMeter;
 
 /// The partitions of one member, and its sessions with the brokers.
 #[derive(Debug)]
@@ -47,9 +47,9 @@ pub(super) struct AssignedState {
     pub(super) has_priority: bool,
     pub(super) priority: TopicPriority,
     /// How fast the program handles records.
-    pub(super) pace: Pace,
+    pub(super) rate: RateMeter,
     /// How fast it takes records while it has many without an answer.
-    pub(super) collecting: Pace,
+    pub(super) collecting: RateMeter,
     /// Whether the program waits for a record of a work queue.
     pub(super) starving: bool,
     /// Since when records are there for a program that waited, and has not asked again.
@@ -63,7 +63,7 @@ pub(super) struct AssignedState {
     pub(super) notices: Option<NoticeQueue>,
     /// Whether the program has crashed.
     pub(super) is_aborted: bool,
-    pub(super) outage: Outage,
+    pub(super) breaker: CircuitBreaker,
     /// Records that the program has.
     pub(super) in_flight: usize,
     /// The partition whose turn it is, and how many records it has had.
@@ -98,8 +98,8 @@ impl AssignedState {
             },
             has_priority: false,
             priority: TopicPriority::new(topics),
-            pace: Pace::default(),
-            collecting: Pace::default(),
+            rate: RateMeter::default(),
+            collecting: RateMeter::default(),
             starving: false,
             offered: None,
             is_standby: false,
@@ -107,7 +107,7 @@ impl AssignedState {
             guard: CrashGuard::default(),
             notices: None,
             is_aborted: false,
-            outage: Outage::default(),
+            breaker: CircuitBreaker::default(),
             in_flight: 0,
             turn: None,
             last_request: 0,
@@ -175,10 +175,10 @@ impl AssignedState {
         group: &str,
     ) {
         match answer {
-            Answer::Done | Answer::Reject { .. } => self.outage.succeeded(),
+            Answer::Done | Answer::Reject { .. } => self.breaker.succeeded(),
             Answer::Retry { delay: None, .. } => {
                 let is_cheap = delivered.attempt == 1 && self.rules.attempts_max != 1;
-                if self.outage.failed(
+                if self.breaker.failed(
                     now,
                     (delivered.partition, delivered.record.offset),
                     is_cheap,
@@ -202,7 +202,7 @@ impl AssignedState {
     }
 
     /// The same, if the program still has the record from this delivery.
-    pub(super) fn begun(&mut self, delivered: &Delivered) -> Option<&mut OwnedPartition> {
+    pub(super) fn holding(&mut self, delivered: &Delivered) -> Option<&mut OwnedPartition> {
         let owned = self.kept(delivered)?;
         owned
             .progress
@@ -292,7 +292,7 @@ impl AssignedState {
             return NextDelivery::Wait(Some(until));
         }
         self.in_flight += 1;
-        self.begin_lent(now);
+        self.note_delivery(now);
         NextDelivery::Item(Ok(delivered))
     }
 

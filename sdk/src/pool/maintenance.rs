@@ -65,7 +65,7 @@ impl PoolMaintainer {
                 }
                 tokio::time::sleep(REFUSAL_KEPT).await;
             }
-            self.tell_topics();
+            self.request_topics();
             if !self.wants_another() {
                 backoff.reset();
             } else if !self.seeking.swap(true, Ordering::Relaxed) {
@@ -87,12 +87,12 @@ impl PoolMaintainer {
         let used = self.pool.users.load(Ordering::Relaxed) > 0;
         let links = self.pool.links.lock();
         let wanted = links.brokers.len().min(BROKERS_KEPT);
-        used && links.sound().len() < wanted && links.has_unconnected()
+        used && links.responsive().len() < wanted && links.has_unconnected()
     }
 
     /// Requests from each broker the topics whose changes it does not report yet. From then on it reports
     /// them.
-    fn tell_topics(&self) {
+    fn request_topics(&self) {
         let names = self.topology.names();
         let live = self.pool.links.lock().live.clone();
         for link in live {
@@ -128,12 +128,12 @@ async fn seek(pool: Arc<Pool>, seeking: Arc<AtomicBool>, after: Duration) {
 }
 
 async fn ask(pool: Arc<Pool>, topology: Arc<Topology>, link: Arc<Link>, names: Vec<String>) {
-    let question = MetadataRequest {
+    let request = MetadataRequest {
         topics: Bounded::clipped(names.iter().map(|name| Text::clipped(name))),
         create: false,
     };
     let timeout = pool.options.request_timeout;
-    let asked = link.request(rpc::METADATA, &question, timeout);
+    let asked = link.request(rpc::METADATA, &request, timeout);
     match asked.await {
         Ok(reply) => {
             pool.learn_brokers(&reply.brokers);

@@ -108,9 +108,9 @@ impl PoolState {
     }
 
     /// The brokers with a usable connection that are not late with an answer.
-    fn sound(&self) -> BTreeSet<BrokerId> {
-        let sound = self.usable().filter(|link| !link.is_suspect());
-        sound.map(|link| link.broker).collect()
+    fn responsive(&self) -> BTreeSet<BrokerId> {
+        let responsive = self.usable().filter(|link| !link.is_suspect());
+        responsive.map(|link| link.broker).collect()
     }
 
     /// Whether there is a broker without a connection.
@@ -312,12 +312,12 @@ impl Pool {
     fn usable(&self, broker: Option<BrokerId>) -> Option<Arc<Link>> {
         let links = self.links.lock();
         let fits = |link: &&Arc<Link>| broker.is_none_or(|broker| link.broker == broker);
-        let sound = links
+        let responsive = links
             .usable()
             .filter(|link| !link.is_suspect())
             .find(fits)
             .cloned();
-        sound.or_else(|| links.usable().find(fits).cloned())
+        responsive.or_else(|| links.usable().find(fits).cloned())
     }
 
     /// A connection with another broker than this one, if there is one that is not late.

@@ -51,7 +51,7 @@ pub struct ProducerBuilder {
     /// Whether the producer keeps the client running.
     keeps_client: bool,
     sink: Option<Arc<dyn ReportSink>>,
-    wrong: Option<Error>,
+    error: Option<Error>,
 }
 
 impl ProducerBuilder {
@@ -62,7 +62,7 @@ impl ProducerBuilder {
             topic: topic.to_owned(),
             keeps_client: true,
             sink: None,
-            wrong: None,
+            error: None,
         }
     }
 
@@ -84,7 +84,7 @@ impl ProducerBuilder {
         match options.set(name, value) {
             Ok(()) => self.options = options.producer,
             Err(error) => {
-                self.wrong.get_or_insert(error);
+                self.error.get_or_insert(error);
             }
         }
         self
@@ -147,7 +147,7 @@ impl ProducerBuilder {
     }
 
     async fn open(self) -> Result<Producer> {
-        if let Some(error) = self.wrong {
+        if let Some(error) = self.error {
             return Err(error);
         }
         let core = Arc::clone(self.owner.core());
@@ -159,11 +159,11 @@ impl ProducerBuilder {
             None => None,
         };
         let topic = core.topic_now(&self.topic, true).await?;
-        let question = InitProducer {
+        let request = InitProducer {
             name: name.clone(),
             resume: None,
         };
-        let identity = core.init_producer(&question).await?;
+        let identity = core.init_producer(&request).await?;
         let link = core.pool.any().await?;
         let batch_bytes_max = self.options.batch_bytes_max.min(link.batch_bytes_max());
         let budget = ProducerBudget::new(self.options.in_flight_bytes_max, &core.budget);

@@ -215,11 +215,11 @@ async fn change_identity(lane: &Lane, core: &Core, change: IdentityChange) -> Re
     if change == IdentityChange::None || lane.window.lock().is_fresh() {
         return Ok(());
     }
-    let question = InitProducer {
+    let request = InitProducer {
         name: lane.context.name.clone(),
         resume: None,
     };
-    let granted = core.init_producer(&question).await?;
+    let granted = core.init_producer(&request).await?;
     if change == IdentityChange::KeepInFlight {
         return lane.window.lock().renew(granted);
     }

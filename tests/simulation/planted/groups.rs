@@ -27,10 +27,10 @@ pub(super) const ALL: &[Planted] = &[
     Planted {
         name: "claim-without-held",
         file: "sdk/src/group/progress/leases.rs",
-        right: "        let mut held = lent.open.clone();",
+        right: "        let mut held = leases.open.clone();",
         wrong: "        let mut held = match PLANTED {
             true => RangeSet::default(),
-            false => lent.open.clone(),
+            false => leases.open.clone(),
         };",
     },
     Planted {

@@ -15,7 +15,7 @@ impl Assigned {
     pub(in crate::group) fn owns(&self, delivered: &Delivered) -> bool {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
-        let is_late = self.options.handle_timeout.is_some() && state.begun(delivered).is_none();
+        let is_late = self.options.handle_timeout.is_some() && state.holding(delivered).is_none();
         !is_late && state.owned(delivered, now).is_some()
     }
 
@@ -25,7 +25,7 @@ impl Assigned {
         let mut state = self.state.lock();
         state.owned(delivered, now).is_some()
             && state
-                .begun(delivered)
+                .holding(delivered)
                 .is_some_and(|owned| owned.progress.extend(delivered.record.offset, now))
     }
 
@@ -49,18 +49,18 @@ impl Assigned {
     ) -> (bool, bool) {
         let now = self.core.clock.monotonic();
         let (failed, offset) = (!matches!(answer, Answer::Done), delivered.record.offset);
-        let (rules, was_out) = (state.rules, state.outage.is_open());
+        let (rules, was_open) = (state.rules, state.breaker.is_open());
         if by_program {
             state.note_outcome(delivered, &answer, now, &self.name);
         }
         let counts = matches!(answer, Answer::Retry { .. } | Answer::Reject { .. });
-        let Some(owned) = state.begun(delivered) else {
-            return (false, was_out);
+        let Some(owned) = state.holding(delivered) else {
+            return (false, was_open);
         };
         owned.answer(offset, answer, rules, now);
         let (broker, recalled) = (owned.broker, owned.progress.recalled);
         let has_next = owned.progress.has_turn() || state.guard.waiting.is_some();
-        state.pace.add(now);
+        state.rate.add(now);
         let full = state.in_flight >= self.options.in_flight_max();
         state.in_flight = state.in_flight.saturating_sub(1);
         state.finished(now, delivered.partition, Some(offset), counts);
@@ -69,7 +69,7 @@ impl Assigned {
         } else if self.options.commit != Commit::Manual {
             state.add_work(broker);
         }
-        (true, full || failed || has_next || was_out || !by_program)
+        (true, full || failed || has_next || was_open || !by_program)
     }
 
     /// Counts all records that the program has as done.
@@ -88,8 +88,8 @@ impl Assigned {
             .collect::<Vec<_>>()
         {
             state.in_flight = state.in_flight.saturating_sub(records);
-            state.pace.add_many(now, records);
-            state.outage.succeeded();
+            state.rate.add_many(now, records);
+            state.breaker.succeeded();
             state.finished(now, key, None, false);
             state.add_work(broker);
         }

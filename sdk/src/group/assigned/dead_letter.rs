@@ -10,7 +10,7 @@ use quorate_protocol::GroupSettings;
 use crate::error::Error;
 use crate::group::assigned::Assigned;
 use crate::group::dead_letter::FailedDelivery;
-use crate::group::dead_letter::without_letter;
+use crate::group::dead_letter::without_dead_letter;
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
 
@@ -104,10 +104,10 @@ impl Assigned {
             let mut state = self.state.lock();
             // In partition order each owner has another generation, and must not publish the letter of the one before again.
             let is_queue = state.is_work_queue();
-            let Some(owned) = state.begun(&delivered) else {
+            let Some(owned) = state.holding(&delivered) else {
                 return false;
             };
-            owned.progress.begin_copy(delivered.record.offset);
+            owned.progress.begin_dead_letter(delivered.record.offset);
             Some(owned.progress.generation)
                 .filter(|_| is_queue)
                 .unwrap_or_default()
@@ -133,7 +133,7 @@ impl Assigned {
             };
             let answer = published.map_or_else(
                 |error| Answer::Reject {
-                    reason: without_letter(&assigned.name, &topic, &reason, &error),
+                    reason: without_dead_letter(&assigned.name, &topic, &reason, &error),
                 },
                 |()| Answer::Done,
             );

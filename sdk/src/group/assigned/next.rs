@@ -82,14 +82,14 @@ impl Assigned {
             return NextDelivery::Wait(None);
         }
         let mut retry_at = None;
-        if state.outage.is_open() {
+        if state.breaker.is_open() {
             let can_choose = !state.is_work_queue()
                 || state
                     .brokers
                     .values()
                     .any(|broker| broker.knows_failing_jobs);
             match state
-                .outage
+                .breaker
                 .trial(now, can_choose && state.rules.attempts_max != 1)
             {
                 _ if state.in_flight > 0 => return NextDelivery::Wait(None),
@@ -105,7 +105,9 @@ impl Assigned {
         let waiting = state.guard.waiting.take();
         let next = match waiting.map(|key| state.next_of(key, now, wanted)) {
             Some(NextDelivery::Item(item)) => NextDelivery::Item(item),
-            _ if state.has_priority => state.next_by_priority(now, wanted, self.options.lent_max()),
+            _ if state.has_priority => {
+                state.next_by_priority(now, wanted, self.options.leases_max())
+            }
             _ => state.next_in_turn(now, wanted),
         };
         match next {

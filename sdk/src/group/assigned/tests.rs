@@ -29,12 +29,12 @@ fn own(state: &mut AssignedState) -> u64 {
         settled: Bounded::empty(),
         failed: Bounded::empty(),
     };
-    let lent = LentRecords::new(&topic, assign.partition, &Arc::default());
+    let leases = LeasedRecords::new(&topic, assign.partition, &Arc::default());
     state.add(
         (BROKER, Term::new(5)),
         &assign,
         topic,
-        PartitionSource::Lent(lent),
+        PartitionSource::Leased(leases),
     );
     state.periods
 }
@@ -128,12 +128,12 @@ fn failures_in_a_row_end_with_one_record_at_a_time() {
         // Only the program that had this record may have ended.
         state.note_outcome(&record(offset + 200), &Answer::Overdue, now, "g");
     }
-    assert!(!state.outage.is_open());
+    assert!(!state.breaker.is_open());
     state.note_outcome(&record(0), &failure(None), now, "g");
-    assert!(state.outage.is_open());
+    assert!(state.breaker.is_open());
     let reason = String::new();
     state.note_outcome(&record(0), &Answer::Reject { reason }, now, "g");
-    assert!(!state.outage.is_open());
+    assert!(!state.breaker.is_open());
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn program_that_collects_records_gets_some_in_advance() {
     let mut take = |records| {
         for _ in 0..records {
             state.in_flight += 1;
-            state.begin_lent(now);
+            state.note_delivery(now);
         }
         state.speed(now)
     };

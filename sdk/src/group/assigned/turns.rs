@@ -54,13 +54,13 @@ impl AssignedState {
         &mut self,
         now: Duration,
         wanted: Wanted,
-        lent_max: usize,
+        leases_max: usize,
     ) -> NextDelivery {
         let reserve = match self.speed(now) {
             _ if !self.is_work_queue() || self.brokers.len() == 1 => Reserve::Many,
             // The speed includes the record that the program has just answered.
             0 | 1 => Reserve::None,
-            speed if (speed * 2).min(lent_max) < RESERVE_ENOUGH => Reserve::Few,
+            speed if (speed * 2).min(leases_max) < RESERVE_ENOUGH => Reserve::Few,
             _ => Reserve::Many,
         };
         let ranked = self.partitions.iter();

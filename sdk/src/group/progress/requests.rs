@@ -55,9 +55,9 @@ impl PartitionProgress {
 
     /// Whether records wait to be given back.
     pub(in crate::group) fn has_returned(&self) -> bool {
-        self.lent
+        self.leases
             .as_ref()
-            .is_some_and(|lent| !lent.returned.is_empty())
+            .is_some_and(|leases| !leases.returned.is_empty())
     }
 
     /// Whether everything that is to be sent is confirmed.
@@ -70,10 +70,10 @@ impl PartitionProgress {
     pub(in crate::group) fn next_request(&mut self, request: u64, release: bool) -> Option<Settle> {
         let number = self.number?;
         let release = release && self.delivered.is_empty();
-        if self.failed.is_empty() && self.lent.as_ref().is_some_and(|lent| lent.claim_due) {
+        if self.failed.is_empty() && self.leases.as_ref().is_some_and(|leases| leases.claim_due) {
             return None;
         }
-        let returned = self.lent.as_ref().map(|lent| &lent.returned);
+        let returned = self.leases.as_ref().map(|leases| &leases.returned);
         let first = returned.and_then(RangeSet::first);
         let idle = self.settled.is_empty() && self.failed.is_empty() && first.is_none();
         if self.sent.is_some() || (idle && !release) {
@@ -82,9 +82,9 @@ impl PartitionProgress {
         let from = [self.settled.first(), first].into_iter().flatten().min();
         let from = from.unwrap_or(Offset::ZERO);
         let returned = self
-            .lent
+            .leases
             .as_mut()
-            .map(|lent| take_runs(&mut lent.returned, from, RETURNED_MAX));
+            .map(|leases| take_runs(&mut leases.returned, from, RETURNED_MAX));
         let runs = take_runs(&mut self.settled, from, RUNS_MAX);
         let rest = self.failed.split_off(self.failed.len().min(FAILED_MAX));
         let failed = std::mem::replace(&mut self.failed, rest);
@@ -121,7 +121,7 @@ impl PartitionProgress {
         let Some(sent) = self.sent.take_if(|sent| sent.request == request) else {
             return false;
         };
-        if self.lent.is_none() {
+        if self.leases.is_none() {
             self.confirmed.extend(sent.settled);
             for parked in sent.failed.iter().filter(|failed| failed.aside) {
                 self.parked.remove(parked.offset, parked.offset.next());
@@ -146,7 +146,7 @@ impl PartitionProgress {
             || self
                 .delivered
                 .get(&offset)
-                .is_some_and(|begun| begun.is_copied)
+                .is_some_and(|held| held.is_dead_lettering)
             || self.failed.iter().any(|failed| failed.offset == offset)
     }
 
@@ -164,7 +164,10 @@ impl PartitionProgress {
         let done = ranges.map(|(_, end)| Offset::new(end.get().saturating_sub(1)));
         let failed = [self.failed.last(), sent.and_then(|sent| sent.failed.last())];
         let failed = failed.into_iter().flatten().map(|failed| failed.offset);
-        let copied = self.delivered.iter().filter(|(_, begun)| begun.is_copied);
+        let copied = self
+            .delivered
+            .iter()
+            .filter(|(_, held)| held.is_dead_lettering);
         done.chain(failed)
             .chain(copied.map(|(offset, _)| *offset))
             .collect()

@@ -56,14 +56,14 @@ fn failed_record_holds_back_the_next_until_it_is_due() {
     assert!(progress.answer(at(0), retry(0), RULES, NOW));
     assert!(!progress.may_deliver(at(1), false));
     let due = NOW + Duration::from_secs(1);
-    assert!(matches!(progress.take_again(NOW), Some(Err(at)) if at == due));
-    assert!(matches!(progress.take_again(due), Some(Ok((_, 2)))));
+    assert!(matches!(progress.take_retry(NOW), Some(Err(at)) if at == due));
+    assert!(matches!(progress.take_retry(due), Some(Ok((_, 2)))));
     assert!(progress.may_deliver(at(1), false));
     progress.answer(at(0), retry(0), RULES, due);
     let due = due + Duration::from_secs(2);
-    assert!(matches!(progress.take_again(due), Some(Ok((_, 3)))));
+    assert!(matches!(progress.take_retry(due), Some(Ok((_, 3)))));
     progress.answer(at(0), retry(0), RULES, due);
-    assert!(progress.take_again(due * 2).is_none(), "set aside");
+    assert!(progress.take_retry(due * 2).is_none(), "set aside");
     let settle = progress.next_request(1, false).unwrap();
     let told: Vec<_> = settle
         .failed
@@ -122,7 +122,7 @@ fn overdue_record_counts_as_failed_once() {
     progress.deliver(at(0), NOW);
     progress.deliver(at(1), NOW);
     assert!(progress.extend(at(1), NOW + seconds(5)));
-    assert_eq!(progress.begun_before(NOW + seconds(4)), [(at(0), 1)]);
+    assert_eq!(progress.delivered_before(NOW + seconds(4)), [(at(0), 1)]);
     assert!(progress.answer(at(0), Answer::Overdue, RULES, NOW + seconds(4)));
     assert!(!progress.answer(at(0), Answer::Done, RULES, NOW + seconds(9)));
     assert!(!progress.extend(at(0), NOW));
@@ -135,10 +135,10 @@ fn overdue_record_counts_as_failed_once() {
 fn claim_gives_back_all_records_that_it_does_not_name() {
     let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::None);
     progress.take_claim();
-    progress.add_lent(&[(at(0), at(4))], &[]);
+    progress.add_leases(&[(at(0), at(4))], &[]);
     progress.deliver(at(0), NOW);
     progress.resume(&assign(0, &[]));
-    progress.return_unbegun();
+    progress.return_prefetched();
     let claim = progress.take_claim().unwrap();
     let held: Vec<_> = offset_ranges(claim.from, &claim.held).collect();
     assert_eq!(held, [(at(0), at(1))]);
@@ -169,7 +169,7 @@ fn commit_waits_for_an_earlier_record_that_was_done_later() {
 fn with_unconfirmed_failure() -> PartitionProgress {
     let mut progress = PartitionProgress::new(&assign(0, &[]), GroupOrder::None);
     progress.take_claim();
-    progress.add_lent(&[(at(0), at(3))], &[]);
+    progress.add_leases(&[(at(0), at(3))], &[]);
     progress.deliver(at(0), NOW);
     progress.answer(at(0), retry(0), RULES, NOW);
     assert!(progress.next_request(1, false).is_some());
@@ -194,7 +194,7 @@ fn next_leader_gets_a_failure_before_a_claim_without_it() {
 #[test]
 fn failure_is_not_sent_again_once_its_record_is_back() {
     let mut progress = with_unconfirmed_failure();
-    progress.add_lent(&[(at(0), at(1))], &[(at(0), 1)]);
+    progress.add_leases(&[(at(0), at(1))], &[(at(0), 1)]);
     progress.resume(&assign(0, &[]));
     assert_eq!(claimed(&mut progress), Some(vec![(at(0), at(3))]));
     assert!(progress.next_request(2, false).is_none());
@@ -266,18 +266,20 @@ fn returned_records_of_a_key_come_back_in_order() {
     };
     let next_waiting = |progress: &mut PartitionProgress| {
         let waited = progress.keys()?.take()?;
-        progress.begin_lent(waited.unwrap()).map(|next| next.offset)
+        progress
+            .admit_leased(waited.unwrap())
+            .map(|next| next.offset)
     };
     let mut progress = PartitionProgress::new(&assign(1, &[]), GroupOrder::Key);
-    progress.add_lent(&[(at(1), at(4))], &[]);
-    let begun = [1, 2, 3].map(|offset| progress.begin_lent(record(offset)).is_some());
-    assert_eq!(begun, [true, false, false]);
+    progress.add_leases(&[(at(1), at(4))], &[]);
+    let held = [1, 2, 3].map(|offset| progress.admit_leased(record(offset)).is_some());
+    assert_eq!(held, [true, false, false]);
     progress.deliver(at(1), NOW);
-    progress.return_unbegun();
+    progress.return_prefetched();
     progress.answer(at(1), Answer::Done, RULES, NOW);
     // The program gets a record of another key after this step, and meanwhile the broker lends both again.
     assert_eq!(next_waiting(&mut progress), None);
-    progress.add_lent(&[(at(2), at(4))], &[]);
+    progress.add_leases(&[(at(2), at(4))], &[]);
     assert_eq!(next_waiting(&mut progress), None);
-    assert!(progress.begin_lent(record(2)).is_some());
+    assert!(progress.admit_leased(record(2)).is_some());
 }

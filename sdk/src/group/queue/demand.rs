@@ -41,13 +41,13 @@ impl AssignedState {
     }
 
     /// The program has begun a record. If it is slow, other members may get the next ones.
-    pub(in crate::group) fn begin_lent(&mut self, now: Duration) {
+    pub(in crate::group) fn note_delivery(&mut self, now: Duration) {
         if self.is_work_queue() {
             (self.starving, self.is_standby) = (false, false);
             if self.in_flight > COLLECTING_ABOVE {
                 self.collecting.add(now);
             }
-            if self.speed(now) == 0 || self.outage.is_open() {
+            if self.speed(now) == 0 || self.breaker.is_open() {
                 self.brokers.values_mut().for_each(BrokerSession::add_work);
             }
         }
@@ -55,7 +55,7 @@ impl AssignedState {
 
     /// About how many records the program needs in a tenth of a second, or in a few round trips if that is longer.
     pub(in crate::group) fn speed(&mut self, now: Duration) -> usize {
-        self.pace.recent(now).max(self.collecting.recent(now))
+        self.rate.recent(now).max(self.collecting.recent(now))
     }
 
     /// A broker's part of the records that the member wants in advance.
@@ -63,24 +63,24 @@ impl AssignedState {
         let (mut leaders, mut sent, mut all, mut rtt) = (0, None, 0, Duration::ZERO);
         for (id, session) in &mut self.brokers {
             if self.partitions.values().any(|owned| owned.broker == *id) {
-                session.received.window = self.pace.window;
+                session.received.window = self.rate.window;
                 let recent = session.received.recent(now);
                 (leaders, all, rtt) = (leaders + 1, all + recent, rtt.max(session.rtt));
                 sent = sent.or_else(|| (*id == broker).then_some(recent));
             }
         }
-        (self.pace.window, self.collecting.window) = (rtt * ROUND_TRIPS, rtt * ROUND_TRIPS);
+        (self.rate.window, self.collecting.window) = (rtt * ROUND_TRIPS, rtt * ROUND_TRIPS);
         sent.map_or_else(|| ahead.min(1), |sent| share(ahead, leaders, (sent, all)))
     }
 
     /// Gives back the records that a program has waited for and does not take. Returns whether it has to be woken to find that out.
     fn withdraw_offer(&mut self, now: Duration) -> bool {
-        let has_unbegun = || {
+        let has_prefetched = || {
             self.partitions
                 .values()
-                .any(|owned| owned.progress.unbegun() > 0)
+                .any(|owned| owned.progress.prefetched() > 0)
         };
-        if !self.starving || !has_unbegun() {
+        if !self.starving || !has_prefetched() {
             return false;
         }
         let Some(since) = self.offered else {
@@ -91,7 +91,7 @@ impl AssignedState {
             (self.offered, self.is_standby) = (None, true);
             self.partitions
                 .values_mut()
-                .for_each(|owned| owned.return_unbegun());
+                .for_each(|owned| owned.return_prefetched());
             self.brokers.values_mut().for_each(BrokerSession::hurry);
         }
         false
@@ -112,11 +112,11 @@ impl Assigned {
         if !matches!(state.ending, Ending::No) {
             return Demand::default();
         }
-        let is_out = state.outage.is_open();
-        let ahead = if is_out { 0 } else { state.speed(now) * 2 };
+        let is_open = state.breaker.is_open();
+        let ahead = if is_open { 0 } else { state.speed(now) * 2 };
         // A record that waits for its announcement is one that the program wants.
         let ahead = ahead.max(usize::from(state.starving || state.guard.waiting.is_some()));
-        let free = self.options.lent_max().saturating_sub(state.in_flight);
+        let free = self.options.leases_max().saturating_sub(state.in_flight);
         let share = state.share_of(broker, ahead.min(free), now);
         let mut records = share;
         for owned in state
@@ -129,16 +129,16 @@ impl Assigned {
             let keys = owned.progress.keys().filter(|_| state.starving);
             let waiting = keys.map_or(0, |keys| keys.waiting());
             let waiting =
-                waiting.min(usize::try_from(owned.progress.unbegun()).unwrap_or(usize::MAX));
-            if (ahead == 0 && owned.progress.unbegun() > 0) || (waiting > 0 && waiting >= free) {
-                owned.return_unbegun();
+                waiting.min(usize::try_from(owned.progress.prefetched()).unwrap_or(usize::MAX));
+            if (ahead == 0 && owned.progress.prefetched() > 0) || (waiting > 0 && waiting >= free) {
+                owned.return_prefetched();
             } else {
                 records += waiting.min(free.saturating_sub(share));
             }
         }
         Demand {
             records: u32::try_from(records).unwrap_or(u32::MAX),
-            untried: is_out && state.wants_untried,
+            untried: is_open && state.wants_untried,
             standby: state.is_standby,
         }
     }
@@ -151,8 +151,9 @@ impl Assigned {
         if state.in_flight == 1 {
             let since = now.checked_sub(LONG_RUNNING);
             let mut all = state.partitions.iter();
-            let only = all
-                .find_map(|(key, owned)| Some((*key, owned.progress.begun_before(since?).pop()?)));
+            let only = all.find_map(|(key, owned)| {
+                Some((*key, owned.progress.delivered_before(since?).pop()?))
+            });
             if let Some(candidate) = only.and_then(|(key, record)| state.candidate(key, record)) {
                 state.guard.announce(now, candidate, true);
             }
@@ -164,13 +165,13 @@ impl Assigned {
             .values()
             .filter(|owned| owned.broker == broker);
         let has_records =
-            owned.any(|owned| owned.progress.unbegun() > 0 || owned.progress.delivered() > 0);
-        let again = (has_records && state.is_work_queue()).then_some(now + OFFER_TIME);
+            owned.any(|owned| owned.progress.prefetched() > 0 || owned.progress.delivered() > 0);
+        let next_check = (has_records && state.is_work_queue()).then_some(now + OFFER_TIME);
         drop(state);
         if is_probed {
             self.signals.wake();
         }
-        again
+        next_check
     }
 
     /// When to call [`Self::watch_program`] after records have arrived.

@@ -11,7 +11,7 @@ use crate::record::Record;
 
 /// The records of one partition that have keys.
 #[derive(Debug, Default)]
-pub(in crate::group) struct KeyTurns {
+pub(in crate::group) struct KeyQueues {
     /// The key of each record whose turn it is, until the program has answered it.
     current: BTreeMap<Offset, Bytes>,
     /// The later records of these keys.
@@ -20,7 +20,7 @@ pub(in crate::group) struct KeyTurns {
     next: VecDeque<Result<Record>>,
 }
 
-impl KeyTurns {
+impl KeyQueues {
     /// The next record that has waited for its turn, or an error.
     pub(in crate::group) fn take(&mut self) -> Option<Result<Record>> {
         self.next.pop_front()
@@ -100,17 +100,17 @@ mod tests {
         }
     }
 
-    fn offsets(turns: &mut KeyTurns) -> Vec<u64> {
+    fn offsets(turns: &mut KeyQueues) -> Vec<u64> {
         let next = std::iter::from_fn(|| turns.take());
         next.map(|record| record.unwrap().offset.get()).collect()
     }
 
     #[test]
     fn records_of_a_key_come_one_after_the_other() {
-        let mut turns = KeyTurns::default();
-        let begun = [(1, "a"), (2, "b"), (3, "a"), (4, "a"), (5, "")]
+        let mut turns = KeyQueues::default();
+        let held = [(1, "a"), (2, "b"), (3, "a"), (4, "a"), (5, "")]
             .map(|(offset, key)| turns.begin(record(offset, key)).is_some());
-        assert_eq!(begun, [true, true, false, false, true]);
+        assert_eq!(held, [true, true, false, false, true]);
         turns.finish(Offset::new(2));
         turns.finish(Offset::new(5));
         assert!(!turns.has_next());
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn later_records_of_a_failed_one_are_dropped() {
-        let mut turns = KeyTurns::default();
+        let mut turns = KeyQueues::default();
         for (offset, key) in [(1, "a"), (2, "b"), (3, "a"), (4, "b")] {
             turns.begin(record(offset, key));
         }

@@ -56,7 +56,7 @@ impl Assigned {
         let since = now.checked_sub(timeout);
         for (key, owned) in &mut state.partitions {
             for (offset, _) in since
-                .map(|since| owned.progress.begun_before(since))
+                .map(|since| owned.progress.delivered_before(since))
                 .unwrap_or_default()
             {
                 let (topic, rules) = (&owned.topic, state.rules);
@@ -91,14 +91,14 @@ impl Assigned {
         let state = self.state.lock();
         let key = Self::key_of(&state, broker, missed.assignment);
         if let Some(owned) = key.and_then(|key| state.partitions.get(&key))
-            && let PartitionSource::Lent(records) = &owned.source
+            && let PartitionSource::Leased(records) = &owned.source
         {
             records.add_gap(missed.from, missed.to);
         }
     }
 
     /// A broker has lent records. `body` holds their batches.
-    pub(in crate::group) fn lent(
+    pub(in crate::group) fn receive_leases(
         &self,
         broker: BrokerId,
         (lend, suspects): (&Lend, &[Suspects]),
@@ -124,9 +124,9 @@ impl Assigned {
         }
         // The broker knows by now that the member has lost a partition that is missing here.
         if let Some(owned) = key.and_then(|key| state.partitions.get_mut(&key))
-            && let PartitionSource::Lent(records) = &owned.source
+            && let PartitionSource::Leased(records) = &owned.source
         {
-            owned.progress.add_lent(&ranges, &lend.failed);
+            owned.progress.add_leases(&ranges, &lend.failed);
             let added = records.add(body, &ranges, name);
             added.map_err(|error| error.at(format_args!("{}/{}", owned.topic, lend.from)))?;
         }

@@ -7,7 +7,7 @@ const WINDOW: Duration = Duration::from_millis(100);
 
 /// Counts records in windows of a tenth of a second, or longer ones.
 #[derive(Debug, Default)]
-pub(in crate::group) struct Pace {
+pub(in crate::group) struct RateMeter {
     /// When the current window began.
     began: Duration,
     current: usize,
@@ -16,7 +16,7 @@ pub(in crate::group) struct Pace {
     pub(in crate::group) window: Duration,
 }
 
-impl Pace {
+impl RateMeter {
     /// Counts a record.
     pub(in crate::group) fn add(&mut self, now: Duration) {
         self.add_many(now, 1);
@@ -49,16 +49,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pace_is_forgotten_after_a_slow_record() {
+    fn rate_is_forgotten_after_a_slow_record() {
         let ms = Duration::from_millis;
-        let mut pace = Pace::default();
+        let mut rate = RateMeter::default();
         for _ in 0..50 {
-            pace.add(ms(1_000));
+            rate.add(ms(1_000));
         }
-        assert_eq!(pace.recent(ms(1_050)), 50);
-        assert_eq!(pace.recent(ms(1_150)), 50);
-        assert_eq!(pace.recent(ms(1_260)), 0);
-        pace.add(ms(9_000));
-        assert_eq!(pace.recent(ms(9_001)), 1);
+        assert_eq!(rate.recent(ms(1_050)), 50);
+        assert_eq!(rate.recent(ms(1_150)), 50);
+        assert_eq!(rate.recent(ms(1_260)), 0);
+        rate.add(ms(9_000));
+        assert_eq!(rate.recent(ms(9_001)), 1);
     }
 }

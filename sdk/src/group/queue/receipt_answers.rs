@@ -27,7 +27,7 @@ impl Assigned {
     }
 
     /// A broker tells what other programs have answered for records of this member.
-    pub(in crate::group) fn take_loan_answers(&self, broker: BrokerId, answered: &LoansAnswered) {
+    pub(in crate::group) fn take_lease_answers(&self, broker: BrokerId, answered: &LoansAnswered) {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
         let state = &mut *state;
@@ -41,7 +41,7 @@ impl Assigned {
             let _late = !owned.progress.extend(*offset, now);
         }
         if !answered.passed.is_empty() {
-            state.outage.succeeded();
+            state.breaker.succeeded();
         }
         let passed = answered.passed.iter().map(|offset| (*offset, true));
         let failed = answered.failed.iter().map(|offset| (*offset, false));
@@ -50,7 +50,7 @@ impl Assigned {
             .filter(|(offset, passed)| owned.answered_elsewhere(*offset, *passed));
         let settled: Vec<_> = settled.collect();
         state.in_flight = state.in_flight.saturating_sub(settled.len());
-        state.pace.add_many(now, settled.len());
+        state.rate.add_many(now, settled.len());
         for (offset, _) in settled {
             state.finished(now, key, Some(offset), false);
         }

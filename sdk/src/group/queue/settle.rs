@@ -27,7 +27,7 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::error::Result;
 use crate::group::dead_letter::FailedDelivery;
-use crate::group::dead_letter::without_letter;
+use crate::group::dead_letter::without_dead_letter;
 use crate::group::name::group_name;
 use crate::group::queue::receipt::LoanReceipt;
 use crate::reader::Read;
@@ -40,11 +40,11 @@ const PARALLEL_MAX: usize = 8;
 /// The wait before the brokers are asked again, while none of them knows what the member has.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-type Answers = Vec<(LoanReceipt, LoanAnswer)>;
+type Answers = Vec<(LoanReceipt, LeaseAnswer)>;
 
 /// An answer for a record.
 #[derive(Debug, Clone)]
-enum LoanAnswer {
+enum LeaseAnswer {
     Done,
     Failed {
         reject: bool,
@@ -87,14 +87,14 @@ impl SettleRecords {
         }
     }
 
-    fn add(mut self, receipt: LoanReceipt, answer: LoanAnswer) -> Self {
+    fn add(mut self, receipt: LoanReceipt, answer: LeaseAnswer) -> Self {
         self.answers.push((receipt, answer));
         self
     }
 
     /// The record is done.
     pub fn ack(self, receipt: LoanReceipt) -> Self {
-        self.add(receipt, LoanAnswer::Done)
+        self.add(receipt, LeaseAnswer::Done)
     }
 
     /// The record could not be handled: it is delivered again after `delay`, or after the group's back-off.
@@ -102,7 +102,7 @@ impl SettleRecords {
         let (reject, reason) = (false, reason.to_owned());
         self.add(
             receipt,
-            LoanAnswer::Failed {
+            LeaseAnswer::Failed {
                 reject,
                 delay,
                 reason,
@@ -115,7 +115,7 @@ impl SettleRecords {
         let (reject, delay, reason) = (true, None, reason.to_owned());
         self.add(
             receipt,
-            LoanAnswer::Failed {
+            LeaseAnswer::Failed {
                 reject,
                 delay,
                 reason,
@@ -125,13 +125,13 @@ impl SettleRecords {
 
     /// The program still works on the record: `group.handle_timeout_ms`, or the time of [`Self::hold`], begins anew.
     pub fn extend(self, receipt: LoanReceipt) -> Self {
-        self.add(receipt, LoanAnswer::Extend)
+        self.add(receipt, LeaseAnswer::Extend)
     }
 
     /// The brokers keep the record for this receipt for `time`, at most 7 days, whatever becomes of the member. Without an answer by
     /// then the attempt has failed. Below feature level 3 the record stays with its member.
     pub fn hold(self, receipt: LoanReceipt, time: Duration) -> Self {
-        self.add(receipt, LoanAnswer::Hold(time))
+        self.add(receipt, LeaseAnswer::Hold(time))
     }
 
     async fn settle(self) -> Result<SettledRecords> {
@@ -141,7 +141,7 @@ impl SettleRecords {
         let mut parts: BTreeMap<_, Answers> = BTreeMap::new();
         for (receipt, answer) in self.answers {
             let time = match answer {
-                LoanAnswer::Hold(time) => Some(time),
+                LeaseAnswer::Hold(time) => Some(time),
                 _ => None,
             };
             let part = (receipt.member, receipt.topic, receipt.partition, time);
@@ -152,7 +152,7 @@ impl SettleRecords {
             parts.map(|part| store(Arc::clone(&self.handle), group.clone(), part.to_vec()));
         let requests: Vec<_> = requests.collect();
         let mut lost = Vec::new();
-        for result in side_by_side(requests).await {
+        for result in run_concurrently(requests).await {
             lost.extend(result?);
         }
         let settled = u64::try_from(total.saturating_sub(lost.len())).unwrap_or(u64::MAX);
@@ -165,10 +165,10 @@ fn refuse_contradictions(answers: &Answers) -> Result<()> {
     let mut verdicts = BTreeMap::new();
     for (receipt, answer) in answers {
         let verdict = match answer {
-            LoanAnswer::Done => "ack",
-            LoanAnswer::Failed { reject: true, .. } => "reject",
-            LoanAnswer::Failed { .. } => "nack",
-            LoanAnswer::Extend | LoanAnswer::Hold(_) => continue,
+            LeaseAnswer::Done => "ack",
+            LeaseAnswer::Failed { reject: true, .. } => "reject",
+            LeaseAnswer::Failed { .. } => "nack",
+            LeaseAnswer::Extend | LeaseAnswer::Hold(_) => continue,
         };
         if let Some(other) = verdicts
             .insert(receipt.to_string(), verdict)
@@ -184,7 +184,7 @@ fn refuse_contradictions(answers: &Answers) -> Result<()> {
 }
 
 /// Runs futures a few at a time, and returns their results in order.
-async fn side_by_side<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+async fn run_concurrently<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     stream::iter(futures).buffered(PARALLEL_MAX).collect().await
 }
 
@@ -201,7 +201,7 @@ async fn store(
     let reply = Arc::new(ask(&handle, likely, &request(&group, &answers, false)).await?);
     let mut lost: Vec<Offset> = reply.settled.lost.to_vec();
     let dead = answers.iter().filter_map(|(receipt, answer)| match answer {
-        LoanAnswer::Failed { reason, .. } if reply.to_copy.contains(&receipt.record.offset) => {
+        LeaseAnswer::Failed { reason, .. } if reply.to_copy.contains(&receipt.record.offset) => {
             Some(copy(
                 Arc::clone(&handle),
                 group.clone(),
@@ -214,7 +214,7 @@ async fn store(
     });
     let dead: Vec<_> = dead.collect();
     if !dead.is_empty() {
-        let copied = side_by_side(dead).await;
+        let copied = run_concurrently(dead).await;
         let reply = ask(&handle, likely, &request(&group, &copied, true)).await?;
         lost.extend(&reply.settled.lost);
     }
@@ -231,7 +231,7 @@ async fn copy(
     reply: Arc<LeasesAnswered>,
     receipt: LoanReceipt,
     reason: String,
-) -> (LoanReceipt, LoanAnswer) {
+) -> (LoanReceipt, LeaseAnswer) {
     let (group, offset, dead_letter) = (
         group.as_str(),
         receipt.record.offset.get(),
@@ -257,11 +257,11 @@ async fn copy(
         failed.publish(&handle, dead_letter).await
     };
     let answer = match copying.await {
-        Ok(()) => LoanAnswer::Done,
-        Err(error) => LoanAnswer::Failed {
+        Ok(()) => LeaseAnswer::Done,
+        Err(error) => LeaseAnswer::Failed {
             reject: true,
             delay: None,
-            reason: without_letter(group, dead_letter, &reason, &error),
+            reason: without_dead_letter(group, dead_letter, &reason, &error),
         },
     };
     (receipt, answer)
@@ -277,7 +277,7 @@ impl IntoFuture for SettleRecords {
 }
 
 /// The request for records of one partition that one member has. `park`: their dead letters were tried.
-fn request(group: &Text<128>, answers: &[(LoanReceipt, LoanAnswer)], park: bool) -> AnswerLeases {
+fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool) -> AnswerLeases {
     let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let (mut held, mut hold_ms) = (Vec::new(), 0);
     let (mut done, mut failed, mut extended) = (Vec::new(), Vec::new(), Vec::new());
@@ -286,13 +286,13 @@ fn request(group: &Text<128>, answers: &[(LoanReceipt, LoanAnswer)], park: bool)
         first.get_or_insert(*receipt);
         let record = receipt.record;
         match answer {
-            LoanAnswer::Done => done.push(record),
-            LoanAnswer::Extend => extended.push(record),
-            LoanAnswer::Hold(time) => {
+            LeaseAnswer::Done => done.push(record),
+            LeaseAnswer::Extend => extended.push(record),
+            LeaseAnswer::Hold(time) => {
                 held.push(record);
                 hold_ms = milliseconds(*time);
             }
-            LoanAnswer::Failed {
+            LeaseAnswer::Failed {
                 reject,
                 delay,
                 reason,
