@@ -322,7 +322,8 @@ mod tests {
     #[test]
     fn order_and_start_of_a_group_do_not_change() {
         let changed = |name, value| {
-            let (name, value) = (Text::clipped(name), Text::clipped(value));
+            let name = Text::clipped(name);
+            let value = Text::clipped(value);
             let changed = GroupSettings::default().changed(&[GroupSetting { name, value }]);
             changed.map_err(|error| error.to_string())
         };

@@ -143,7 +143,8 @@ impl PublishHeader {
             None => Self::NO_EXPECTATION,
         };
         let [e0, e1, e2, e3, e4, e5, e6, e7] = expect.to_le_bytes();
-        let (level, flags) = (self.level.get(), self.flags);
+        let level = self.level.get();
+        let flags = self.flags;
         [
             level, flags, 0, 0, d0, d1, d2, d3, e0, e1, e2, e3, e4, e5, e6, e7,
         ]

@@ -60,7 +60,8 @@ pub fn micros(text: &str, bare: u64) -> Option<u64> {
 fn parts(text: &str) -> Vec<&str> {
     let begins =
         |pair: &[u8]| matches!(pair, [a, b] if a.is_ascii_alphabetic() && b.is_ascii_digit());
-    let (mut parts, mut rest) = (Vec::new(), text);
+    let mut parts = Vec::new();
+    let mut rest = text;
     while let Some(last) = rest.as_bytes().windows(2).position(begins) {
         let (part, next) = rest.split_at(last + 1);
         parts.push(part);

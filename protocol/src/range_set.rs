@@ -103,8 +103,8 @@ impl RangeSet {
         start: Offset,
         end: Offset,
     ) -> impl Iterator<Item = (Offset, Offset)> + '_ {
-        let ranges = std::iter::successors(self.next_range(start), |(_, to)| self.next_range(*to));
-        let ranges = ranges.take_while(move |(from, _)| *from < end);
+        let ranges = std::iter::successors(self.next_range(start), |(_, to)| self.next_range(*to))
+            .take_while(move |(from, _)| *from < end);
         ranges.map(move |(from, to)| (from, to.min(end)))
     }
 
@@ -148,15 +148,16 @@ mod tests {
         fn ranges_agree_with_single_offsets(
             edits in proptest::collection::vec((any::<bool>(), 0_u64..100, 0_u64..19), 0..40),
         ) {
-            let (mut set, mut model) = (RangeSet::default(), BTreeSet::new());
+            let mut set = RangeSet::default();
+            let mut model = BTreeSet::new();
             for (insert, start, length) in edits {
                 let range = (Offset::new(start), Offset::new(start + length));
                 if insert {
                     set.insert(range.0, range.1);
                     model.extend(start..start + length);
                 } else {
-                    let removed = set.remove(range.0, range.1);
-                    let removed = removed.iter().flat_map(|(from, to)| from.get()..to.get());
+                    let ranges = set.remove(range.0, range.1);
+                    let removed = ranges.iter().flat_map(|(from, to)| from.get()..to.get());
                     let expected = model.range(start..start + length).copied();
                     prop_assert!(removed.eq(expected));
                     model.retain(|at| !(start..start + length).contains(at));

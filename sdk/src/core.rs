@@ -272,8 +272,10 @@ impl Core {
         let listed = listed.map_or_else(Bounded::default, |list| list.topics);
         let name = topic.name.as_str();
         let others = listed.iter().map(|other| other.name.as_str());
-        let similar = similar_names(name, others.filter(|other| *other != name));
-        let similar: Arc<[String]> = similar.into_iter().map(str::to_owned).collect();
+        let similar: Arc<[String]> = similar_names(name, others.filter(|other| *other != name))
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
         let partitions = topic.partitions.len();
         tracing::warn!(
             topic = name,
@@ -424,13 +426,16 @@ impl Core {
                 self.executor.sleep(wait).await;
             }
         };
-        let asked = self.executor.timeout(limit, asking).await;
-        let asked = asked.unwrap_or_else(|_| {
-            Err(last.unwrap_or_else(|| {
-                let message = format!("no broker answered within {limit:?}");
-                Error::new(ErrorCode::TIMEOUT, message).because(self.pool.no_broker())
-            }))
-        });
+        let asked = self
+            .executor
+            .timeout(limit, asking)
+            .await
+            .unwrap_or_else(|_| {
+                Err(last.unwrap_or_else(|| {
+                    let message = format!("no broker answered within {limit:?}");
+                    Error::new(ErrorCode::TIMEOUT, message).because(self.pool.no_broker())
+                }))
+            });
         asked.map_err(|error| match open {
             true => error.with_outcome(Outcome::Unknown),
             false => error.with_outcome(Outcome::NotApplied),

@@ -35,8 +35,10 @@ impl IssuedPositions {
     /// subscription from the first offset skips nothing, whatever the topic.
     pub(crate) fn topic_of(&self, name: &str, next: &Offsets) -> Option<TopicId> {
         let skips = next.values().any(|next| *next > Offset::ZERO);
-        let last = self.last.get(name);
-        let last = last.filter(|(_, issued)| skips && issued == next);
+        let last = self
+            .last
+            .get(name)
+            .filter(|(_, issued)| skips && issued == next);
         last.map(|(topic, _)| *topic)
     }
 }

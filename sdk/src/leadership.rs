@@ -107,7 +107,8 @@ impl Core {
         if !self.probing.lock().insert(name.to_owned()) {
             return;
         }
-        let (core, name) = (Arc::clone(self), name.to_owned());
+        let core = Arc::clone(self);
+        let name = name.to_owned();
         self.spawn(async move {
             let cancel = core.cancel.clone();
             let asked = core

@@ -240,8 +240,9 @@ impl Message {
         if self.headers.is_empty() {
             return use_it(&plain);
         }
-        let headers = self.headers.iter();
-        let headers: Vec<_> = headers
+        let headers: Vec<_> = self
+            .headers
+            .iter()
             .map(|(name, value)| (name.as_str(), value.as_deref()))
             .collect();
         use_it(&MessageRef {
@@ -309,8 +310,9 @@ impl MessageRef<'_> {
     #[inline]
     pub(crate) fn cost(&self) -> usize {
         let length = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
-        let headers = self.headers.iter();
-        let headers: usize = headers
+        let headers: usize = self
+            .headers
+            .iter()
             .map(|(name, value)| name.len() + length(*value) + 20)
             .sum();
         length(self.value) + length(self.key) + headers + RECORD_OVERHEAD_MAX

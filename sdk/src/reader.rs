@@ -224,7 +224,8 @@ impl Read {
         let limit = core.options.client.request_timeout;
         let _pending = core.pool.begin_request();
         let mut refused = None;
-        let (time, throttled) = ((core.clock.monotonic(), limit), Mutex::default());
+        let time = (core.clock.monotonic(), limit);
+        let throttled = Mutex::default();
         let reading = self.retrying(&mut refused, &throttled);
         if let Some(page) = within_unthrottled(&core.executor, time, &throttled, reading).await {
             return page;
@@ -322,7 +323,8 @@ impl Read {
                 return Err(link.end_error().into());
             };
             if frame.header.kind == Kind::THROTTLED {
-                let (core, notice) = (&self.handle.core, frame.decode()?);
+                let core = &self.handle.core;
+                let notice = frame.decode()?;
                 throttled.lock().add(core.clock.monotonic(), &notice);
                 core.report_quota(QuotaLimit::Deliver, &notice);
             } else if let Some(page) = pages.take(frame, &link)? {
@@ -498,7 +500,8 @@ impl PageCollector {
 
 /// The error for records that retention removed during the read.
 fn overtaken(end: &ReadEnd) -> Error {
-    let (start, tail) = (end.log_start, end.high_watermark);
+    let start = end.log_start;
+    let tail = end.high_watermark;
     let message = format!(
         "offset {} is not in the log any more: its offsets are {start}..{tail}",
         end.next

@@ -110,8 +110,11 @@ impl Record {
     /// A copy that does not keep the memory of the other records of its batch.
     pub(crate) fn detached(&self) -> Self {
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
-        let headers = self.headers.entries.iter();
-        let headers = headers.map(|(name, value)| (name.clone(), value.as_ref().map(copy)));
+        let headers = self
+            .headers
+            .entries
+            .iter()
+            .map(|(name, value)| (name.clone(), value.as_ref().map(copy)));
         Self {
             key: self.key.as_ref().map(copy),
             value: self.value.as_ref().map(copy),
@@ -197,7 +200,8 @@ impl fmt::Display for Gap {
             GapReason::DataLoss => "the cluster lost them",
             GapReason::Unexplained => "the broker gave no reason",
         };
-        let (topic, partition) = (&self.topic, self.partition);
+        let topic = &self.topic;
+        let partition = self.partition;
         let (from, to) = (self.from, self.to);
         write!(
             f,
@@ -230,7 +234,8 @@ pub struct Cursor {
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (partition, offset) = (self.partition, self.offset);
+        let partition = self.partition;
+        let offset = self.offset;
         match self.topic {
             Some(topic) => write!(f, "c2-{partition}-{offset}-{topic}"),
             None => write!(f, "c1-{partition}-{offset}"),

@@ -90,7 +90,8 @@ impl OpenRequester {
     async fn open(self) -> Result<Requester> {
         let replies = Subscribe::new(&self.handle, &self.reply_topic);
         let replies = replies.from(Start::Latest).await?;
-        let (waiting, ended) = (WaitingRequests::default(), CancellationToken::new());
+        let waiting = WaitingRequests::default();
+        let ended = CancellationToken::new();
         let receiving = receive(replies, Arc::clone(&waiting));
         let cancel = ended.clone();
         self.handle.core.spawn(async move {

@@ -178,8 +178,9 @@ struct TableSource {
 impl TableInner {
     /// Reads the whole topic, then replaces the records of the table.
     async fn load(&self) -> Result<TableSource> {
-        let subscribe = Subscribe::new(&self.handle, &self.topic).from(Start::Earliest);
-        let subscribe = subscribe.on_truncated(OnTruncated::Earliest);
+        let subscribe = Subscribe::new(&self.handle, &self.topic)
+            .from(Start::Earliest)
+            .on_truncated(OnTruncated::Earliest);
         let mut subscription = subscribe.await?;
         let mut records = Records::new();
         let mut caught_up = pin!(subscription.caught_up());

@@ -252,7 +252,8 @@ impl BatchBuilder {
         if self.ids.is_empty() {
             return;
         }
-        let (end, area) = (self.bytes.len(), self.ids.len() * MESSAGE_ID_LEN);
+        let end = self.bytes.len();
+        let area = self.ids.len() * MESSAGE_ID_LEN;
         self.bytes.resize(end + area, 0);
         self.bytes
             .copy_within(BATCH_HEADER_LEN..end, BATCH_HEADER_LEN + area);
@@ -287,7 +288,9 @@ impl BatchBuilder {
         uncompressed: usize,
     ) -> DraftBatch {
         assert!(self.count > 0, "a batch has at least one record");
-        let (count, base, max) = (self.count, self.base_timestamp_us, self.max_timestamp_us);
+        let count = self.count;
+        let base = self.base_timestamp_us;
+        let max = self.max_timestamp_us;
         let bytes = &mut self.bytes;
         let length_field = |len: usize| u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes();
         let batch_len = length_field(bytes.len() - BROKER_HEADER_LEN);

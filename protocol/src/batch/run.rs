@@ -65,7 +65,8 @@ impl RecordBatch {
         }
         let (base, end) = (self.base_offset(), self.next_offset());
         let records = self.bytes().get(layout::records_at(self.bytes())..);
-        let (mut rest, mut at) = (records.unwrap_or_default(), base);
+        let mut rest = records.unwrap_or_default();
+        let mut at = base;
         let mut runs = Vec::new();
         for (from, to) in ranges {
             let (from, to) = (*from.max(&base), *to.min(&end));
@@ -137,7 +138,8 @@ impl<'a> RecordRun<'a> {
 
     fn split_checked(&self, bytes: usize) -> Option<(Self, Self)> {
         let rest_max = self.records.len().checked_sub(bytes.max(1))?;
-        let (mut rest, mut count) = (self.records, 0_u32);
+        let mut rest = self.records;
+        let mut count = 0_u32;
         while rest.len() > rest_max {
             skip(&mut rest, 1)?;
             count += 1;
@@ -324,14 +326,18 @@ mod tests {
             run.encode(&mut block, &position);
             position = RunPosition::after(&run);
         }
-        let (mut rest, mut position, mut found) = (&*block, start, Vec::new());
+        let mut rest = &*block;
+        let mut position = start;
+        let mut found = Vec::new();
         while !rest.is_empty() {
             let run = RecordRun::decode(&mut rest, &mut position).unwrap();
             let batch = run.to_batch(batches[0].origin());
             found.push(RecordBatch::parse(batch.into_bytes()).unwrap());
         }
-        let slices = batches.iter().flat_map(|batch| batch.slices(&ranges));
-        let slices: Vec<_> = slices.collect();
+        let slices: Vec<_> = batches
+            .iter()
+            .flat_map(|batch| batch.slices(&ranges))
+            .collect();
         assert_eq!(found.len(), 6);
         for (found, slice) in found.iter().zip(&slices) {
             assert_eq!(found.base_offset(), slice.base_offset());

@@ -131,11 +131,11 @@ mod tests {
             let whole = batch(with_ids);
             let all = |batch: &RecordBatch| {
                 let payload = batch.payload();
-                let records = records(&payload, batch.record_count(), batch.base_timestamp_us());
-                let records = records.map(|record| {
-                    let record = record.unwrap();
-                    (record.value.unwrap().to_vec(), record.timestamp_us)
-                });
+                let records = records(&payload, batch.record_count(), batch.base_timestamp_us())
+                    .map(|record| {
+                        let record = record.unwrap();
+                        (record.value.unwrap().to_vec(), record.timestamp_us)
+                    });
                 let ids: Vec<_> = batch.message_ids().collect();
                 (records.collect::<Vec<_>>(), ids)
             };

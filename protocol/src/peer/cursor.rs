@@ -71,8 +71,11 @@ impl Cursor {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let array = self.left.first_chunk().copied();
-        let array = array.ok_or_else(|| self.malformed("the bytes end inside a field"))?;
+        let array = self
+            .left
+            .first_chunk()
+            .copied()
+            .ok_or_else(|| self.malformed("the bytes end inside a field"))?;
         self.left.advance(N);
         Ok(array)
     }

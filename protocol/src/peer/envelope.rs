@@ -213,7 +213,9 @@ impl Envelope {
     /// If the body is no envelope, or the checksum of a batch is wrong.
     pub fn decode(body: Bytes) -> Result<Self, DecodeError> {
         let mut fields = Cursor::new("Envelope", body);
-        let (channel, zero, zeros) = (fields.u8()?, fields.u8()?, fields.u16()?);
+        let channel = fields.u8()?;
+        let zero = fields.u8()?;
+        let zeros = fields.u16()?;
         if zero != 0 || zeros != 0 {
             return Err(fields.malformed("reserved bits are set"));
         }
@@ -268,7 +270,9 @@ impl PeerMessage {
 
     fn decode(fields: &mut Cursor) -> Result<Self, DecodeError> {
         let group = GroupId::new(fields.u32()?);
-        let (number, flags, zero) = (fields.u8()?, fields.u8()?, fields.u16()?);
+        let number = fields.u8()?;
+        let flags = fields.u8()?;
+        let zero = fields.u16()?;
         if zero != 0 {
             return Err(fields.malformed("reserved bits are set"));
         }

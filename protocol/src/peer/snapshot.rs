@@ -140,9 +140,11 @@ impl SnapshotChunk {
             version: Self::VERSION,
         };
         let mut prefix = [0; SNAPSHOT_CHUNK_PREFIX_LEN];
-        let fields = header.encode().into_iter();
-        let fields = fields.chain(self.file.to_le_bytes());
-        let fields = fields.chain(crc32c(&self.bytes).to_le_bytes());
+        let fields = header
+            .encode()
+            .into_iter()
+            .chain(self.file.to_le_bytes())
+            .chain(crc32c(&self.bytes).to_le_bytes());
         for (slot, byte) in prefix.iter_mut().zip(fields.chain(self.at.to_le_bytes())) {
             *slot = byte;
         }
@@ -155,7 +157,9 @@ impl SnapshotChunk {
     /// If the body is no chunk, the piece is empty, or its checksum is wrong.
     pub fn decode(body: Bytes) -> Result<Self, DecodeError> {
         let mut fields = Cursor::new("SnapshotChunk", body);
-        let (file, crc, at) = (fields.u32()?, fields.u32()?, fields.u64()?);
+        let file = fields.u32()?;
+        let crc = fields.u32()?;
+        let at = fields.u64()?;
         if fields.len() == 0 {
             return Err(fields.malformed("it holds no piece of a file"));
         }

@@ -158,7 +158,9 @@ impl Admin {
     /// # Errors
     /// No broker answers, or this client is no administrator.
     pub async fn used_access(&self) -> Result<UsedAccessReport> {
-        let (mut used, mut unanswered, mut failure) = (BTreeSet::new(), Vec::new(), None);
+        let mut used = BTreeSet::new();
+        let mut unanswered = Vec::new();
+        let mut failure = None;
         let brokers = self.cluster().await?.brokers;
         for broker in &brokers {
             match self.used_on(broker.id).await {
@@ -180,7 +182,8 @@ impl Admin {
     }
 
     async fn used_on(&self, broker: BrokerId) -> Result<Vec<UsedAccess>> {
-        let (mut used, mut after) = (Vec::new(), None);
+        let mut used = Vec::new();
+        let mut after = None;
         loop {
             let request = ListUsedAccess { after };
             let list: UsedAccessList = self
@@ -336,7 +339,8 @@ impl ChangeAccess {
             maybe_done: "the access rules may have been changed".to_owned(),
             check_with: "quorate acl list".to_owned(),
         };
-        let (admin, once) = (&self.admin, Repeat::Forbidden);
+        let admin = &self.admin;
+        let once = Repeat::Forbidden;
         let changed: AccessRulesChanged = match self.trial {
             None => {
                 let op = rpc::CHANGE_ACCESS_RULES;

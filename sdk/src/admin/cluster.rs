@@ -266,8 +266,8 @@ impl Admin {
         replicas: impl IntoIterator<Item = BrokerId>,
     ) -> ChangeCluster {
         let nobody = BrokerId::new(0);
-        let change = ChangeCluster::of_broker(self, ClusterChangeKind::MOVE, nobody);
-        let mut change = change.of_partition(topic, partition);
+        let mut change = ChangeCluster::of_broker(self, ClusterChangeKind::MOVE, nobody)
+            .of_partition(topic, partition);
         match Bounded::new(replicas.into_iter().collect()) {
             Ok(replicas) => change.body.replicas = replicas,
             Err(error) => change.mistake(format!("replicas: {error}")),
@@ -377,7 +377,8 @@ impl ChangeCluster {
             }
             _ => Repeat::Allowed,
         };
-        let (op, admin) = (rpc::CLUSTER_CHANGE, &self.admin);
+        let op = rpc::CLUSTER_CHANGE;
+        let admin = &self.admin;
         let changed: ChangedBody = match self.body.dry_run {
             true => admin.ask(op, &self.body).await?,
             false => {

@@ -229,7 +229,8 @@ impl RedriveDeadLetters {
         letters: &[Record],
         done: &mut Redriven,
     ) -> (Option<Offset>, Result<()>) {
-        let (mut sent, mut failure) = (Vec::new(), None);
+        let mut sent = Vec::new();
+        let mut failure = None;
         for letter in letters {
             let Some(origin) = dead_letter::origin(letter, &self.name) else {
                 continue;

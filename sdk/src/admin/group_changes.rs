@@ -138,7 +138,8 @@ impl Admin {
         request: &Question,
     ) -> Result<GroupChanged> {
         let limit = self.handle.core.options.client.request_timeout;
-        let (mut asked, mut sent) = (None, SendState::default());
+        let mut asked = None;
+        let mut sent = SendState::default();
         let exchange = self.exchange(
             op.spec,
             request.to_bytes(),
@@ -206,7 +207,8 @@ impl ResetGroup {
             .await?;
         let start = self.to.to_wire(admin.handle.core.clock.wall_micros());
         let survey = admin.survey(&scope).await?;
-        let (mut moved, mut failure) = (BTreeMap::new(), None);
+        let mut moved = BTreeMap::new();
+        let mut failure = None;
         // The positions of one topic always fit an answer.
         let topics: Vec<&String> = survey.concerned().map(|(topic, _)| topic).collect();
         for topic in topics {

@@ -172,13 +172,14 @@ impl Admin {
                     let consumed = all.iter().filter(|topic| topic.consumed);
                     topics.extend(consumed.map(|topic| topic.name.to_string()));
                 }
-                let known = groups.entry(summary.name.to_string());
-                let known = known.or_insert_with_key(|name| GroupSummary {
-                    name: name.clone(),
-                    members: 0,
-                    topics: Vec::new(),
-                    lag: 0,
-                });
+                let known = groups
+                    .entry(summary.name.to_string())
+                    .or_insert_with_key(|name| GroupSummary {
+                        name: name.clone(),
+                        members: 0,
+                        topics: Vec::new(),
+                        lag: 0,
+                    });
                 // Every member is connected with every broker.
                 known.members = known.members.max(summary.members);
                 known.lag = known.lag.saturating_add(summary.lag);
@@ -197,8 +198,10 @@ impl Admin {
         };
         let mut groups: Vec<SummaryBody> = Vec::new();
         loop {
-            let name = groups.last().map(|last| last.name.clone());
-            let name = name.unwrap_or_default();
+            let name = groups
+                .last()
+                .map(|last| last.name.clone())
+                .unwrap_or_default();
             let page: GroupList = self.ask_link(link, op, &ListGroups { name }).await?;
             let is_last = page.groups.len() < full;
             groups.extend(page.groups.into_vec());
@@ -244,7 +247,8 @@ impl Admin {
         for link in &survey.links {
             asking.push(self.group_at(link, name));
         }
-        let (mut found, mut missing) = (GroupDescription::empty(name), None);
+        let mut found = GroupDescription::empty(name);
+        let mut missing = None;
         let mut members = BTreeMap::new();
         for (link, part) in survey.links.iter().zip(try_join_all(asking).await?) {
             if !link.knows_failing_jobs && part.members.len() == PAGE {
@@ -277,7 +281,8 @@ impl Admin {
     /// A group, as far as one broker knows it.
     pub(super) async fn group_at(&self, link: &Link, name: &Text<128>) -> Result<GroupDescription> {
         let mut found = GroupDescription::empty(name);
-        let (name, after) = (name.clone(), None);
+        let name = name.clone();
+        let after = None;
         let mut request = DescribeGroup { name, after };
         loop {
             let GroupWork { group, work } = match link.knows_failing_jobs {
@@ -308,7 +313,8 @@ impl Admin {
             let Some(last) = group.partitions.last().filter(|_| group.more) else {
                 break;
             };
-            let (topic, partition) = (last.topic.clone(), last.partition);
+            let topic = last.topic.clone();
+            let partition = last.partition;
             request.after = Some(PartitionCursor { topic, partition });
         }
         let mut more = link.knows_failing_jobs;

@@ -158,7 +158,8 @@ impl Admin {
             check_with: "quorate cert token --list".to_owned(),
         };
         let question = WithdrawJoinToken { id };
-        let (op, repeat) = (rpc::WITHDRAW_JOIN_TOKEN, Repeat::Forbidden);
+        let op = rpc::WITHDRAW_JOIN_TOKEN;
+        let repeat = Repeat::Forbidden;
         let withdrawn: JoinTokenWithdrawn =
             self.change(op, &question, repeat, &lost_answer).await?;
         Ok(withdrawn.used)
@@ -180,7 +181,8 @@ impl Admin {
             check_with: "quorate cert token --list".to_owned(),
         };
         // The same key may use a token again.
-        let (op, repeat) = (rpc::JOIN_CLUSTER, Repeat::Allowed);
+        let op = rpc::JOIN_CLUSTER;
+        let repeat = Repeat::Allowed;
         let joined: ClusterJoined = self.change(op, &question, repeat, &lost_answer).await?;
         Ok(JoinedCluster {
             principal: joined.principal.into_string(),
@@ -207,15 +209,18 @@ impl Admin {
             maybe_done: "the broker may have been added".to_owned(),
             check_with: "quorate cluster status".to_owned(),
         };
-        let (op, repeat) = (rpc::JOIN_AS_BROKER, Repeat::Allowed);
+        let op = rpc::JOIN_AS_BROKER;
+        let repeat = Repeat::Allowed;
         let joined: BrokerJoined = self.change(op, &question, repeat, &lost_answer).await?;
         let members = joined.members.iter().map(|member| ClusterMember {
             id: member.id,
             name: member.name.to_string(),
             peer_address: member.peer_address.to_string(),
         });
-        let files = joined.authority.iter();
-        let files = files.map(|file| (file.name.to_string(), file.content.to_string()));
+        let files = joined
+            .authority
+            .iter()
+            .map(|file| (file.name.to_string(), file.content.to_string()));
         Ok(JoinedBroker {
             id: joined.id,
             name: joined.name.to_string(),
@@ -275,7 +280,8 @@ impl CreateJoinToken {
             maybe_done: "a join token may have been created".to_owned(),
             check_with: "quorate cert token --list".to_owned(),
         };
-        let (op, repeat) = (rpc::CREATE_JOIN_TOKEN, Repeat::Forbidden);
+        let op = rpc::CREATE_JOIN_TOKEN;
+        let repeat = Repeat::Forbidden;
         let created: JoinTokenCreated = self
             .admin
             .change(op, &question, repeat, &lost_answer)

@@ -31,7 +31,8 @@ impl Admin {
         link: &Link,
         request: &SurveyGroup,
     ) -> Result<Vec<TopicSurvey>> {
-        let (mut names, mut consumed) = (vec![request.topic.clone()], BTreeSet::new());
+        let mut names = vec![request.topic.clone()];
+        let mut consumed = BTreeSet::new();
         if request.topic.is_empty() {
             consumed = self.topics_consumed_at(link, request).await?;
             let topics = self.topics().await?.into_iter();

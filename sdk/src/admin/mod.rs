@@ -211,8 +211,10 @@ impl Admin {
         let question = DescribeTopic {
             name: valid(name)?.to_text(),
         };
-        let described = self.ask(rpc::DESCRIBE_TOPIC, &question).await;
-        let described: DescriptionBody = described.map_err(|error| error.in_topic(name))?;
+        let described: DescriptionBody = self
+            .ask(rpc::DESCRIBE_TOPIC, &question)
+            .await
+            .map_err(|error| error.in_topic(name))?;
         Ok(TopicDescription {
             summary: TopicSummary::from(&described.summary),
             partitions: described
@@ -308,8 +310,9 @@ impl Admin {
         let mut backoff = Backoff::new(RETRY_MIN, core.options.client.reconnect_max);
         let mut failed = None;
         loop {
-            let other = failed.and_then(|failed| core.pool.other_than(failed));
-            let other = other.map(|link| link.broker);
+            let other = failed
+                .and_then(|failed| core.pool.other_than(failed))
+                .map(|link| link.broker);
             let asked = self.exchange(op, question.clone(), other, &mut failed, sent);
             let asked = match repeat {
                 Repeat::Allowed => {
@@ -356,7 +359,8 @@ impl Admin {
         op: Rpc<Question, Answer>,
         question: &Question,
     ) -> Result<Answer> {
-        let (mut asked, mut sent) = (None, SendState::default());
+        let mut asked = None;
+        let mut sent = SendState::default();
         let question = question.to_bytes();
         let exchange = self.exchange(op.spec, question, Some(broker), &mut asked, &mut sent);
         let Ok(body) = self.handle.core.executor.timeout(limit, exchange).await else {

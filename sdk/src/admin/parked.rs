@@ -175,7 +175,9 @@ impl Admin {
         request: &ListParked,
         limit: usize,
     ) -> Result<AsideRecords> {
-        let (mut records, mut total, mut ends) = (Vec::new(), 0, Vec::new());
+        let mut records = Vec::new();
+        let mut total = 0;
+        let mut ends = Vec::new();
         for link in &survey.links {
             let list = self.parked_at(link, request).await?;
             total += list.total;

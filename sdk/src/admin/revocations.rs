@@ -154,7 +154,8 @@ impl Revoke {
             maybe_done: "the certificates may have been revoked or accepted".to_owned(),
             check_with: "quorate cert revoke --list".to_owned(),
         };
-        let (admin, once) = (&self.admin, Repeat::Forbidden);
+        let admin = &self.admin;
+        let once = Repeat::Forbidden;
         let changed: Result<RevocationChanged> = admin
             .change(rpc::REVOKE, &request, once, &lost_answer)
             .await;

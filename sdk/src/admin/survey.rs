@@ -131,7 +131,8 @@ impl Survey {
         &self,
         has_failed: impl Fn(&str, PartitionId) -> bool,
     ) -> Option<Error> {
-        let (mut certain, mut possible) = (Vec::new(), Vec::new());
+        let mut certain = Vec::new();
+        let mut possible = Vec::new();
         for (name, topic) in &self.topics {
             for partition in (0..topic.partitions).map(PartitionId::new) {
                 let is_leaderless = topic.leader(partition).is_none();
@@ -166,8 +167,11 @@ impl Survey {
 }
 
 fn names(partitions: &[(&String, PartitionId)]) -> Option<String> {
-    let named = partitions.iter().take(NAMED_MAX);
-    let named: Vec<_> = named.map(|(topic, at)| format!("{topic}/{at}")).collect();
+    let named: Vec<_> = partitions
+        .iter()
+        .take(NAMED_MAX)
+        .map(|(topic, at)| format!("{topic}/{at}"))
+        .collect();
     match partitions.len() - named.len() {
         0 => (!named.is_empty()).then(|| named.join(", ")),
         more => Some(format!("{} and {more} more", named.join(", "))),
@@ -200,7 +204,8 @@ impl Admin {
     pub(super) async fn survey(&self, request: &SurveyGroup) -> Result<Survey> {
         let core = &self.handle.core;
         core.refresh_brokers().await?;
-        let (began, limit) = (core.clock.monotonic(), core.options.client.request_timeout);
+        let began = core.clock.monotonic();
+        let limit = core.options.client.request_timeout;
         let ask = |broker, pause| async move {
             core.executor.sleep(pause).await;
             let answer = async {
@@ -214,7 +219,8 @@ impl Admin {
         for broker in &silent {
             asking.push(ask(*broker, Duration::ZERO));
         }
-        let (mut answers, mut failure) = (BTreeMap::new(), None);
+        let mut answers = BTreeMap::new();
+        let mut failure = None;
         loop {
             let survey = Survey::of(request, answers.values());
             let patience = match (answers.is_empty(), survey.missing()) {
@@ -294,7 +300,8 @@ impl Admin {
             let topics = self.survey_legacy_broker(&link, request).await?;
             return Ok((link, topics));
         }
-        let (mut request, mut topics) = (request.clone(), Vec::new());
+        let mut request = request.clone();
+        let mut topics = Vec::new();
         loop {
             let page: GroupSurvey = self.ask_link(&link, rpc::SURVEY_GROUP, &request).await?;
             match page.topics.last().filter(|_| page.more) {

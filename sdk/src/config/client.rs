@@ -176,8 +176,10 @@ impl ClientOptions {
 
 /// Reads `quorate://a:4747,b:4747`. Scheme and ports may be omitted.
 fn servers(text: &str) -> Result<Vec<String>, String> {
-    let list = text.strip_prefix("quorate://").unwrap_or(text);
-    let list = list.trim_end_matches('/');
+    let list = text
+        .strip_prefix("quorate://")
+        .unwrap_or(text)
+        .trim_end_matches('/');
     let servers: Result<Vec<_>, _> = list
         .split(',')
         .map(str::trim)

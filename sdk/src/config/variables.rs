@@ -112,8 +112,8 @@ mod tests {
             ("QUORATE_NODE__ID".into(), latin_1()),
             ("QUORATE_CLIENT__SERVERS".into(), "a:1".into()),
         ];
-        let found = options(variables.into_iter()).unwrap();
-        let found: Vec<_> = found
+        let options = options(variables.into_iter()).unwrap();
+        let found: Vec<_> = options
             .iter()
             .map(|set| (&*set.option, &*set.value))
             .collect();

@@ -162,7 +162,8 @@ impl Dialer {
             return Ok(CertificateFile::in_memory(identity, text.clone()));
         }
         let path = |file: &Option<PathBuf>| file.clone().unwrap_or_default();
-        let (cert_file, ca_file) = (path(&self.options.cert_file), path(&self.options.ca_file));
+        let cert_file = path(&self.options.cert_file);
+        let ca_file = path(&self.options.ca_file);
         CertificateFile::open(identity, &cert_file, &ca_file)
     }
 
@@ -262,8 +263,11 @@ impl Dialer {
         address: SocketAddr,
         identity: &Identity,
     ) -> Result<Dialled> {
-        let host = server.rsplit_once(':').map_or(server, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let host = server
+            .rsplit_once(':')
+            .map_or(server, |(host, _)| host)
+            .trim_start_matches('[')
+            .trim_end_matches(']');
         let connection = self
             .endpoints
             .connect((address, host), identity, self.options.datagram_bytes_max)

@@ -65,8 +65,7 @@ fn lost(address: &str, why: &str) -> Error {
 
 /// The broker closed the connection with an error code of Quorate.
 fn closed_with(address: &str, code: ErrorCode, reason: &[u8]) -> Error {
-    let reason = String::from_utf8_lossy(reason);
-    let reason: String = reason
+    let reason: String = String::from_utf8_lossy(reason)
         .chars()
         .filter(|c| !c.is_control())
         .take(256)

@@ -287,7 +287,8 @@ impl Link {
         request: &Question,
         timeout: Duration,
     ) -> Result<Answer> {
-        let (mut op, mut body) = (op.op(), request.to_bytes());
+        let mut op = op.op();
+        let mut body = request.to_bytes();
         if let Some(caller) = caller.filter(|_| self.knows_callers).cloned() {
             let inner = Blob::new(body)
                 .map_err(|error| Error::invalid(format!("the request is too large: {error}")))?;

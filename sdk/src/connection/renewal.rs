@@ -71,7 +71,8 @@ impl CertificateFile {
     pub(crate) fn install(self, renewed: &CertificateRenewed) -> Result<Duration> {
         let not_after = self.check(renewed.certificate.as_str())?;
         // First the CA: with the old certificate, both old and new brokers are accepted then.
-        let (certificate, peer_ca) = (renewed.certificate.as_str(), renewed.peer_ca.as_str());
+        let certificate = renewed.certificate.as_str();
+        let peer_ca = renewed.peer_ca.as_str();
         match self.place {
             Place::Disk {
                 replacement,

@@ -55,7 +55,8 @@ impl Validity {
     /// Explains why a broker does not accept this client's certificate at this time. `now` is the time of
     /// this machine, as Unix time in seconds. Without a remedy, the certificate has to be renewed.
     pub(super) fn explain_refusal(self, now: i64) -> (String, Option<&'static str>) {
-        let (begins_in, expired_since) = (self.not_before - now, now - self.not_after);
+        let begins_in = self.not_before - now;
+        let expired_since = now - self.not_after;
         if begins_in > 0 {
             let cause = format!(
                 "this client's certificate is not valid yet: it will be in {0}, so the clock of the \
@@ -103,8 +104,9 @@ pub fn renewal_help(role: &str, cert_file: Option<&Path>) -> String {
         return "the join token has expired: ask an administrator for a new one (quorate cert token)".to_owned();
     }
     // Certificates that a CA directory has issued are in its subdirectories, such as `admins/NAME`.
-    let issuer = cert_file.and_then(|file| file.ancestors().nth(3));
-    let issuer = issuer.filter(|directory| directory.join("client-ca.pem").exists());
+    let issuer = cert_file
+        .and_then(|file| file.ancestors().nth(3))
+        .filter(|directory| directory.join("client-ca.pem").exists());
     let command = format!(
         "quorate cert renew --cert-file {} --ca-dir {}",
         cert_file.unwrap_or_else(|| Path::new("FILE")).display(),

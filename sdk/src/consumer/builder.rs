@@ -275,7 +275,8 @@ impl Subscribe {
 impl Subscribe {
     /// A position that omits a partition is usually a mistake that loses records.
     fn warn_if_partitions_missing(&self, topic: &TopicInfo, followed: &[PartitionId]) {
-        let (name, all) = (self.topic.as_str(), topic.partitions.len());
+        let name = self.topic.as_str();
+        let all = topic.partitions.len();
         if self.chosen_by == PartitionChoice::Program {
             return;
         }

@@ -120,7 +120,8 @@ impl Subscription {
     /// Wakes the task that waits for records each time the topic gets more partitions.
     fn wake_at_growth(&self, mut count: usize) {
         let topology = Arc::clone(&self.handle.core.topology);
-        let (signals, topic) = (Arc::clone(&self.merged.signals), self.topic.clone());
+        let signals = Arc::clone(&self.merged.signals);
+        let topic = self.topic.clone();
         self.merged.spawn(async move {
             loop {
                 count = topology.more_partitions(&topic.name, topic.id, count).await;
@@ -139,8 +140,10 @@ impl Subscription {
             return;
         };
         let readers = &self.merged.readers;
-        let share = readers.first().map(|first| first.queue.share);
-        let share = share.unwrap_or_else(|| self.merged.share(topic.partitions.len()));
+        let share = readers
+            .first()
+            .map(|first| first.queue.share)
+            .unwrap_or_else(|| self.merged.share(topic.partitions.len()));
         for info in topic.partitions.iter().skip(readers.len()) {
             // An error of the start comes with the records.
             let positions = &mut self.merged.options.positions;
@@ -175,8 +178,12 @@ impl Subscription {
 
     /// Why no broker has accepted the subscription to one of the partitions.
     fn obstacle(&self) -> Option<Error> {
-        let waiting = self.merged.readers.iter().map(|reader| &reader.queue);
-        let mut waiting = waiting.filter(|queue| queue.high_watermark().is_none());
+        let mut waiting = self
+            .merged
+            .readers
+            .iter()
+            .map(|reader| &reader.queue)
+            .filter(|queue| queue.high_watermark().is_none());
         waiting.find_map(|queue| {
             let partition_ref = PartitionRef {
                 name: &self.topic.name,

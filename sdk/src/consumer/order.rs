@@ -66,7 +66,8 @@ impl TimeOrder {
     ) -> Choice {
         let mut first: Option<(BatchPlace, Duration, usize)> = None;
         // The earliest time that a silent partition may still have.
-        let (mut open_from, mut is_behind) = (HybridTime::new(u64::MAX), false);
+        let mut open_from = HybridTime::new(u64::MAX);
+        let mut is_behind = false;
         for (index, upcoming) in partitions.enumerate() {
             match upcoming {
                 Upcoming::Other => return Choice::Read { index, late: false },

@@ -114,7 +114,8 @@ impl PartitionReader {
                     partition: self.queue.id,
                     broker,
                 };
-                let (len, next) = (batch.len(), batch.next_offset());
+                let len = batch.len();
+                let next = batch.next_offset();
                 self.passed = HybridTime::new(batch.append_time().get().saturating_sub(1));
                 match BatchReader::new(origin, batch, from, until) {
                     Ok(mut reader) => {

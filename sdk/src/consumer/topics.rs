@@ -323,8 +323,7 @@ impl TopicsSubscription {
 
     /// Follows the partitions of a topic that are not followed yet.
     fn follow(&mut self, topic: &TopicInfo, start: Start, share: usize) {
-        let followed = self.topics.entry(topic.id);
-        let followed = followed.or_insert(Followed {
+        let followed = self.topics.entry(topic.id).or_insert(Followed {
             partitions: 0,
             start,
         });
@@ -349,7 +348,8 @@ impl TopicsSubscription {
                 if let Some(topic) = known {
                     let now = self.handle.core.clock.monotonic();
                     if let Some(followed) = self.topics.remove(&topic.id) {
-                        let (until, start) = (now + REFUSED_FOR, followed.start);
+                        let until = now + REFUSED_FOR;
+                        let start = followed.start;
                         self.refused.insert(topic.id, Refused { until, start });
                     }
                 }

@@ -79,16 +79,19 @@ impl Contexts {
             let before = text.bytes().take(start);
             let line = before.filter(|byte| *byte == b'\n').count() + 1;
             // The parser's full message quotes the line, and a context may contain a token.
-            let (shown, what) = (file.display(), error.message());
+            let shown = file.display();
+            let what = error.message();
             Error::invalid(format!(
                 "{shown} is not a contexts file: line {line}: {what}"
             ))
             .with_help("correct that line, or remove the file: `quorate dev` writes a new one")
         })?;
         let value = |key: &str| table.get_ref().get(key).map(|value| value.get_ref());
-        let all = value("contexts").into_iter().flat_map(entries);
-        let all = all.filter(|(_, context)| context.is_table());
-        let all = all.map(|(name, context)| (name.to_owned(), settings(context)));
+        let all = value("contexts")
+            .into_iter()
+            .flat_map(entries)
+            .filter(|(_, context)| context.is_table())
+            .map(|(name, context)| (name.to_owned(), settings(context)));
         let current = value("current").and_then(DeValue::as_str);
         Ok(Self {
             file,
@@ -179,7 +182,8 @@ impl Contexts {
     }
 
     fn unknown(&self, name: &str) -> Error {
-        let (shown, file) = (name.escape_default(), self.file.display());
+        let shown = name.escape_default();
+        let file = self.file.display();
         let error = Error::invalid(format!("there is no context `{shown}` in {file}"));
         match self.names().as_slice() {
             [] => error.with_help("`quorate dev` starts a cluster and writes its context"),

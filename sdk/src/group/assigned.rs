@@ -313,9 +313,12 @@ impl Assigned {
     /// The stream with a broker has ended. Its partitions stay until the session ends.
     pub(super) fn suspend(&self, broker: BrokerId) {
         let mut state = self.state.lock();
-        let assigned = state.partitions.iter();
-        let assigned = assigned.filter(|(_, owned)| owned.broker == broker);
-        let assigned: Vec<PartitionKey> = assigned.map(|(key, _)| *key).collect();
+        let assigned: Vec<PartitionKey> = state
+            .partitions
+            .iter()
+            .filter(|(_, owned)| owned.broker == broker)
+            .map(|(key, _)| *key)
+            .collect();
         for key in assigned {
             state.suspend(key);
         }
@@ -336,11 +339,14 @@ impl Assigned {
         let mut state = self.state.lock();
         let ended =
             |owned: &OwnedPartition| owned.valid_until(state.brokers.get(&owned.broker)) <= now;
-        let expired = state.partitions.iter().filter(|(_, owned)| ended(owned));
-        let expired = expired.map(|(key, owned)| {
-            let confirmed = owned.suspended_until.is_none();
-            (*key, confirmed.then_some(owned.broker))
-        });
+        let expired = state
+            .partitions
+            .iter()
+            .filter(|(_, owned)| ended(owned))
+            .map(|(key, owned)| {
+                let confirmed = owned.suspended_until.is_none();
+                (*key, confirmed.then_some(owned.broker))
+            });
         for (key, broker) in expired.collect::<Vec<_>>() {
             state.remove(key);
             if let Some(broker) = broker {
@@ -402,7 +408,9 @@ impl Assigned {
         let Settled { request, code } = *settled;
         let mut state = self.state.lock();
         let mut frees = state.guard.confirm(broker, request);
-        let (mut released, mut refused, mut more) = (None, None, false);
+        let mut released = None;
+        let mut refused = None;
+        let mut more = false;
         for (key, owned) in state
             .partitions
             .iter_mut()

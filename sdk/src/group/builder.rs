@@ -152,8 +152,8 @@ impl JoinGroup {
         let topics: Vec<Text<128>> = topics
             .collect::<Result<_, _>>()
             .map_err(|error| Error::invalid(format!("name of a topic: {error}")))?;
-        let patterns = TopicPatterns::new(self.topics.iter().map(String::as_str));
-        let patterns = patterns.map_err(Error::invalid)?;
+        let patterns =
+            TopicPatterns::new(self.topics.iter().map(String::as_str)).map_err(Error::invalid)?;
         Ok((topics, patterns))
     }
 
@@ -169,7 +169,8 @@ impl JoinGroup {
             None => (random_member(), ProducerEpoch::new(0)),
         };
         let assigned = Assigned::new(&self.handle, (self.name, member), patterns, self.options);
-        let (cancel, leave) = (CancellationToken::new(), CancellationToken::new());
+        let cancel = CancellationToken::new();
+        let leave = CancellationToken::new();
         let (decided, mut decision) = watch::channel(false);
         let template = MemberStream {
             assigned: Arc::clone(&assigned),
@@ -220,11 +221,9 @@ impl JoinGroup {
 
 /// A misspelt name would otherwise look like a topic without records.
 fn warn_of_missing_topics(group: &Group) {
-    let (missing, name, core) = (
-        group.missing_topics(),
-        group.name().to_owned(),
-        &group.assigned.core,
-    );
+    let missing = group.missing_topics();
+    let name = group.name().to_owned();
+    let core = &group.assigned.core;
     let cancel = core.cancel.clone();
     core.spawn(async move {
         for error in cancel

@@ -107,7 +107,9 @@ mod tests {
                 offset == 15
             );
         }
-        let (mut now, mut untried, mut others) = (Duration::ZERO, 0, 0);
+        let mut now = Duration::ZERO;
+        let mut untried = 0;
+        let mut others = 0;
         while now < Duration::from_secs(3600) {
             match breaker.trial(now, has_cheap) {
                 Trial::Pause(until) => now = until,

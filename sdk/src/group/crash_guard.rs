@@ -331,7 +331,8 @@ mod tests {
 
     #[test]
     fn suspect_is_alone_for_the_allowed_time() {
-        let (mut guard, allowed) = (CrashGuard::default(), Duration::from_secs(4));
+        let mut guard = CrashGuard::default();
+        let allowed = Duration::from_secs(4);
         guard.allow(NOW, allowed);
         deliver(&mut guard, candidate(0, Suspicion::Alone), 0);
         let next = candidate(1, Suspicion::None);

@@ -214,8 +214,8 @@ impl MemberStream {
         let clock = self.assigned.core.clock;
         let options = &self.assigned.options;
         let began = clock.monotonic();
-        let expected = options.expected(clock.wall_micros());
-        let expected = expected.iter().filter(|setting| {
+        let settings = options.expected(clock.wall_micros());
+        let expected = settings.iter().filter(|setting| {
             self.expects_all || !GroupSettings::can_change(setting.name.as_str())
         });
         let join = GroupJoin {

@@ -161,7 +161,8 @@ impl Group {
     ///
     /// If this future is dropped, the requests end.
     pub fn missing_topics(&self) -> impl Future<Output = Vec<Error>> + Send + use<> {
-        let (core, named) = (Arc::clone(&self.assigned.core), self.named.clone());
+        let core = Arc::clone(&self.assigned.core);
+        let named = self.named.clone();
         async move {
             let mut missing = Vec::new();
             for topic in named {

@@ -317,8 +317,10 @@ fn next_leased(
     now: Duration,
 ) -> Option<Result<(Record, u32)>> {
     loop {
-        let kept = progress.front().and_then(VecDeque::pop_front);
-        let kept = kept.or_else(|| progress.keys().and_then(KeyQueues::take));
+        let kept = progress
+            .front()
+            .and_then(VecDeque::pop_front)
+            .or_else(|| progress.keys().and_then(KeyQueues::take));
         let next = match kept {
             Some(next) => next,
             None => match records.take() {

@@ -237,7 +237,8 @@ impl AssignedState {
             return NextDelivery::Wait(None);
         }
         let step = owned.next(key, now, wanted);
-        let (broker, skipped) = (owned.broker, std::mem::take(&mut owned.skipped));
+        let broker = owned.broker;
+        let skipped = std::mem::take(&mut owned.skipped);
         if skipped {
             self.add_work(broker);
         }

@@ -195,7 +195,8 @@ impl Pool {
         let mut more = true;
         loop {
             if let Some(address) = addresses.next().filter(|_| more) {
-                let (pool, identity) = (Arc::clone(self), Arc::clone(&identity));
+                let pool = Arc::clone(self);
+                let identity = Arc::clone(&identity);
                 dials.spawn_on(
                     async move { pool.dial(&address, &identity).await },
                     &self.executor,
@@ -333,8 +334,11 @@ impl PoolState {
     fn in_order(&self, mut all: Vec<String>) -> Vec<String> {
         let start = usize::try_from(random()).unwrap_or_default() % all.len().max(1);
         all.rotate_left(start);
-        let preferred = self.preferred.iter().filter_map(|id| self.address_of(*id));
-        let preferred: Vec<_> = preferred.collect();
+        let preferred: Vec<_> = self
+            .preferred
+            .iter()
+            .filter_map(|id| self.address_of(*id))
+            .collect();
         let rank = |address: &String| {
             let named = preferred.iter().position(|named| named == address);
             (self.failed.contains(address), named.unwrap_or(usize::MAX))

@@ -82,8 +82,9 @@ impl BatchReport {
     /// # Errors
     /// The message failed, its outcome is unknown, or the report has no message at `index`.
     pub fn receipt(&self, index: usize) -> Result<Receipt> {
-        let known = u32::try_from(index).ok();
-        let known = known.filter(|_| index < self.tags.len());
+        let known = u32::try_from(index)
+            .ok()
+            .filter(|_| index < self.tags.len());
         let ended = known.and_then(|index| self.state.receipt_of(index));
         ended.unwrap_or_else(|| {
             let message = format!("the batch has no message {index}");

@@ -424,7 +424,8 @@ impl Lane {
         self.failed.lock().get_or_insert_with(|| error.clone());
         if self.queue.lock().is_closed_by_program() {
             // The program may have dropped every handle that could report the failure.
-            let (topic, partition) = (&*self.destination.topic, self.destination.partition.get());
+            let topic = &*self.destination.topic;
+            let partition = self.destination.partition.get();
             tracing::warn!(topic, partition, messages, %error, "accepted messages were not delivered");
         }
         let core = &self.context.core;
@@ -545,8 +546,9 @@ mod tests {
             tag: None,
             condition: None,
         };
-        let pushed = Message::new("v").lend(|message| lane.push(message, options));
-        let pushed = pushed.unwrap();
+        let pushed = Message::new("v")
+            .lend(|message| lane.push(message, options))
+            .unwrap();
         Delivery::new(pushed.state, pushed.index)
     }
 

@@ -75,7 +75,8 @@ impl MessageLimit {
     /// Everything that has to change for a message, so that one correction is enough.
     fn help(&self, topic: &str, cost: usize) -> String {
         const ELSEWHERE: &str = "store large content elsewhere and send a reference";
-        let (record, batch) = (self.topic.load(Ordering::Relaxed), self.batch);
+        let record = self.topic.load(Ordering::Relaxed);
+        let batch = self.batch;
         // Brokers do not tell clients their `limits.record_bytes_max`.
         let limits = format!(
             "a message must fit record_bytes_max of the topic ({record}), and limits.record_bytes_max and \

@@ -46,7 +46,8 @@ impl Permit {
     /// already if the message is larger than what was reserved, or if the producer is closed.
     pub fn send(mut self, message: impl Into<Message>) -> Delivery {
         let message = message.into();
-        let (reserved, shared) = (self.bytes, Arc::clone(&self.producer.shared));
+        let reserved = self.bytes;
+        let shared = Arc::clone(&self.producer.shared);
         let mut send = || {
             let cost = message.lend(|message| message.cost());
             if cost > reserved {
@@ -58,8 +59,9 @@ impl Permit {
                 prepaid: true,
                 ..shared.push_options(shared.timeout)
             };
-            let pushed = shared.accept_message(&message, options);
-            let pushed = pushed.map_err(push_error)?;
+            let pushed = shared
+                .accept_message(&message, options)
+                .map_err(push_error)?;
             self.bytes = reserved - cost;
             Ok(Delivery::new(pushed.state, pushed.index))
         };

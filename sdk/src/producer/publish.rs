@@ -108,7 +108,8 @@ impl Publish {
         // The delivery has the same timeout. A little later its error is known, which says more than ours.
         let limit = timeout.saturating_add(Duration::from_millis(100));
         let core = self.owner.core();
-        let (time, throttled) = ((core.clock.monotonic(), limit), &core.throttling.publishing);
+        let time = (core.clock.monotonic(), limit);
+        let throttled = &core.throttling.publishing;
         let Some(published) = within_unthrottled(&core.executor, time, throttled, publishing).await
         else {
             let message = format!("{}: no receipt within {timeout:?}", self.topic);
@@ -126,8 +127,9 @@ impl Publish {
         let mut topics = 1;
         loop {
             *accepted = false;
-            let producer = kept(&self.owner, &self.topic, self.ack).await;
-            let producer = producer.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
+            let producer = kept(&self.owner, &self.topic, self.ack)
+                .await
+                .map_err(|error| error.with_outcome(Outcome::NotApplied))?;
             let sent = producer.send_within(self.message.clone(), timeout).await;
             *accepted = sent.is_ok();
             let published = match sent {

@@ -81,7 +81,8 @@ async fn serve(lane: &Arc<Lane>) {
         let ended = match open(lane, &mut attempt).await {
             Ok(stream) => {
                 *lane.last_failure.lock() = None;
-                let (since, before) = (core.clock.monotonic(), lane.answers());
+                let since = core.clock.monotonic();
+                let before = lane.answers();
                 let ended = run_stream(lane, stream).await;
                 let lasted = core.clock.monotonic().saturating_sub(since);
                 retry.ended(lane.answers() != before, lasted);

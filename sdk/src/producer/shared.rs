@@ -175,8 +175,9 @@ impl Shared {
     #[inline]
     fn lane(&self, partition: u32) -> Result<&Arc<Lane>> {
         let slot = usize::try_from(partition).ok();
-        let slot = slot.and_then(|slot| self.lanes.get(slot).or_else(|| self.later_slot(slot)));
-        let slot = slot.ok_or_else(|| Error::invalid("no such partition"))?;
+        let slot = slot
+            .and_then(|slot| self.lanes.get(slot).or_else(|| self.later_slot(slot)))
+            .ok_or_else(|| Error::invalid("no such partition"))?;
         Ok(slot.get_or_init(|| self.open_lane(partition)))
     }
 

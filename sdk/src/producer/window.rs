@@ -267,8 +267,10 @@ impl Window {
 
     /// Removes the batches that an ack answers, oldest first, each with its first offset.
     pub(super) fn ack(&mut self, ack: &Ack) -> Result<Vec<(SentBatch, Option<Offset>)>> {
-        let end = ack.base_sequence.checked_add(u64::from(ack.count));
-        let end = end.unwrap_or(Sequence::new(u64::MAX));
+        let end = ack
+            .base_sequence
+            .checked_add(u64::from(ack.count))
+            .unwrap_or(Sequence::new(u64::MAX));
         self.refusals = 0;
         self.refusal = None;
         self.answers += 1;
@@ -286,7 +288,8 @@ impl Window {
         }
         match self.batches.front() {
             Some(front) if front.base < end => {
-                let (first, count) = (ack.base_sequence, ack.count);
+                let first = ack.base_sequence;
+                let count = ack.count;
                 let message = format!(
                     "an ack of {count} records from sequence {first} matches no batch in flight"
                 );
@@ -452,7 +455,8 @@ impl Window {
         let sent_or_doubtful = self.batches.iter().rposition(|batch| batch.maybe_applied);
         let mut at = sent_or_doubtful.map_or(0, |last| last + 1).max(self.cursor);
         while let Some(batch) = self.batches.get(at) {
-            let (base, expired) = (batch.base, !batch.settled && batch.deadline <= now);
+            let base = batch.base;
+            let expired = !batch.settled && batch.deadline <= now;
             match batch.refused.clone().filter(|_| expired) {
                 Some(error) => match self.remove(at, base, Settled::Failed(error)) {
                     Ok(removed) => taken.extend(removed),

@@ -74,8 +74,13 @@ impl Cluster {
     #[must_use]
     pub fn options(&self) -> Vec<(&'static str, String)> {
         let admin = self.files.administrator();
-        let servers = self.files.servers().unwrap_or_default();
-        let servers: Vec<_> = servers.iter().map(ToString::to_string).collect();
+        let servers: Vec<_> = self
+            .files
+            .servers()
+            .unwrap_or_default()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         let mut options = vec![("client.servers", servers.join(","))];
         let key_file = admin.key_file.as_ref();
         let files = [
@@ -144,7 +149,8 @@ impl Cluster {
     }
 
     fn begin(&mut self, id: u16, mode: InitMode) -> Result<(), Error> {
-        let (config, environment) = (self.files.config(id)?, self.files.environment(id)?);
+        let config = self.files.config(id)?;
+        let environment = self.files.environment(id)?;
         let run = BrokerRun::begin(id, config, mode, environment)?;
         self.runs.insert(id, run);
         Ok(())

@@ -77,8 +77,11 @@ impl ClusterFiles {
     /// The configuration of a broker.
     pub(crate) fn config(&self, id: u16) -> Result<Config, Error> {
         let ports = self.ports_of(id)?;
-        let issued = self.certificates.brokers.get(usize::from(id) - 1);
-        let issued = issued.ok_or(Error::UnknownBroker(id))?;
+        let issued = self
+            .certificates
+            .brokers
+            .get(usize::from(id) - 1)
+            .ok_or(Error::UnknownBroker(id))?;
         let file = self.dir.path().join(format!("{}.toml", name(id)));
         fs::write(&file, self.peers()?.to_string())?;
         let mut settings = vec![

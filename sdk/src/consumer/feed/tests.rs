@@ -19,8 +19,9 @@ const SHARE: usize = 1000;
 
 fn feed() -> Feed {
     let signals = Arc::new(SubscriptionSignals::default());
-    let executor = tokio::runtime::Builder::new_current_thread().build();
-    let executor = executor.unwrap();
+    let executor = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
     let _entered = executor.enter();
     Feed {
         core: Core::new(Options::default(), Environment::default()),

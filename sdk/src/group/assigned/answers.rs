@@ -48,8 +48,10 @@ impl Assigned {
         by_program: bool,
     ) -> (bool, bool) {
         let now = self.core.clock.monotonic();
-        let (failed, offset) = (!matches!(answer, Answer::Done), delivered.record.offset);
-        let (rules, was_open) = (state.rules, state.breaker.is_open());
+        let failed = !matches!(answer, Answer::Done);
+        let offset = delivered.record.offset;
+        let rules = state.rules;
+        let was_open = state.breaker.is_open();
         if by_program {
             state.note_outcome(delivered, &answer, now, &self.name);
         }
@@ -58,7 +60,8 @@ impl Assigned {
             return (false, was_open);
         };
         owned.answer(offset, answer, rules, now);
-        let (broker, recalled) = (owned.broker, owned.progress.recalled);
+        let broker = owned.broker;
+        let recalled = owned.progress.recalled;
         let has_next = owned.progress.has_turn() || state.guard.waiting.is_some();
         state.rate.add(now);
         let full = state.in_flight >= self.options.in_flight_max();
@@ -114,7 +117,8 @@ impl Assigned {
             if !is_unconfirmed {
                 return Ok(());
             }
-            let (confirmed, broker) = (owned.progress.wait_for(offset), owned.broker);
+            let confirmed = owned.progress.wait_for(offset);
+            let broker = owned.broker;
             state.hurry(broker);
             confirmed
         };

@@ -112,7 +112,8 @@ impl Assigned {
                 .filter(|_| is_queue)
                 .unwrap_or_default()
         };
-        let (assigned, handle) = (Arc::clone(self), self.handle.upgrade());
+        let assigned = Arc::clone(self);
+        let handle = self.handle.upgrade();
         self.core.spawn(async move {
             let failed = FailedDelivery {
                 group: &assigned.name,

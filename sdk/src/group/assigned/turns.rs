@@ -31,9 +31,12 @@ impl AssignedState {
         }
         let last = last.map(|(key, _)| key).unwrap_or_default();
         let later = (Bound::Excluded(last), Bound::Unbounded);
-        let keys = self.partitions.range(later);
-        let keys = keys.chain(self.partitions.range(..=last));
-        let keys: Vec<PartitionKey> = keys.map(|(key, _)| *key).collect();
+        let keys: Vec<PartitionKey> = self
+            .partitions
+            .range(later)
+            .chain(self.partitions.range(..=last))
+            .map(|(key, _)| *key)
+            .collect();
         let mut wake = None;
         for key in keys {
             match self.next_of(key, now, wanted) {
@@ -63,10 +66,11 @@ impl AssignedState {
             speed if (speed * 2).min(leases_max) < RESERVE_ENOUGH => Reserve::Few,
             _ => Reserve::Many,
         };
-        let ranked = self.partitions.iter();
-        let ranked =
-            ranked.map(|(key, owned)| (self.priority.rank(owned.position), owned.last_turn, *key));
-        let mut ranked: Vec<_> = ranked.collect();
+        let mut ranked: Vec<_> = self
+            .partitions
+            .iter()
+            .map(|(key, owned)| (self.priority.rank(owned.position), owned.last_turn, *key))
+            .collect();
         ranked.sort_unstable();
         let mut wake = None;
         for (rank, _, key) in ranked {

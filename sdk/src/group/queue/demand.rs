@@ -60,7 +60,10 @@ impl AssignedState {
 
     /// A broker's part of the records that the member wants in advance.
     fn share_of(&mut self, broker: BrokerId, ahead: usize, now: Duration) -> usize {
-        let (mut leaders, mut sent, mut all, mut rtt) = (0, None, 0, Duration::ZERO);
+        let mut leaders = 0;
+        let mut sent = None;
+        let mut all = 0;
+        let mut rtt = Duration::ZERO;
         for (id, session) in &mut self.brokers {
             if self.partitions.values().any(|owned| owned.broker == *id) {
                 session.received.window = self.rate.window;
@@ -127,9 +130,9 @@ impl Assigned {
             records += owned.progress.delivered();
             // Records that wait for their keys must not take the place of one that the program could begin.
             let keys = owned.progress.keys().filter(|_| state.starving);
-            let waiting = keys.map_or(0, |keys| keys.waiting());
-            let waiting =
-                waiting.min(usize::try_from(owned.progress.prefetched()).unwrap_or(usize::MAX));
+            let waiting = keys
+                .map_or(0, |keys| keys.waiting())
+                .min(usize::try_from(owned.progress.prefetched()).unwrap_or(usize::MAX));
             if (ahead == 0 && owned.progress.prefetched() > 0) || (waiting > 0 && waiting >= free) {
                 owned.return_prefetched();
             } else {

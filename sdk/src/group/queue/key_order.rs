@@ -82,8 +82,10 @@ impl KeyQueues {
     /// A record is to be handled again later. Returns the later ones of its key, which are dropped here.
     pub(in crate::group) fn fail(&mut self, offset: Offset) -> Vec<Offset> {
         let key = self.current.remove(&offset);
-        let later = key.and_then(|key| self.later.remove(&key));
-        let later = later.into_iter().flatten();
+        let later = key
+            .and_then(|key| self.later.remove(&key))
+            .into_iter()
+            .flatten();
         later.map(|record| record.offset).collect()
     }
 }

@@ -59,7 +59,8 @@ impl Assigned {
                 .map(|since| owned.progress.delivered_before(since))
                 .unwrap_or_default()
             {
-                let (topic, rules) = (&owned.topic, state.rules);
+                let topic = &owned.topic;
+                let rules = state.rules;
                 tracing::warn!(%topic, %offset, ?timeout, "no answer for a record within group.handle_timeout_ms");
                 owned.answer(offset, Answer::Overdue, rules, now);
                 state.in_flight = state.in_flight.saturating_sub(1);

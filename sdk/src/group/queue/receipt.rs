@@ -39,7 +39,9 @@ const ID_LEN: usize = 36;
 impl fmt::Display for LoanReceipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LentRecord { offset, attempt } = self.record;
-        let (member, topic, partition) = (self.member, self.topic, self.partition);
+        let member = self.member;
+        let topic = self.topic;
+        let partition = self.partition;
         let broker = self.broker;
         write!(
             f,

@@ -99,7 +99,8 @@ impl SettleRecords {
 
     /// The record could not be handled: it is delivered again after `delay`, or after the group's back-off.
     pub fn nack(self, receipt: LoanReceipt, reason: &str, delay: Option<Duration>) -> Self {
-        let (reject, reason) = (false, reason.to_owned());
+        let reject = false;
+        let reason = reason.to_owned();
         self.add(
             receipt,
             LeaseAnswer::Failed {
@@ -112,7 +113,9 @@ impl SettleRecords {
 
     /// The record can never be handled: it is parked and not delivered again.
     pub fn reject(self, receipt: LoanReceipt, reason: &str) -> Self {
-        let (reject, delay, reason) = (true, None, reason.to_owned());
+        let reject = true;
+        let delay = None;
+        let reason = reason.to_owned();
         self.add(
             receipt,
             LeaseAnswer::Failed {
