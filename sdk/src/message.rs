@@ -228,7 +228,7 @@ impl Message {
 
     /// Passes the message to `use_it` as a borrowed one. Allocates only for headers.
     #[inline]
-    pub(crate) fn lend<T>(&self, use_it: impl FnOnce(&MessageRef<'_>) -> T) -> T {
+    pub(crate) fn with_ref<T>(&self, use_it: impl FnOnce(&MessageRef<'_>) -> T) -> T {
         let plain = MessageRef {
             value: self.value.as_deref(),
             key: self.key.as_deref(),
@@ -353,7 +353,7 @@ mod tests {
         for name in [EXPIRES_HEADER, DELIVER_AT_HEADER] {
             let check = |value| {
                 let message = Message::empty().header(name, value);
-                message.lend(|message| message.check_times())
+                message.with_ref(|message| message.check_times())
             };
             for (value, problem) in [
                 ("1800000000", "in seconds"),

@@ -43,16 +43,16 @@ const MESSAGES: [&str; 24] = [
     "peer/snapshot",
 ];
 
-fn crate_folder() -> &'static Path {
+fn crate_dir() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 fn document() -> PathBuf {
-    crate_folder().join("../docs/reference/protocol.md")
+    crate_dir().join("../docs/reference/protocol.md")
 }
 
 fn source(module: &str) -> String {
-    let path = crate_folder().join(format!("src/{module}.rs"));
+    let path = crate_dir().join(format!("src/{module}.rs"));
     let text = fs::read_to_string(path).unwrap();
     text.split("#[cfg(test)]").next().unwrap().to_owned()
 }

@@ -31,13 +31,13 @@ struct Case {
     text: String,
 }
 
-fn folder() -> PathBuf {
+fn dir() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/wire")
 }
 
 /// The bytes of the file of a case; adds a missing file first if that was requested.
 fn stored(case: &Case) -> Vec<u8> {
-    let path = folder().join(format!("{}.bin", case.name));
+    let path = dir().join(format!("{}.bin", case.name));
     if std::env::var_os("QUORATE_GENERATE").is_some() && !path.exists() {
         for (extension, content) in [("bin", &case.bytes[..]), ("txt", case.text.as_bytes())] {
             let mut file = fs::File::create_new(path.with_extension(extension)).unwrap();
@@ -368,7 +368,7 @@ fn every_stored_file_belongs_to_a_case() {
         .flatten()
         .flat_map(|case| [format!("{}.bin", case.name), format!("{}.txt", case.name)])
         .collect();
-    for entry in fs::read_dir(folder()).unwrap() {
+    for entry in fs::read_dir(dir()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         assert!(known.contains(&name), "{name} is read by no test");
     }

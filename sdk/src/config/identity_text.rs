@@ -34,7 +34,7 @@ impl IdentityText {
         cert.as_bytes().clone_into(&mut self.texts.lock().cert);
     }
 
-    pub(crate) fn replace_authorities(&self, ca: &str) {
+    pub(crate) fn replace_cas(&self, ca: &str) {
         ca.as_bytes().clone_into(&mut self.texts.lock().ca);
     }
 }

@@ -84,8 +84,8 @@ impl CertificateFile {
                 written.map_err(|error| unwritable(&cert_file, &error))?;
             }
             Place::Memory(text) => {
-                if let Some(authorities) = with_ca(&text.get().ca, peer_ca) {
-                    text.replace_authorities(&authorities);
+                if let Some(cas) = with_ca(&text.get().ca, peer_ca) {
+                    text.replace_cas(&cas);
                 }
                 text.replace_certificate(certificate);
             }

@@ -188,10 +188,10 @@ mod tests {
     fn validity_is_read_from_a_certificate() {
         // Certificates write times from 2050 on in another form.
         for days in [365 * 50, 365 * 90] {
-            let folder = tempfile::tempdir().unwrap();
+            let dir = tempfile::tempdir().unwrap();
             let request = quorate_certs::InitRequest {
                 cluster: "test".to_owned(),
-                out: folder.path().join("pki"),
+                out: dir.path().join("pki"),
                 brokers: vec![quorate_certs::BrokerRequest {
                     name: "one".to_owned(),
                     hosts: vec!["localhost".to_owned()],

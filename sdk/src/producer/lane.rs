@@ -547,7 +547,7 @@ mod tests {
             condition: None,
         };
         let pushed = Message::new("v")
-            .lend(|message| lane.push(message, options))
+            .with_ref(|message| lane.push(message, options))
             .unwrap();
         Delivery::new(pushed.state, pushed.index)
     }

@@ -133,7 +133,7 @@ impl Producer {
             Err(PushError::Full) => {}
             pushed => return delivery(pushed),
         }
-        let cost = message.lend(|message| message.cost());
+        let cost = message.with_ref(|message| message.cost());
         let reservation = shared.context.budget.reserve(cost).await?;
         let options = PushOptions {
             prepaid: true,

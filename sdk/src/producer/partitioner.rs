@@ -114,7 +114,7 @@ mod tests {
     use crate::message::Message;
 
     fn choose(chooser: &PartitionChooser, message: &Message) -> Result<u32> {
-        message.lend(|message| chooser.choose(message))
+        message.with_ref(|message| chooser.choose(message))
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl Permit {
         let reserved = self.bytes;
         let shared = Arc::clone(&self.producer.shared);
         let mut send = || {
-            let cost = message.lend(|message| message.cost());
+            let cost = message.with_ref(|message| message.cost());
             if cost > reserved {
                 let why =
                     format!("a message of about {cost} bytes exceeds the permit of {reserved}");

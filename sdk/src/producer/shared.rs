@@ -108,7 +108,7 @@ impl Shared {
             condition,
             ..options
         };
-        message.lend(|message| self.accept(message, options))
+        message.with_ref(|message| self.accept(message, options))
     }
 
     /// Why the topic cannot check the condition of a message.

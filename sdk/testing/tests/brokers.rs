@@ -22,29 +22,29 @@ async fn within<F: IntoFuture>(future: F) -> F::Output {
 }
 
 /// The directory of the cluster: the client's certificate is below it.
-fn folder(cluster: &Cluster) -> PathBuf {
+fn dir(cluster: &Cluster) -> PathBuf {
     let options = cluster.options();
     let file = options.iter().find(|(name, _)| *name == "client.ca_file");
     let file = PathBuf::from(&file.unwrap().1);
-    let mut folders = file.ancestors();
-    let own = |folder: &&std::path::Path| {
-        let name = folder.file_name().unwrap_or_default();
+    let mut dirs = file.ancestors();
+    let own = |dir: &&std::path::Path| {
+        let name = dir.file_name().unwrap_or_default();
         name.to_string_lossy().starts_with("quorate-test-")
     };
-    folders.find(own).unwrap().to_owned()
+    dirs.find(own).unwrap().to_owned()
 }
 
 #[tokio::test]
-async fn folder_is_removed_with_the_cluster() {
+async fn directory_is_removed_with_the_cluster() {
     let cluster = within(Cluster::start(1)).await.unwrap();
-    let folder = folder(&cluster);
+    let dir = dir(&cluster);
     let client = within(cluster.client()).await.unwrap();
     let receipt = within(client.publish("orders", "3 apples")).await.unwrap();
     assert_eq!(receipt.offset.unwrap().get(), 0);
-    assert!(folder.exists());
+    assert!(dir.exists());
     // The client stays connected, and in this runtime it cannot answer now.
     drop(cluster);
-    assert!(!folder.exists(), "{} is left", folder.display());
+    assert!(!dir.exists(), "{} is left", dir.display());
 }
 
 #[test]

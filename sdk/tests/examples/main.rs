@@ -65,8 +65,8 @@ fn variable((option, value): (&str, String)) -> (String, String) {
 /// Cargo builds the examples with the tests, beside them.
 fn program(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    let folder = test.parent().and_then(|deps| deps.parent()).unwrap();
-    let program = folder.join("examples").join(name);
+    let dir = test.parent().and_then(|deps| deps.parent()).unwrap();
+    let program = dir.join("examples").join(name);
     assert!(
         program.exists(),
         "{} is missing: cargo build --workspace --examples",
@@ -142,8 +142,8 @@ async fn repeated_order_is_stored_once() {
 #[tokio::test]
 async fn position_in_a_file_continues_a_subscription() {
     let (cluster, client) = cluster_with("orders", vec!["3 apples".into()]).await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("position");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("position");
     let arguments = ["orders", file.to_str().unwrap()];
     assert_eq!(output(&cluster, "resume", &arguments), ["3 apples"]);
     client.publish("orders", "4 pears").await.unwrap();

@@ -32,11 +32,11 @@ fn push(
     options: PushOptions,
     now: Duration,
 ) -> Result<Pushed, PushError> {
-    message.lend(|message| queue.push(message, options, || exact(now)))
+    message.with_ref(|message| queue.push(message, options, || exact(now)))
 }
 
 fn cost(message: &Message) -> usize {
-    message.lend(|message| message.cost())
+    message.with_ref(|message| message.cost())
 }
 
 fn options(cost: usize, now: Duration) -> PushOptions {
