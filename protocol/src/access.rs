@@ -14,11 +14,11 @@ pub struct AccessRuleText {
     pub id: u32,
     /// Whether the rule denies.
     pub denies: bool,
-    /// The principals: `client/NAME`, a beginning and `*`, or `*`.
+    /// The principals: `client/NAME`, a prefix followed by `*`, or `*`.
     pub principals: Text<160>,
     /// The actions, separated by commas.
     pub actions: Text<96>,
-    /// The topics: a name, a beginning and `*`, or `*`.
+    /// The topics: a name, a prefix followed by `*`, or `*`.
     pub on: Text<128>,
     /// Note of the administrator.
     pub note: Text<128>,
@@ -78,12 +78,12 @@ pub struct TestAccess {
 pub struct AccessTested {
     /// Whether it may.
     pub allowed: bool,
-    /// Why not, for people.
+    /// Why not, as human-readable text.
     pub reason: Text<512>,
 }
 
-/// Asks to change the access rules for a time. Then the earlier rules hold again, unless [`EndAccessTrial`] keeps the new
-/// ones. The reply is that of [`ChangeAccessRules`].
+/// Asks to change the access rules for a time. Then the earlier rules are restored, unless
+/// [`EndAccessTrial`] keeps the new ones. The reply is that of [`ChangeAccessRules`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TryAccessRules {
     /// The change.
@@ -95,7 +95,7 @@ pub struct TryAccessRules {
 /// Asks to end the trial of access rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndAccessTrial {
-    /// Keep the new rules. Otherwise the earlier ones hold again.
+    /// Keep the new rules. Otherwise the earlier ones are restored.
     pub keep: bool,
 }
 
@@ -116,14 +116,15 @@ pub struct ShowAccessTrial {
 /// The reply to [`ShowAccessTrial`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessTrial {
-    /// When the earlier rules hold again, in microseconds since the Unix epoch; 0 = there is no trial.
+    /// When the earlier rules are restored, in microseconds since the Unix epoch; 0 = there is no
+    /// trial.
     pub until_us: u64,
 }
 
 /// Asks what clients of the answering broker have done with topics since its start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListUsedAccess {
-    /// Continue behind this one.
+    /// Continue after this one.
     pub after: Option<UsedAccessText>,
 }
 
@@ -132,7 +133,7 @@ pub struct ListUsedAccess {
 pub struct UsedAccessText {
     /// The principal, such as `client/billing`.
     pub principal: Text<160>,
-    /// A topic, or a beginning and `*`.
+    /// A topic, or a prefix followed by `*`.
     pub on: Text<128>,
     /// One action of a rule.
     pub action: Text<16>,
@@ -143,7 +144,7 @@ pub struct UsedAccessText {
 pub struct UsedAccessList {
     /// In the order of their fields.
     pub used: Bounded<UsedAccessText, 2048>,
-    /// There are more behind the last one.
+    /// There are more after the last one.
     pub more: bool,
 }
 

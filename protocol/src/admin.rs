@@ -66,7 +66,7 @@ pub struct TopicAltered {
     pub replicas: u32,
     /// Settings of the topic.
     pub settings: TopicSettings,
-    /// What the change does besides, for people.
+    /// Human-readable side effects of the change.
     pub effects: Bounded<Text<256>, 8>,
 }
 

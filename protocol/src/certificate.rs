@@ -9,8 +9,8 @@ use crate::message::bodies;
 /// Asks for a new certificate for the identity and the key that this connection was opened with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewCertificate {
-    /// The longest lifetime that the client wants, in seconds; 0 = as long as the present certificate. It is never
-    /// longer than that.
+    /// The longest lifetime that the client wants, in seconds; 0 = as long as the current
+    /// certificate. It is never longer than that.
     pub lifetime_s: u32,
 }
 

@@ -131,7 +131,7 @@ pub struct BrokerStatus {
     pub client_address: Text<256>,
     /// Host and port for brokers.
     pub peer_address: Text<256>,
-    /// Version of the program.
+    /// The broker's version.
     pub version: Text<32>,
     /// Number of partitions that it leads.
     pub leaders: u32,
@@ -157,7 +157,7 @@ pub struct Alarm {
     pub code: Text<64>,
     /// The broker concerned.
     pub broker: Option<BrokerId>,
-    /// Description for people.
+    /// Human-readable description.
     pub text: Text<512>,
 }
 

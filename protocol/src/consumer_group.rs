@@ -1,11 +1,11 @@
 //! Messages of GROUP streams, between a member of a consumer group and a broker.
 //!
-//! A member has one GROUP stream with each broker. A broker assigns the partitions that it leads to the
-//! members that are connected with it, and stores which records they have settled.
+//! A member has one GROUP stream to each broker. A broker assigns the partitions that it leads to
+//! the members that are connected to it, and stores which records they have settled.
 //!
-//! If the group keeps the order of partitions, one member at a time has a partition, and reads its records
-//! on a SUBSCRIBE stream. In a work queue several members have it, and the broker lends each of them some
-//! records, which arrive on the GROUP stream.
+//! If the group keeps partition order, one member at a time owns a partition, and reads its records
+//! on a SUBSCRIBE stream. In a work queue several members share it: the broker leases records to
+//! each, which arrive on the GROUP stream.
 
 use serde::Deserialize;
 use serde::Serialize;
@@ -35,7 +35,7 @@ pub struct GroupParams {
     pub epoch: ProducerEpoch,
     /// How long the member keeps its partitions without a heartbeat.
     pub session_ms: u32,
-    /// Whether the member keeps its partitions for that time also if it closes the stream.
+    /// Whether the member keeps its partitions for that time even if it closes the stream.
     pub stays: bool,
 }
 
@@ -82,7 +82,8 @@ pub struct InheritedSetting {
     pub ignored_because: Text<512>,
 }
 
-/// Comes before each [`Assign`]. A leader that is cut off may still assign a partition after the next one has.
+/// Comes before each [`Assign`]. A stale leader may still assign a partition after the next one
+/// has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignTerm {
     /// The term in which the broker leads the partition.
@@ -113,7 +114,7 @@ pub struct Assign {
     pub failed: Bounded<(Offset, u32), 1024>,
 }
 
-/// The broker asks the member to finish what it has begun in a partition, and to release it.
+/// The broker asks the member to finish its records in flight in a partition, and to release it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recall {
     /// Number of the assignment.
@@ -130,7 +131,7 @@ pub struct Unassign {
     pub code: ErrorCode,
 }
 
-/// Records that the member has dealt with.
+/// The member's answers for its records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settle {
     /// Chosen by the member; the answer repeats it.
@@ -143,7 +144,8 @@ pub struct Settle {
     pub settled: Bounded<(u32, u32), 8192>,
     /// Records whose handling failed.
     pub failed: Bounded<FailedRecord, 128>,
-    /// Lent records that the program has not begun, as pairs counted from `from`. Other members may get them.
+    /// Prefetched records that the member returns, as pairs counted from `from`. Other members may
+    /// get them.
     pub returned: Bounded<(u32, u32), 1024>,
     /// Whether the member releases the partition.
     pub release: bool,
@@ -156,11 +158,11 @@ pub struct FailedRecord {
     pub offset: Offset,
     /// Number of failed attempts.
     pub attempts: u32,
-    /// Whether the record is parked, so that it is not delivered again.
+    /// Whether the record is parked, so that it is not redelivered.
     pub aside: bool,
-    /// The wait before a work queue lends the record again, in milliseconds.
+    /// The wait before a work queue leases the record again, in milliseconds.
     pub delay_ms: u64,
-    /// Why it failed, for people.
+    /// Why it failed, as human-readable text.
     pub reason: Text<200>,
 }
 
@@ -176,12 +178,12 @@ pub struct Settled {
 /// How many records of a work queue a member may have at once. Replaces the earlier number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {
-    /// Number of records that this broker has lent, including those that are being lent.
+    /// Number of records that this broker has leased, including those that are being leased.
     pub records: u32,
 }
 
-/// The records of a partition that a member has and that are not confirmed as settled: its answer to an
-/// [`Assign`] in a work queue. The leader may have changed since they were lent.
+/// The records of a partition that are leased to a member and that are not confirmed as settled:
+/// its answer to an [`Assign`] in a work queue. The leader may have changed since they were leased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// Number of the assignment.
@@ -192,8 +194,8 @@ pub struct Claim {
     pub held: Bounded<(u32, u32), 8192>,
 }
 
-/// The broker lends records of a work queue. A Records frame with their batches follows. A batch that the
-/// broker cannot divide also holds records that are not lent.
+/// The broker leases records of a work queue. A Records frame with their batches follows. A batch
+/// that the broker cannot divide also holds records that are not leased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lend {
     /// Number of the assignment.
@@ -206,7 +208,8 @@ pub struct Lend {
     pub failed: Bounded<(Offset, u32), 1024>,
 }
 
-/// Records of a work queue were removed from the topic before the group had handled them. One member is told.
+/// Records of a work queue were removed from the topic before the group had handled them. One
+/// member is notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missed {
     /// Number of the assignment.
@@ -236,14 +239,14 @@ pub struct Suspects {
     pub from: Offset,
     /// The records, as ranges from `from` on; see [`offset_runs`].
     pub records: Bounded<(u32, u32), 4096>,
-    /// Whether the program is to have no other record while it has one of these.
+    /// Whether these records must be delivered alone, with no other record in flight.
     pub alone: bool,
-    /// How long the member may keep its program waiting for all this, in milliseconds.
+    /// How long the member may keep its application waiting for all this, in milliseconds.
     pub wait_ms: u32,
 }
 
-/// The only record that the program of a member has. If the member crashes now, that counts as a failed attempt of the record.
-/// Replaces the earlier frame. The answer is a [`Settled`], sent at once.
+/// The only record that a member has in flight. If the member crashes now, that counts as a failed
+/// attempt of the record. Replaces the earlier frame. The answer is a [`Settled`], sent at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announce {
     /// Chosen by the member; the answer repeats it.
@@ -257,9 +260,10 @@ pub struct Announce {
 pub struct Demand {
     /// Number of records that the member may have from this broker.
     pub records: u32,
-    /// Only records without a failed attempt: the member tests whether its program works again.
+    /// Only records without a failed attempt: the member tests whether its application works again.
     pub untried: bool,
-    /// Only records for which no other member has capacity: the program has stopped waiting, and may ask again.
+    /// Only records for which no other member has capacity: the application has stopped waiting,
+    /// and may ask again.
     pub standby: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Messages on the first stream of a connection after the greeting, and requests in general.
+//! Messages on the first stream of a connection after the handshake, and requests in general.
 
 use serde::Deserialize;
 use serde::Serialize;

@@ -26,7 +26,7 @@ wire_code! {
         RESET = 1,
         /// Delete the group with its positions. Any broker accepts this.
         DELETE = 2,
-        /// Deliver the records again that were parked, in the partitions that the broker leads.
+        /// Redeliver the parked records, in the partitions that the broker leads.
         REDRIVE = 3,
     }
 }
@@ -50,7 +50,7 @@ pub struct GroupList {
 pub struct GroupSummary {
     /// Name of the group.
     pub name: Text<128>,
-    /// Number of members that are connected with the broker.
+    /// Number of members that are connected to the broker.
     pub members: u32,
     /// Topics that the group has consumed in partitions that the broker leads. If there are 64, [`SurveyGroup`] finds all.
     pub topics: Bounded<Text<128>, 64>,
@@ -140,7 +140,7 @@ pub struct GroupChanged {
     pub changed: bool,
     /// The positions that were moved.
     pub positions: Bounded<MovedPosition, 4096>,
-    /// Number of records that are delivered again.
+    /// Number of records that are redelivered.
     pub redriven: u64,
 }
 
@@ -244,7 +244,7 @@ pub struct GroupWork {
 /// The records of a work queue in one partition that are not settled and do not wait for a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionWork {
-    /// Members have them, or programs with receipts.
+    /// Members have them, or applications with receipts.
     pub running: u64,
     /// Their time of delivery has not come, or their wait after a failure is not over.
     pub delayed: u64,

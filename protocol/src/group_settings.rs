@@ -10,16 +10,16 @@ use crate::name::TopicName;
 use crate::quantity;
 use crate::spelling::similar_names;
 
-/// What stays in order within a consumer group.
+/// The ordering guarantee of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum GroupOrder {
-    /// The records of a partition: one member at a time has a partition.
+    /// Partition order: one member at a time owns a partition.
     #[default]
     Partition,
-    /// The records with the same key: one member at a time has records of a key.
+    /// Key order: one member at a time holds the records of a key.
     Key,
-    /// Nothing: the group is a work queue, whose records go to any member, several at a time.
+    /// No order: the group is a work queue, whose records go to any member, several at a time.
     None,
 }
 
@@ -39,7 +39,7 @@ pub enum GroupStart {
 /// The settings of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSettings {
-    /// What stays in order.
+    /// The ordering guarantee.
     pub order: GroupOrder,
     /// Where the group begins.
     pub from: GroupStart,
@@ -93,7 +93,7 @@ const NAMES: [&str; 7] = [
     "release",
     "priority",
 ];
-/// What a group keeps as long as it exists: its positions were stored with these.
+/// Settings that never change, because the group's positions were stored with them.
 const FIXED: [&str; 2] = ["order", "from"];
 const ATTEMPTS_MAX: u64 = 1_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -226,7 +226,7 @@ impl GroupSettings {
     }
 }
 
-/// The longest wait before a record is delivered again, unless the back-off of the group is longer.
+/// The longest wait before a record is redelivered, unless the backoff of the group is longer.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The wait before the next attempt, after this many have failed: `backoff`, which doubles each time.

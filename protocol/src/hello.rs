@@ -1,4 +1,4 @@
-//! The greeting: the first frames of a client connection.
+//! The handshake: the first frames of a client connection.
 
 use std::ops::RangeInclusive;
 
@@ -136,7 +136,7 @@ pub struct HelloReject {
     pub max_version: u16,
     /// When to retry; 0 = not specified.
     pub retry_after_ms: u32,
-    /// Description for people.
+    /// Human-readable description.
     pub text: Text<255>,
 }
 

@@ -25,7 +25,7 @@ pub struct HistoryEntryText {
     pub action: Text<32>,
     /// The topic, broker or principal; empty = the cluster.
     pub on: Text<160>,
-    /// Details for people.
+    /// Human-readable details.
     pub detail: Text<256>,
 }
 

@@ -44,9 +44,9 @@ number! {
     LogIndex(u64);
     /// Raft term.
     Term(u64);
-    /// Distinguishes groups that had the same number one after another.
+    /// Distinguishes successive Raft groups with the same number.
     GroupTag(u64);
-    /// A replica of a group. The number is never reused.
+    /// A replica of a Raft group. The number is never reused.
     ReplicaId(u64);
     /// A producer. The id belongs to one principal.
     ProducerId(u64);
@@ -117,7 +117,7 @@ macro_rules! uuid {
 }
 
 uuid! {
-    /// Id of a topic. A topic that is deleted and created again has a new id.
+    /// Id of a topic. A topic that is deleted and recreated has a new id.
     TopicId;
     /// The application's id of a message. Duplicates are detected within a time window.
     MessageId;

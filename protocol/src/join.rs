@@ -48,7 +48,7 @@ pub struct ListJoinTokens {
 /// The join tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinTokenList {
-    /// The tokens, ordered by their end.
+    /// The tokens, ordered by expiry.
     pub tokens: Bounded<JoinTokenInfo, 1000>,
 }
 

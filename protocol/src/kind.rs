@@ -54,7 +54,7 @@ wire_code! {
         AUDIENCE = 0x34,
         /// The records that the subscriber wants.
         FILTER = 0x35,
-        /// The subscriber asks for the time while there is no record.
+        /// The subscriber requests time marks while the partition is idle.
         MARK_TIMES = 0x36,
         /// The subscription ended.
         END = 0x37,
@@ -72,17 +72,17 @@ wire_code! {
         RECALL = 0x53,
         /// The member does not own a partition any more, or the broker does not lead it.
         UNASSIGN = 0x54,
-        /// Records that the member has dealt with.
+        /// The member's answers for its records.
         SETTLE = 0x55,
         /// The answer to SETTLE.
         SETTLED = 0x56,
         /// How many records of a work queue the member may have.
         CAPACITY = 0x57,
-        /// The records of a work queue that the member has.
+        /// The records of a work queue that are leased to the member.
         CLAIM = 0x58,
         /// Records of a work queue that the member gets.
         LEND = 0x59,
-        /// Another program has answered for records of a work queue that the member has.
+        /// Another process has answered for records that are leased to the member.
         LOANS_ANSWERED = 0x5A,
         /// Records of a work queue were removed before a member got them.
         MISSED = 0x5B,
@@ -92,7 +92,7 @@ wire_code! {
         ASSIGN_DETAILS = 0x5D,
         /// Records that a member may have had when it crashed.
         SUSPECTS = 0x5E,
-        /// The only record that the program of a member has.
+        /// The only record that a member has in flight.
         ANNOUNCE = 0x5F,
         /// How many records of a work queue a member wants, and which.
         DEMAND = 0x60,

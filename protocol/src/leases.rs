@@ -1,7 +1,8 @@
-//! Answers for records of a work queue that come from another program than the member that has the records.
+//! Answers for leased records of a work queue that come from a process other than the member that
+//! holds the leases.
 //!
-//! The member gives receipts for its records, each with the member's id, the place of the record and the number of the attempt. The
-//! leader of the partition settles the record, and tells the member.
+//! The member hands out receipts for its records, each with the member's id, the record's position
+//! and the attempt number. The partition's leader settles the record and notifies the member.
 
 use serde::Deserialize;
 use serde::Serialize;
@@ -19,16 +20,17 @@ use crate::message::messages;
 /// Records in one list of a request.
 pub const LOANS_MAX: usize = 1_024;
 
-/// A record that a member has.
+/// A record that is leased to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LentRecord {
     /// The record.
     pub offset: Offset,
-    /// The number of the attempt, from 1. A record that was lent again since then has a higher one.
+    /// The number of the attempt, from 1. A record that was leased again since then has a higher
+    /// one.
     pub attempt: u32,
 }
 
-/// Answers for records of one partition that one member has.
+/// Answers for records of one partition that are leased to one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettleLoans {
     /// Name of the consumer group.
@@ -43,41 +45,43 @@ pub struct SettleLoans {
     pub done: Bounded<LentRecord, LOANS_MAX>,
     /// Records whose handling failed.
     pub failed: Bounded<FailedLoan, 128>,
-    /// Records that the program still works on: `group.handle_timeout_ms` begins anew.
+    /// Records that are still being processed: `group.handle_timeout_ms` restarts.
     pub extended: Bounded<LentRecord, LOANS_MAX>,
 }
 
-/// A lent record whose handling failed.
+/// A leased record whose handling failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedLoan {
     /// The record.
     pub record: LentRecord,
-    /// Whether it is parked, also if it has attempts left.
+    /// Whether it is parked, even if it has attempts left.
     pub reject: bool,
-    /// The wait before it is lent again, in milliseconds. None: the back-off of the group.
+    /// The wait before it is leased again, in milliseconds. None: the backoff of the group.
     pub delay_ms: Option<u64>,
-    /// Why it failed, for people.
+    /// Why it failed, as human-readable text.
     pub reason: Text<200>,
 }
 
 /// The answer to [`SettleLoans`], sent once the changes are committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoansSettled {
-    /// Whether this broker leads the partition and knows what the member has. If not, nothing was changed, and another broker may
-    /// have to be asked, or this one again.
+    /// Whether this broker leads the partition and knows the member's leases. If not, nothing was
+    /// changed, and another broker may have to be asked, or this one again.
     pub decided: bool,
     /// Records that the member does not have in this attempt: nothing was changed for them.
     pub lost: Bounded<Offset, 2_176>,
 }
 
-/// A [`SettleLoans`] that can also turn records into leases, and that leaves dead letters to the caller.
+/// A [`SettleLoans`] that can also move leases to the broker, and that leaves dead letters to the
+/// caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnswerLeases {
     /// The answers.
     pub answers: SettleLoans,
-    /// Records that the broker is to keep for the receipt, whatever becomes of the member. Ignored below feature level 3.
+    /// Records whose leases move to the broker, so that they outlive the member. Ignored below
+    /// feature level 3.
     pub held: Bounded<LentRecord, LOANS_MAX>,
-    /// For how long, in milliseconds. Extending such a lease begins this time anew.
+    /// For how long, in milliseconds. Extending such a lease restarts this time.
     pub hold_ms: u64,
     /// Whether the caller has tried to publish the dead letters, so that records after their last attempt are parked.
     pub park: bool,
@@ -86,7 +90,7 @@ pub struct AnswerLeases {
 /// The answer to [`AnswerLeases`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasesAnswered {
-    /// What became of the answers.
+    /// The results of the answers.
     pub settled: LoansSettled,
     /// Name of the records' topic.
     pub topic: Text<128>,
@@ -98,16 +102,16 @@ pub struct LeasesAnswered {
     pub to_copy: Bounded<Offset, 128>,
 }
 
-/// Tells a member of a work queue what another program has answered for its records.
+/// Notifies a member of a work queue of what another process has answered for its records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoansAnswered {
     /// Number of the assignment.
     pub assignment: u32,
-    /// Records that are done or set aside.
+    /// Records that are done or parked.
     pub passed: Bounded<Offset, 1_152>,
-    /// Records that are lent again later.
+    /// Records that are leased again later.
     pub failed: Bounded<Offset, 128>,
-    /// Records that the program still works on.
+    /// Records that are still being processed.
     pub extended: Bounded<Offset, LOANS_MAX>,
 }
 

@@ -2,7 +2,7 @@
 
 use crate::name::TopicName;
 
-/// One in so many choices of a member with `group.priority` prefers a topic other than its first.
+/// One in this many choices of a member with `group.priority` prefers a topic other than its first.
 const PRIORITY_ROUND: u64 = 16;
 
 /// Names and patterns of topics.
@@ -37,8 +37,9 @@ impl TopicPatterns {
         patterns.position(|pattern| matches_pattern(pattern, topic))
     }
 
-    /// How a member with `group.priority` ranks the topics at this [position](Self::position), from 0 for those that it takes first.
-    /// `turn` counts its choices. Each sixteenth one prefers a later position, so that no topic waits for ever.
+    /// How a member with `group.priority` ranks the topics at this [position](Self::position), from
+    /// 0 for those that it takes first. `turn` counts its choices. Every sixteenth choice prefers a
+    /// later position, so that no topic starves.
     pub fn rank(&self, position: usize, turn: u64) -> usize {
         let count = self.0.len().max(1);
         let round = usize::try_from(turn / PRIORITY_ROUND).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! What a request needs the permission for. Brokers and gateways describe it in the same terms.
+//! The permissions that requests need, and the resources that they apply to. Brokers and gateways
+//! use the same terms.
 
 use crate::bounded::Text;
 use crate::ids::TopicId;

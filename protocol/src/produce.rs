@@ -93,7 +93,7 @@ pub struct Nack {
     pub unproposed_sequence: Sequence,
     /// Why the batches were not appended.
     pub code: ErrorCode,
-    /// Description for people.
+    /// Human-readable description.
     pub detail: Text<1024>,
     /// The broker that leads the partition, if known.
     pub leader: Option<BrokerId>,
@@ -122,7 +122,7 @@ impl PublishHeader {
 
     /// `expect_offset` is about the key of the batch, which has one record. Only for compacted topics, from feature level 2 on.
     pub const EXPECT_NEWEST: u8 = 1;
-    /// The key has no record, or its newest record deletes it.
+    /// The key has no record, or its newest record is a tombstone.
     pub const NO_RECORD: Offset = Offset::new(u64::MAX - 1);
 
     const NO_EXPECTATION: u64 = u64::MAX;

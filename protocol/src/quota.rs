@@ -8,13 +8,13 @@ use crate::bounded::Text;
 use crate::message::bodies;
 use crate::message::messages;
 
-/// The most quotas of a cluster.
+/// The maximum number of quotas of a cluster.
 pub const QUOTAS_MAX: usize = 1_000;
 
 /// The limits that the principals of a pattern share on each broker. 0 = no limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaText {
-    /// A principal, a beginning such as `client/team-a/*`, or `*`. It is the name of the quota.
+    /// A principal, a prefix such as `client/team-a/*`, or `*`. It is the name of the quota.
     pub principals: Text<160>,
     /// Bytes per second that they may publish.
     pub publish: u64,

@@ -1,4 +1,4 @@
-//! Finds known names that are similar to a misspelt one.
+//! Finds known names that are similar to a misspelled one.
 
 /// Texts are compared up to this length, so that a comparison takes microseconds.
 const CHARACTERS_MAX: usize = 64;

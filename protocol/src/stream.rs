@@ -99,7 +99,8 @@ pub struct ReadParams {
     pub bytes_max: u32,
 }
 
-/// The header with the time after which programs do not get the message, in microseconds since the Unix epoch, as text.
+/// The header with the time after which applications do not get the message, in microseconds since
+/// the Unix epoch, as text.
 pub const EXPIRES_HEADER: &str = "quorate-expires";
 
 /// The header with the time before which work queues do not deliver a record, as decimal Unix time in microseconds.
@@ -212,7 +213,7 @@ pub struct StreamAccept {
 pub struct StreamReject {
     /// Why the stream is refused.
     pub code: ErrorCode,
-    /// Description for people.
+    /// Human-readable description.
     pub detail: Text<1024>,
     /// The broker that leads the partition, if known.
     pub leader: Option<BrokerId>,

@@ -86,7 +86,7 @@ pub struct TimeMark {
 pub struct End {
     /// Why it ended; `OK` if it reached its end position.
     pub code: ErrorCode,
-    /// Description for people.
+    /// Human-readable description.
     pub detail: Text<1024>,
 }
 

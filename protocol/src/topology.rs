@@ -57,7 +57,7 @@ pub struct PartitionInfo {
 pub struct TopicSettings {
     /// Maximum number of bytes stored per partition; 0 = no limit.
     pub retention_bytes: u64,
-    /// Time records are kept; 0 = for ever.
+    /// Time records are kept; 0 = forever.
     pub retention_time_ms: u64,
     /// Where records are kept.
     pub storage: StorageMode,

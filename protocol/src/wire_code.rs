@@ -1,4 +1,4 @@
-//! Numbers with names: the form of every enumeration on the wire.
+//! Named integers: the representation of every enumeration on the wire.
 //!
 //! Invariant: an unassigned number can be decoded, compared and sent on unchanged.
 

@@ -1,4 +1,5 @@
-//! Measures without ever waiting for the cluster, and counts what it could not send: `cargo run --example backpressure -- TOPIC COUNT`.
+//! Publishes measurements without ever waiting for the cluster, and counts what it could not send:
+//! `cargo run --example backpressure -- TOPIC COUNT`.
 //!
 //! `send` waits while the buffers are full, which slows the program down to the speed of the cluster. `try_send` returns at once.
 

@@ -25,6 +25,6 @@ async fn main() -> quorate::Result<()> {
     let client = Client::from_env().await?;
     let jobs = client.group(&group).topics([topic]);
     let mut jobs = jobs.set("group.order", "none").await?;
-    // The second argument is a future that ends the work; the handlers that have begun are finished then.
+    // The second argument is a future that ends the work; running handlers are then awaited.
     jobs.run(8, pending(), resize).await
 }

@@ -1,4 +1,4 @@
-//! The wait before the next attempt: full jitter, below a limit that doubles up to a maximum.
+//! Exponential backoff with full jitter.
 
 use std::time::Duration;
 

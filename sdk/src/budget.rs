@@ -85,7 +85,7 @@ impl ProducerBudget {
         }
     }
 
-    /// The most bytes that one message may take.
+    /// The maximum number of bytes that one message may take.
     pub(crate) fn total(&self) -> usize {
         self.own.total.min(self.client.total)
     }

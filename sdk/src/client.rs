@@ -40,8 +40,8 @@ use crate::stats::Stats;
 use crate::table::OpenTable;
 use crate::timers::Timers;
 
-/// A connection with a cluster. Clones share it. It ends when the last clone and the last of its producers
-/// and subscriptions are dropped.
+/// A connection to a cluster. Clones share it. It closes when the last clone and the last of its
+/// producers and subscriptions are dropped.
 ///
 /// Dropping a client does not block. Messages that `send` accepted are still sent within their delivery
 /// timeout, as long as the tokio runtime runs: await [`Client::close`] before the runtime ends. Each
@@ -65,7 +65,7 @@ impl Client {
     /// environment.
     ///
     /// Waits until a broker has accepted this client. Tries each server once, at most
-    /// `client.connect_timeout_ms` each. If this future is dropped, the attempt ends.
+    /// `client.connect_timeout_ms` each. If this future is dropped, the attempt is cancelled.
     ///
     /// If the environment names no certificates, those of the context in use are taken: the one that
     /// `QUORATE_CONTEXT` names, otherwise the one that `quorate dev` or `quorate ctx use` selected. An
@@ -79,9 +79,10 @@ impl Client {
         Self::start(options.complete()?, Environment::default()).await
     }
 
-    /// Connects with the options of the environment: `QUORATE_CLIENT__SERVERS`, `QUORATE_CLIENT__CA_FILE`
-    /// and so on. Servers and certificates that it does not name are taken from the context in use. Waits
-    /// as [`connect`](Self::connect) does. If this future is dropped, the attempt ends.
+    /// Connects with the options of the environment: `QUORATE_CLIENT__SERVERS`,
+    /// `QUORATE_CLIENT__CA_FILE` and so on. Servers and certificates that it does not name are
+    /// taken from the context in use. Waits as [`connect`](Self::connect) does. If this future is
+    /// dropped, the attempt is cancelled.
     ///
     /// # Errors
     /// An option is invalid, no server answers, or the cluster refuses this client.
@@ -165,11 +166,12 @@ impl Client {
 
     /// Answers a request of a [`Requester`](crate::Requester). Await the returned builder to publish the reply.
     ///
-    /// The request names the topic for the reply. If requests come from programs with fewer rights than this one, compare the
-    /// header `quorate-reply-to` with the topics that they may use.
+    /// The request names the topic for the reply. If requests come from applications with fewer
+    /// rights than this one, compare the header `quorate-reply-to` with the topics that they may
+    /// use.
     ///
     /// # Errors
-    /// The record is no request.
+    /// The record is not a request.
     pub fn reply(&self, request: &Record, message: impl Into<Message>) -> Result<Publish> {
         requester::reply(&self.handle, request, message.into())
     }
@@ -188,7 +190,7 @@ impl Client {
         JoinGroup::new(&self.handle, name)
     }
 
-    /// Answers for records that members of a work queue have handed on as receipts: see
+    /// Answers records that members of a work queue have handed on as receipts: see
     /// [`GroupRecord::into_receipt`](crate::GroupRecord::into_receipt). Await the returned builder.
     pub fn settle(&self, group: &str) -> SettleRecords {
         SettleRecords::new(&self.handle, group)
@@ -235,10 +237,12 @@ impl Client {
         core.counters.read(in_flight)
     }
 
-    /// Replaces `client.cert_file` by a new certificate for the same name and private key. Await the returned builder.
+    /// Replaces `client.cert_file` with a new certificate for the same name and private key. Await
+    /// the returned builder.
     ///
-    /// Brokers with `authority.dir` issue the certificate. It is valid as long as the present one was at its beginning.
-    /// A client does that by itself after about two thirds of this time, if it may write the file.
+    /// Brokers with `authority.dir` issue the certificate. It has the same lifetime as the current
+    /// one. A client renews automatically after about two thirds of the lifetime, if it may write
+    /// the file.
     pub fn renew_certificate(&self) -> RenewCertificate {
         let core = &self.handle.core;
         let renewer = CertificateRenewer::new(&core.pool, core.clock, &core.events);
@@ -275,7 +279,7 @@ impl Client {
 /// Waits until a broker has accepted the client. Fails if an option is invalid, no server answers, or the
 /// cluster refuses the client.
 ///
-/// If the future is dropped, the attempt ends.
+/// If the future is dropped, the attempt is cancelled.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct ClientBuilder {
@@ -331,10 +335,10 @@ impl ClientBuilder {
         self.file("key_file", file.into())
     }
 
-    /// The identity as PEM text, for programs that have it in memory: the CAs that brokers are verified with, this client's
-    /// certificate, and its private key. Replaces the three files.
+    /// The identity as PEM text, for applications that have it in memory: the CAs that brokers are
+    /// verified with, this client's certificate, and its private key. Replaces the three files.
     ///
-    /// The client renews the certificate in memory, if the brokers do that.
+    /// The client renews the certificate in memory, if the brokers issue certificates.
     pub fn identity_pem(
         mut self,
         ca: impl Into<Vec<u8>>,

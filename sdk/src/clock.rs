@@ -60,8 +60,8 @@ impl Clock {
         self.wall_micros()
     }
 
-    /// Waits until the wall clock shows `micros` microseconds since the Unix epoch. Notices within a minute if the
-    /// clock is set.
+    /// Waits until the wall clock shows `micros` microseconds since the Unix epoch. Detects a
+    /// change of the clock within a minute.
     pub(crate) async fn wall_reaches(&self, micros: u64) {
         loop {
             let left = Duration::from_micros(micros.saturating_sub(self.wall_micros()));
@@ -78,12 +78,12 @@ impl Clock {
     }
 }
 
-/// The time `micros` microseconds after 1970.
+/// The time `micros` microseconds after the Unix epoch.
 pub(crate) fn time_of(micros: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_micros(micros)
 }
 
-/// Microseconds from 1970 to `time`. 0 for earlier times.
+/// Microseconds from the Unix epoch to `time`. 0 for earlier times.
 pub(crate) fn micros_of(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)

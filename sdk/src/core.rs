@@ -87,13 +87,13 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Tells the program that a broker delays a stream.
+    /// Tells the application that a broker delays a stream.
     pub(crate) fn report_quota(&self, limit: QuotaLimit, notice: &Throttled) {
         let now = self.clock.monotonic();
         self.throttling.report(&self.events, now, limit, notice);
     }
 
-    /// What becomes of the expired records of a topic.
+    /// How the expired records of a topic are handled.
     pub(crate) fn expiry(&self, topic: &str) -> Expiry {
         let known = self.topology.last_known(topic);
         Expiry {
@@ -310,7 +310,7 @@ impl Core {
         self.tracker.spawn_on(task, &self.executor);
     }
 
-    /// Asks a broker for the topic even if it is known: it may have been deleted and created again.
+    /// Asks a broker for the topic even if it is known: it may have been deleted and recreated.
     pub(crate) async fn topic_now(&self, name: &str, create: bool) -> Result<Arc<TopicInfo>> {
         self.topology.mark_stale(name, self.topology.version());
         self.topic(name, create).await

@@ -101,7 +101,7 @@ impl Error {
         }
     }
 
-    /// Puts the place before the message: `orders/1: no leader`.
+    /// Prefixes the message with a location: `orders/1: no leader`.
     pub(crate) fn at(self, place: impl fmt::Display) -> Self {
         self.change(|inner| inner.message = format!("{place}: {}", inner.message))
     }

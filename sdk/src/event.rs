@@ -17,11 +17,11 @@ use tokio::sync::broadcast;
 use crate::error::Error;
 use crate::inherited::InheritedSetting;
 
-/// Something that a client did or noticed by itself.
+/// Something that happened in a client's background tasks.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event {
-    /// The client has connected with a broker.
+    /// The client has connected to a broker.
     Connected {
         /// The address of the broker.
         address: Arc<str>,

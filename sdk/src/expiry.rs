@@ -3,12 +3,12 @@
 use crate::clock::Clock;
 use crate::record::Record;
 
-/// What programs get instead of records that have expired.
+/// How expired records are handled.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Expiry {
     pub(crate) clock: Clock,
-    /// The topic is compacted: then the record counts as the deletion of its key. A program that keeps the newest value of each key
-    /// would otherwise keep an older one.
+    /// The topic is compacted: then the record counts as a tombstone. An application that keeps the
+    /// newest value of each key would otherwise keep an older one.
     pub(crate) deletes: bool,
 }
 

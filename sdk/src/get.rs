@@ -28,10 +28,11 @@ use crate::topology::PartitionRef;
 
 /// How long the leader may take to answer before the stream is opened.
 const ANSWER_LIMIT: Duration = Duration::from_millis(1500);
-/// How many topics of the same name one look-up tries.
+/// How many successive topics of the same name one lookup tries.
 const TOPICS_MAX: usize = 3;
 
-/// Looks up the newest record of a key when awaited: `None` if the topic has none, or if the newest one deletes the key.
+/// Looks up the newest record of a key when awaited: `None` if the topic has none, or if the newest
+/// one is a tombstone.
 ///
 /// The answer takes into account everything that was acknowledged before. Waits at most `client.request_timeout_ms`, and as
 /// long as a quota delays it. Fails if the topic does not exist or is not compacted. The future may be dropped at any time.

@@ -1,8 +1,9 @@
-//! Settings that a member has from its group without having asked for them.
+//! Settings that a member inherits from its group.
 
 use std::fmt;
 
-/// A setting of a consumer group that a member has not asked for, or that has no effect for it.
+/// A setting that a member inherits from its consumer group without having set it, or that has no
+/// effect for this member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct InheritedSetting {

@@ -1,5 +1,6 @@
-//! Which topic the offsets of [`Subscription::position`](crate::Subscription::position) belong to: a program
-//! passes them back without the topic's id, perhaps after the topic was deleted and created again.
+//! Remembers which topic the offsets of [`Subscription::position`](crate::Subscription::position)
+//! belong to: an application passes them back without the topic's id, possibly after the topic was
+//! deleted and recreated.
 
 use std::collections::BTreeMap;
 

@@ -13,7 +13,7 @@ impl Message {
     /// A message with this value as JSON, and the header `content-type: application/json`.
     ///
     /// # Errors
-    /// The value has no form in JSON, such as a map whose keys are not text.
+    /// The value cannot be serialized as JSON, such as a map whose keys are not text.
     pub fn json(value: &impl Serialize) -> Result<Self> {
         let text = serde_json::to_vec(value)
             .map_err(|error| Error::invalid(format!("the value has no form in JSON: {error}")))?;
@@ -25,7 +25,7 @@ impl Record {
     /// Reads the value as JSON, whatever its headers say.
     ///
     /// # Errors
-    /// The value is no JSON, or has other fields than `T`. The error names the record.
+    /// The value is not JSON, or does not match `T`. The error names the record.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T> {
         serde_json::from_slice(self.value_bytes()).map_err(|error| {
             let message = format!("the value is not the expected JSON: {error}");

@@ -35,7 +35,7 @@ impl Core {
         retry: &mut Retry,
     ) {
         if tried.leader.is_none() && self.pool.may_recover(error) {
-            // No broker accepts this client, so that a leader is known means nothing.
+            // No broker accepts this client, so knowing the leader does not help.
             let connected = self
                 .executor
                 .timeout(retry.wait(random()), self.pool.connected());

@@ -57,7 +57,7 @@ impl Condition {
     }
 }
 
-/// The most bytes that a record takes besides its key, value and headers.
+/// The maximum number of bytes that a record takes besides its key, value and headers.
 const RECORD_OVERHEAD_MAX: usize = 64;
 
 impl Message {
@@ -85,7 +85,7 @@ impl Message {
         Self::new(Bytes::copy_from_slice(value.as_ref()))
     }
 
-    /// A message without a value. Together with a key, it marks the key as deleted.
+    /// A message without a value. With a key, it is a tombstone, which marks the key as deleted.
     #[must_use]
     pub fn empty() -> Self {
         Self::default()
@@ -98,7 +98,7 @@ impl Message {
         self
     }
 
-    /// As [`Self::key`], with a copy of a borrowed key.
+    /// Like [`Self::key`], with a copy of a borrowed key.
     #[must_use]
     pub fn key_from(self, key: impl AsRef<[u8]>) -> Self {
         self.key(Bytes::copy_from_slice(key.as_ref()))
@@ -113,7 +113,7 @@ impl Message {
         self
     }
 
-    /// As [`Self::header`], with a copy of a borrowed value.
+    /// Like [`Self::header`], with a copy of a borrowed value.
     #[must_use]
     pub fn header_from(self, name: impl Into<String>, value: impl AsRef<[u8]>) -> Self {
         self.header(name, Bytes::copy_from_slice(value.as_ref()))
@@ -134,11 +134,12 @@ impl Message {
         self
     }
 
-    /// Sets [`Record::derived_id`]: for a program that handles records and publishes messages about them. If it handles a
-    /// record again, the topic has its messages already, within the deduplication window. `number` tells apart the messages about one
-    /// record.
+    /// Sets [`Record::derived_id`]: for an application that handles records and publishes messages
+    /// about them. If it handles a record again, the topic has its messages already, within the
+    /// deduplication window. `number` distinguishes the messages about one record.
     ///
-    /// Acknowledge the record after the receipts of its messages: then each record has its messages exactly once.
+    /// Acknowledge the record after the receipts of its messages: then each record's messages are
+    /// stored exactly once.
     ///
     /// ```no_run
     /// # async fn bill(client: quorate::Client, order: quorate::GroupRecord) -> quorate::Result<()> {
@@ -166,8 +167,8 @@ impl Message {
         self
     }
 
-    /// Work queues deliver the message at this time, or soon after it. Groups that keep the order of partitions, subscriptions and
-    /// reads take no notice.
+    /// Work queues deliver the message at this time, or soon after it. Groups that keep the order
+    /// of partitions, subscriptions and reads ignore the time.
     ///
     /// Members compare the time with their own clocks. Until then, later messages of the same key wait in a group with the order
     /// `key`.
@@ -262,7 +263,7 @@ impl Message {
 /// ```
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MessageRef<'a> {
-    /// The value. None together with a key marks the key as deleted.
+    /// The value. `None` with a key is a tombstone, which marks the key as deleted.
     pub value: Option<&'a [u8]>,
     /// See [`Message::key`].
     pub key: Option<&'a [u8]>,

@@ -78,7 +78,7 @@ impl End {
     }
 }
 
-/// Microseconds from 1970 to `time`, at most the last time that a record can have.
+/// Microseconds from the Unix epoch to `time`, at most the last time that a record can have.
 fn record_micros(time: SystemTime) -> u64 {
     micros_of(time).min(HybridTime::MICROS_MAX)
 }

@@ -53,15 +53,15 @@ use crate::topology::PartitionRef;
 use crate::topology::TriedLeader;
 use crate::topology::partition;
 
-/// The most bytes of batches that one page asks for.
+/// The maximum number of bytes of batches that one page asks for.
 const PAGE_BYTES_MAX: u32 = 16 << 20;
 const PAGE_BYTES_MAX_USIZE: usize = 16 << 20;
 
 /// Reads one page of a partition when awaited. The methods are named like the `read.*` options.
 ///
-/// Waits at most `client.request_timeout_ms`, and as long as a quota delays it. Fails if an option is wrong, if the topic or partition does
-/// not exist, or if the start is not in the log. Reading changes nothing, so the future may be dropped at
-/// any time.
+/// Waits at most `client.request_timeout_ms`, and as long as a quota delays it. Fails if an option
+/// is invalid, if the topic or partition does not exist, or if the start is not in the log. Reading
+/// changes nothing, so the future may be dropped at any time.
 ///
 /// ```no_run
 /// # async fn page(client: quorate::Client) -> quorate::Result<()> {
@@ -134,20 +134,20 @@ impl Read {
         self.at_cursor()
     }
 
-    /// The partition to read. Without it: partition 0.
+    /// The partition to read. Default: partition 0.
     pub fn partition(mut self, partition: u32) -> Self {
         self.options.partition = partition;
         self
     }
 
-    /// Where to start. Without it: at the first record in the log.
+    /// Where to start. Default: at the first record in the log.
     pub fn from(mut self, start: Start) -> Self {
         self.options.from = start;
         self.topic_id = None;
         self
     }
 
-    /// Where to end. Without it: at the last record that was committed when the read began.
+    /// Where to end. Default: at the last record that was committed when the read began.
     pub fn until(mut self, end: End) -> Self {
         self.options.until = end;
         self
@@ -186,8 +186,8 @@ impl Read {
         self.from(Start::Last(count)).until(End::Tail)
     }
 
-    /// Continues where an earlier page ended. If the topic was deleted and created again since then, the
-    /// read fails with [`crate::ErrorKind::TopicMismatch`].
+    /// Continues where an earlier page ended. If the topic was deleted and recreated since then,
+    /// the read fails with [`crate::ErrorKind::TopicMismatch`].
     pub fn after(mut self, cursor: Cursor) -> Self {
         self.options.partition = cursor.partition.get();
         self = self.from(Start::Offset(cursor.offset.get()));
@@ -195,7 +195,7 @@ impl Read {
         self
     }
 
-    /// The most records that the page may have. Without it: 1000.
+    /// The maximum number of records that the page may have. Default: 1000.
     pub fn limit(mut self, records: u32) -> Self {
         self.options.limit = records;
         self

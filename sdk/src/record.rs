@@ -49,7 +49,8 @@ pub struct Record {
     pub term: Term,
     /// When the leader appended it. Never decreases with the offset.
     pub timestamp: SystemTime,
-    /// The same with its logical counter: orders records of different partitions.
+    /// The append time with its logical counter (hybrid logical clock), which orders records across
+    /// partitions.
     pub hlc: HybridTime,
     /// The time that the producer set, or its clock at the time of sending.
     pub producer_timestamp: SystemTime,
@@ -63,7 +64,8 @@ pub struct Record {
     pub headers: Headers,
     /// The name of the broker that sent it.
     pub broker: Arc<str>,
-    /// Of a subscription that is ordered by time: a later record of another partition was returned before.
+    /// In a subscription ordered by time: whether a later record of another partition was already
+    /// returned.
     pub late: bool,
 }
 
@@ -80,18 +82,19 @@ impl Record {
         std::str::from_utf8(self.value_bytes()).ok()
     }
 
-    /// An id made from this record and a number. It is the same whenever and wherever the record is delivered, and no other record has
-    /// it, also if the topic is deleted and created again.
+    /// An id made from this record and a number. It is the same whenever and wherever the record is
+    /// delivered, and no other record has it, even if the topic is deleted and recreated.
     ///
-    /// A program that writes its result to a database stores this id in the same transaction, as a unique key: then a record
-    /// that is delivered again changes nothing. [`Message::derived`](crate::Message::derived) does the same for messages.
+    /// An application that writes its result to a database stores this id in the same transaction,
+    /// as a unique key: then a record that is redelivered changes nothing.
+    /// [`Message::derived`](crate::Message::derived) does the same for messages.
     #[must_use]
     pub fn derived_id(&self, number: u32) -> MessageId {
         let Self {
             topic,
             partition,
             offset,
-            // Tells apart topics of the same name.
+            // Distinguishes topics of the same name.
             hlc,
             ..
         } = self;

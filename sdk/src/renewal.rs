@@ -19,8 +19,8 @@ use crate::event::Event;
 use crate::event::EventBus;
 use crate::pool::Pool;
 
-/// The longest wait before the certificate is looked at again: another program may have renewed it, or the clock may have
-/// been set.
+/// The longest wait before the certificate is checked again: another process may have renewed it,
+/// or the clock may have been set.
 const LOOK_AGAIN: Duration = Duration::from_secs(3600);
 /// The share of its lifetime, in percent, after which a certificate is renewed: at least this, and up to `SPREAD_PERCENT`
 /// more, so that not all clients renew at the same time.
@@ -31,7 +31,7 @@ const SPREAD_PERCENT: u32 = 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RenewedCertificate {
-    /// The file with the certificate. Empty if the program has given its identity as text.
+    /// The file with the certificate. Empty if the application has given its identity as text.
     pub file: PathBuf,
     /// Until when it is valid.
     pub not_after: SystemTime,
@@ -39,7 +39,7 @@ pub struct RenewedCertificate {
 
 /// Replaces the client's certificate when awaited. Created by [`Client::renew_certificate`](crate::Client::renew_certificate).
 ///
-/// If the future is dropped, the certificate may be replaced or not.
+/// If the future is dropped, the certificate may or may not be replaced.
 #[derive(Debug)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct RenewCertificate {
@@ -53,7 +53,8 @@ impl RenewCertificate {
         Self { renewer, lifetime }
     }
 
-    /// Asks for a shorter lifetime than that of the present certificate. Later certificates are as short.
+    /// Asks for a shorter lifetime than that of the current certificate. Later certificates are as
+    /// short.
     pub const fn lifetime(mut self, lifetime: Duration) -> Self {
         self.lifetime = lifetime;
         self
@@ -86,8 +87,8 @@ impl CertificateRenewer {
         }
     }
 
-    /// Asks a connected broker for a new certificate and replaces the file. `lifetime` is its longest lifetime; 0: as long
-    /// as the present one.
+    /// Asks a connected broker for a new certificate and replaces the file. `lifetime` is its
+    /// longest lifetime; 0: as long as the current one.
     async fn renew(&self, lifetime: Duration) -> Result<RenewedCertificate> {
         let Some(link) = self.pool.link_that_renews() else {
             let message = "no connected broker renews certificates";
@@ -133,7 +134,7 @@ impl CertificateRenewer {
         }
     }
 
-    /// Returns when to look again.
+    /// Returns when to check again.
     async fn renew_if_due(&self, percent: u32) -> Duration {
         let Ok(validity) = self.pool.certificate_validity().await else {
             // The next connection attempt reports what is wrong with the files.

@@ -1,4 +1,4 @@
-//! Requests: messages to a topic whose answers come through a topic of replies.
+//! Request-reply: requests are published to one topic, and replies arrive on another.
 
 use std::collections::HashMap;
 use std::future::IntoFuture;
@@ -37,7 +37,8 @@ type WaitingRequests = Arc<Mutex<HashMap<MessageId, oneshot::Sender<Record>>>>;
 /// Sends requests, and receives their replies through one topic. Clones share the subscription to it, which ends with the last
 /// clone.
 ///
-/// Each requester receives all replies in its topic. Programs with many replies use a topic of their own.
+/// Each requester receives all replies in its topic. Give each application that receives many
+/// replies its own topic.
 ///
 /// ```no_run
 /// # async fn ask(client: quorate::Client) -> quorate::Result<()> {
@@ -68,8 +69,8 @@ pub struct OpenRequester {
 
 /// Sends one request when awaited, and returns its reply.
 ///
-/// Waits at most `client.request_timeout_ms`, or as long as [`Self::timeout`] says. If the future is dropped, the request may be
-/// sent or not, and its reply is ignored.
+/// Waits at most `client.request_timeout_ms`, or as long as [`Self::timeout`] says. If the future
+/// is dropped, the request may or may not be sent, and its reply is ignored.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct Ask {
@@ -116,7 +117,7 @@ impl IntoFuture for OpenRequester {
     }
 }
 
-/// Gives each reply to its request. When it ends, the requests that wait fail.
+/// Routes each reply to its request. When it ends, pending requests fail.
 async fn receive(mut replies: Subscription, waiting: WaitingRequests) {
     while let Some(reply) = replies.next().await {
         match reply {

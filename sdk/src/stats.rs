@@ -29,7 +29,7 @@ pub struct Stats {
     pub in_flight_bytes: u64,
 }
 
-/// What became of the accepted messages while a client or a producer was being closed.
+/// The results of the accepted messages while a client or a producer was being closed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CloseReport {

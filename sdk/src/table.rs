@@ -25,7 +25,7 @@ use crate::error::in_topic;
 use crate::position::Start;
 use crate::record::Record;
 
-/// How often the table looks whether compaction has removed records that it had not read.
+/// How often the table checks whether compaction has removed records that it had not read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The wait before a failed attempt to read the topic again is repeated.
 const RELOAD_WAIT: Duration = Duration::from_secs(1);
@@ -64,7 +64,8 @@ struct TableInner {
 }
 
 impl Table {
-    /// The newest record of a key. `None` if there is none, or if the newest one deletes the key or has expired.
+    /// The newest record of a key. `None` if there is none, or if the newest one is a tombstone or
+    /// has expired.
     #[must_use]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Record> {
         let found = self.inner.records.read().get(key.as_ref()).cloned();
@@ -93,8 +94,8 @@ impl Table {
         self.len() == 0
     }
 
-    /// Waits until the table has changed since the last call. Several changes may be one. If this future is dropped, no change is
-    /// missed.
+    /// Waits until the table has changed since the last call. Changes may be coalesced. If this
+    /// future is dropped, no change is missed.
     ///
     /// # Errors
     /// The table does not follow the topic any more, because the topic was deleted, the client was closed, or this client may not read
@@ -244,8 +245,8 @@ impl Follower {
         }
     }
 
-    /// Applies records until one is missing. Compaction removes none that this subscription has still to read, unless it was
-    /// interrupted for long: then a deletion may be among them.
+    /// Applies records until one is missing. Compaction removes none that this subscription has
+    /// still to read, unless it was interrupted for long: then a tombstone may be among them.
     async fn follow(&mut self) -> Result<()> {
         let TableSource { subscription, next } = &mut self.source;
         loop {

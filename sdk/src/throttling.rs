@@ -1,4 +1,5 @@
-//! What a client does when a broker delays a stream: it stops its deadlines meanwhile, and reports the quota.
+//! Handles throttling: while a broker delays a stream, the client suspends its deadlines and
+//! reports the quota.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

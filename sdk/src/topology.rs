@@ -72,7 +72,7 @@ pub(crate) struct PartitionRef<'a> {
 /// What an attempt to reach a partition was based on.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct TriedLeader {
-    /// The broker that was taken for the leader.
+    /// The presumed leader.
     pub(crate) leader: Option<BrokerId>,
     /// Its term.
     pub(crate) term: Option<Term>,

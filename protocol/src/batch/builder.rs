@@ -32,7 +32,7 @@ use crate::varint::zigzag;
 pub struct RecordDraft<'a> {
     /// The key. Records with the same key keep their order.
     pub key: Option<&'a [u8]>,
-    /// The value. `None` marks the key as deleted.
+    /// The value. `None` is a tombstone, which marks the key as deleted.
     pub value: Option<&'a [u8]>,
     /// The headers: names with values, in order.
     pub headers: &'a [(&'a str, Option<&'a [u8]>)],

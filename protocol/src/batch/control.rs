@@ -1,4 +1,4 @@
-//! Control records: records that the brokers write into the log of a group.
+//! Control records: records that the brokers write into the log of a Raft group.
 //!
 //! Invariant: a control batch holds exactly one record and has no offset.
 
@@ -45,7 +45,7 @@ wire_code! {
 pub enum ControlRecord {
     /// A new leader's first entry.
     Blank,
-    /// A change of the group's members, as encoded by the Raft library.
+    /// A membership change of the Raft group, as encoded by the Raft library.
     Membership(Bytes),
     /// Entries up to and including this one are removed from the log.
     Trim {
@@ -70,7 +70,7 @@ pub enum ControlRecord {
         pass: u64,
         /// The pass covers the records below this offset.
         until: Offset,
-        /// Records below this offset that delete their key are removed too.
+        /// Tombstones below this offset are removed too.
         drop_below: Offset,
     },
     /// The records below an offset are deleted. Their segments are removed later.

@@ -185,7 +185,8 @@ impl<'a> RecordRun<'a> {
         block.extend_from_slice(self.records);
     }
 
-    /// Reads the next run of a block and removes it from `block`. `None` if the bytes are no run.
+    /// Reads the next run of a block and removes it from `block`. `None` if the bytes are not a
+    /// run.
     pub fn decode(block: &mut &'a [u8], before: &mut RunPosition) -> Option<Self> {
         let base_offset = before.offset.checked_add(take_varint(block)?)?;
         let count = u32::try_from(take_varint(block)?).ok()?;

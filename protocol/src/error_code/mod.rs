@@ -243,13 +243,13 @@ impl ErrorCode {
     pub const fn is_retryable(self) -> bool {
         match self.class() {
             ErrorClass::Transient | ErrorClass::Reroute | ErrorClass::Internal => true,
-            // A limit on the number of topics, groups or rules does not pass with time.
+            // A limit on the number of topics, groups or rules does not clear with time.
             ErrorClass::Throttled => !matches!(self, Self::QUOTA_EXCEEDED),
             ErrorClass::Data => matches!(self, Self::CORRUPT_BATCH | Self::DATA_UNAVAILABLE),
             ErrorClass::Local => {
                 matches!(self, Self::CONNECT | Self::WOULD_BLOCK | Self::WAIT_TIMEOUT)
             }
-            // The network was slow, or one of both sides had no CPU time.
+            // The network was slow, or either side was starved of CPU time.
             ErrorClass::Fault => matches!(self, Self::FRAME_TIMEOUT),
             ErrorClass::Success | ErrorClass::Auth | ErrorClass::Fenced => false,
         }

@@ -5,7 +5,7 @@
 
 use crate::error_code::ErrorCode;
 
-/// The explanation of an error code, for people.
+/// The explanation of an error code, as human-readable text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ErrorInfo {

@@ -19,7 +19,7 @@ pub enum OpEffect {
     Change,
 }
 
-/// What holds for every request of one operation.
+/// The properties of every request of one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpSpec {
     /// The code of the operation.
@@ -34,7 +34,7 @@ pub struct OpSpec {
 
 /// An operation with the types of its request and its reply.
 pub struct Rpc<Request, Reply> {
-    /// What holds for every request.
+    /// The properties of every request.
     pub spec: OpSpec,
     types: PhantomData<fn(Request) -> Reply>,
 }
@@ -131,7 +131,7 @@ macro_rules! operations {
                 })
             }
 
-            /// What holds for every request of this operation.
+            /// The properties of every request of this operation.
             pub const fn spec(&self) -> $crate::operation::declare::OpSpec {
                 match self {
                     $(Self::$variant(_, rpc) => rpc.spec,)+

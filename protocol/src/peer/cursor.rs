@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::message::DecodeError;
 
-/// The bytes that are not read yet. Reading behind their end is an error.
+/// The bytes that are not read yet. Reading past their end is an error.
 pub(crate) struct Cursor {
     what: &'static str,
     left: Bytes,

@@ -52,18 +52,18 @@ const FORGETFUL_VOTE: u8 = 11;
 /// Messages that travel together, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// The kind of the groups: 0 metadata, 1 partitions.
+    /// The kind of the Raft groups: 0 metadata, 1 partitions.
     pub channel: u8,
     /// The messages.
     pub messages: Vec<PeerMessage>,
 }
 
-/// One message between two replicas of a group.
+/// One message between two replicas of a Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerMessage {
-    /// The group.
+    /// The Raft group.
     pub group: GroupId,
-    /// The group's incarnation.
+    /// The Raft group's incarnation.
     pub tag: GroupTag,
     /// The sender.
     pub from: ReplicaId,
@@ -78,7 +78,7 @@ pub struct PeerMessage {
 /// The content of a message. Each variant names its sender's role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerBody {
-    /// Leader: the entries behind `previous`, or none to probe for `previous`.
+    /// Leader: the entries after `previous`, or none to probe for `previous`.
     Append {
         /// The index before the first entry.
         previous: LogIndex,
@@ -181,7 +181,8 @@ impl Envelope {
     pub const KIND: Kind = Kind::ENVELOPE;
     /// The version of the body's layout.
     pub const VERSION: u16 = 1;
-    /// The most bytes of messages, by [`encoded_len`](Self::encoded_len), that one envelope holds.
+    /// The maximum number of bytes of messages, by [`encoded_len`](Self::encoded_len), that one
+    /// envelope holds.
     pub const MESSAGES_LEN_MAX: usize = Kind::ENVELOPE_BYTES as usize - HEADER_LEN;
 
     /// The whole frame, in pieces to be sent one after another. Large batches are pieces of their own and are not copied.
@@ -210,7 +211,7 @@ impl Envelope {
     /// Decodes the body of an envelope. Its batches share the bytes.
     ///
     /// # Errors
-    /// If the body is no envelope, or the checksum of a batch is wrong.
+    /// If the body is not an envelope, or the checksum of a batch is wrong.
     pub fn decode(body: Bytes) -> Result<Self, DecodeError> {
         let mut fields = Cursor::new("Envelope", body);
         let channel = fields.u8()?;

@@ -88,8 +88,9 @@ pub struct PeerHelloAck {
     pub now: HybridTime,
 }
 
-/// The latest starts of a broker's data directory. Sent behind [`PeerHello`] and [`PeerHelloAck`] if their features have
-/// [`STARTS_FEATURE`], so that the receiver can detect an older copy of the directory.
+/// The latest starts of a broker's data directory. Sent after [`PeerHello`] and [`PeerHelloAck`] if
+/// their features have [`STARTS_FEATURE`], so that the receiver can detect an older copy of the
+/// directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStarts {
     /// The number of the last start.

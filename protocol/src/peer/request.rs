@@ -30,7 +30,7 @@ pub struct PeerForward {
 pub struct PeerForwarded {
     /// Whether the command was applied and accepted.
     pub code: ErrorCode,
-    /// An explanation for people, if it was not.
+    /// Human-readable explanation, if it was not.
     pub detail: Text<1024>,
     /// Its effect, encoded by the metadata group.
     pub effect: Blob<60_000>,
@@ -39,7 +39,7 @@ pub struct PeerForwarded {
 /// A broker's report of itself, sent about once a second.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// The program's version.
+    /// The broker's version.
     pub version: Text<32>,
     /// Seconds since it started.
     pub uptime_s: u64,
@@ -60,7 +60,7 @@ pub struct PeerStatus {
 /// A partition, reported by its leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedPartition {
-    /// Its group.
+    /// Its Raft group.
     pub group: GroupId,
     /// The leader's term.
     pub term: Term,
@@ -136,10 +136,10 @@ pub struct PeerClockReply {
     pub replied_us: u64,
 }
 
-/// Asks a group's leader to transfer the leadership. The reply has no body.
+/// Asks a Raft group's leader to transfer the leadership. The reply has no body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerTransfer {
-    /// The group.
+    /// The Raft group.
     pub group: GroupId,
     /// The next leader.
     pub to: BrokerId,
@@ -152,7 +152,7 @@ pub struct PeerExpired {
     pub topic: TopicId,
     /// Maximum number of bytes stored per partition; 0 = no limit.
     pub retention_bytes: u64,
-    /// Time records are kept; 0 = for ever.
+    /// Time records are kept; 0 = forever.
     pub retention_time_ms: u64,
 }
 
@@ -166,7 +166,7 @@ pub struct PeerExpiredReply {
 /// Asks a leader for the newest offsets of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerRanges {
-    /// The groups of the partitions.
+    /// The Raft groups of the partitions.
     pub groups: Bounded<GroupId, 1024>,
 }
 
@@ -180,7 +180,7 @@ pub struct PeerRangesReply {
 /// The offsets of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedRange {
-    /// Its group.
+    /// Its Raft group.
     pub group: GroupId,
     /// The first offset that is not removed.
     pub log_start: Offset,
@@ -209,7 +209,7 @@ pub struct PeerBootstrap {
 /// Asks a leader which consumer groups have a position in its partitions. It refuses unless it leads all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerConsumers {
-    /// The groups of the partitions.
+    /// The Raft groups of the partitions.
     pub groups: Bounded<GroupId, 1024>,
 }
 

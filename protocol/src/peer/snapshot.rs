@@ -1,4 +1,5 @@
-//! Transfer of a replica's files to one that needs removed entries.
+//! Snapshot transfer: sends a replica's files to a replica that needs entries which the log no
+//! longer has.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -49,9 +50,9 @@ wire_code! {
 /// [`StreamReject`](crate::StreamReject).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotOpen {
-    /// The group.
+    /// The Raft group.
     pub group: GroupId,
-    /// The group's incarnation.
+    /// The Raft group's incarnation.
     pub tag: GroupTag,
     /// The replica that needs the files.
     pub from: ReplicaId,
@@ -61,7 +62,8 @@ pub struct SnapshotOpen {
     pub term: Term,
 }
 
-/// The list of files, in the order in which they are sent: a checkpoint, the segments behind it, then compacted files.
+/// The list of files, in the order in which they are sent: a checkpoint, the segments after it,
+/// then compacted files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotManifest {
     /// The files.
@@ -154,7 +156,7 @@ impl SnapshotChunk {
     /// Decodes the body of a chunk. The piece shares its bytes.
     ///
     /// # Errors
-    /// If the body is no chunk, the piece is empty, or its checksum is wrong.
+    /// If the body is not a chunk, the piece is empty, or its checksum is wrong.
     pub fn decode(body: Bytes) -> Result<Self, DecodeError> {
         let mut fields = Cursor::new("SnapshotChunk", body);
         let file = fields.u32()?;

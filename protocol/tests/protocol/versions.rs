@@ -1,4 +1,4 @@
-//! Compatibility of programs with different versions of the protocol.
+//! Compatibility of peers with different versions of the protocol.
 
 use quorate_protocol::DecodeError;
 use quorate_protocol::ErrorCode;

@@ -33,7 +33,7 @@ use crate::clock::time_of;
 use crate::error::Error;
 use crate::error::Result;
 
-/// A rule of the cluster. A rule that denies wins over all that allow, and what no rule allows is refused.
+/// An access rule. A deny rule overrides all allow rules, and whatever no rule allows is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AccessRule {
@@ -41,12 +41,12 @@ pub struct AccessRule {
     pub id: u32,
     /// Whether the rule denies.
     pub denies: bool,
-    /// The principals: `client/billing`, a beginning such as `client/team-a/*`, or `*`.
+    /// The principals: `client/billing`, a prefix such as `client/team-a/*`, or `*`.
     pub principals: String,
-    /// What it is about: `publish`, `consume`, `see`, `create`, `alter`, `delete`, `all` of these, or `monitor`; several are
-    /// separated by commas.
+    /// The actions: `publish`, `consume`, `see`, `create`, `alter`, `delete`, `all` of these, or
+    /// `monitor`; several are separated by commas.
     pub actions: String,
-    /// The topics: a name, a beginning such as `orders.*`, or `*`.
+    /// The topics: a name, a prefix such as `orders.*`, or `*`.
     pub on: String,
     /// The note of an administrator.
     pub note: String,
@@ -78,7 +78,7 @@ pub struct AccessTest {
 pub struct UsedAccess {
     /// The principal, such as `client/billing`.
     pub principal: String,
-    /// The topic, or a beginning and `*`.
+    /// The topic, or a prefix followed by `*`.
     pub on: String,
     /// The action of a rule that allows it.
     pub action: String,
@@ -110,7 +110,7 @@ impl From<&AccessRuleText> for AccessRule {
 impl Admin {
     /// Returns the access rules.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
@@ -127,7 +127,7 @@ impl Admin {
 
     /// Returns whether a principal such as `client/billing` may do something, such as `publish`, with a topic.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// The principal or the action does not exist, no broker answers within `client.request_timeout_ms`, or this client is
@@ -153,10 +153,10 @@ impl Admin {
     /// Returns what clients have done since the brokers started, from every broker that answers. Rules that allow it keep
     /// these clients working.
     ///
-    /// If this future is dropped, the requests end.
+    /// If this future is dropped, the requests are cancelled.
     ///
     /// # Errors
-    /// No broker answers, or this client is no administrator.
+    /// No broker answers, or this client is not an administrator.
     pub async fn used_access(&self) -> Result<UsedAccessReport> {
         let mut used = BTreeSet::new();
         let mut unanswered = Vec::new();
@@ -201,9 +201,10 @@ impl Admin {
         }
     }
 
-    /// Returns when the access rules from before a trial hold again; `None`: no rules are on trial.
+    /// Returns when the access rules from before a trial are restored; `None`: no rules are on
+    /// trial.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
@@ -215,10 +216,11 @@ impl Admin {
 
     /// Ends the trial of access rules: keeps the new rules, or restores the earlier ones.
     ///
-    /// If this future is dropped, the trial may have ended or not.
+    /// If this future is dropped, the trial may or may not have ended.
     ///
     /// # Errors
-    /// No rules are on trial, no broker answers within `client.request_timeout_ms`, or this client is no administrator.
+    /// No rules are on trial, no broker answers within `client.request_timeout_ms`, or this client
+    /// is not an administrator.
     pub async fn end_access_trial(&self, keep: bool) -> Result<()> {
         let request = EndAccessTrial { keep };
         let lost_answer = LostAnswer {
@@ -251,11 +253,12 @@ impl Admin {
 
 /// Changes the access rules when awaited. Returns the added rules with their numbers.
 ///
-/// Open connections that a change concerns are judged again at once. Fails if a rule is not valid, if this client is no
-/// administrator, or if the cluster still has the feature level of an earlier version. If no answer comes within
-/// `client.request_timeout_ms`, the outcome of the error is `Unknown`.
+/// Affected open connections are reauthorized immediately. Fails if a rule is not valid, if this
+/// client is not an administrator, or if the cluster still has the feature level of an earlier
+/// version. If no answer comes within `client.request_timeout_ms`, the outcome of the error is
+/// `Unknown`.
 ///
-/// If this future is dropped, the change may be made or not.
+/// If this future is dropped, the change may or may not be made.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct ChangeAccess {
@@ -268,7 +271,7 @@ pub struct ChangeAccess {
 }
 
 impl ChangeAccess {
-    /// Allows principals to do something with topics. See [`AccessRule`] for the texts.
+    /// Allows principals to do something with topics. See [`AccessRule`] for the syntax.
     pub fn allow(self, principals: &str, actions: &str, on: &str) -> Self {
         self.add(false, principals, actions, on)
     }

@@ -20,7 +20,7 @@ use crate::error::Result;
 use crate::error::in_topic;
 use crate::level::AckLevel;
 
-/// The most changes in one request.
+/// The maximum number of changes in one request.
 const CHANGES_MAX: usize = 16;
 
 /// The result of changing a topic.
@@ -37,13 +37,13 @@ pub struct AlteredTopic {
     pub replicas: u32,
     /// Its settings.
     pub settings: TopicSettings,
-    /// What the change does besides, for people: for example which records it deletes.
+    /// Human-readable side effects of the change: for example which records it deletes.
     pub effects: Vec<String>,
 }
 
 impl Admin {
-    /// Changes what the methods of the returned builder name, and nothing else. They are named like the `topic.*`
-    /// options. Await the builder.
+    /// Changes only the settings that are set on the returned builder, whose methods are named like
+    /// the `topic.*` options. Await the builder.
     pub fn alter_topic(&self, name: &str) -> AlterTopic {
         AlterTopic {
             admin: self.clone(),
@@ -77,7 +77,7 @@ impl AlterTopic {
         self
     }
 
-    /// The number of partitions, which can only grow. Keys change partitions.
+    /// The number of partitions, which can only grow. Keys then map to different partitions.
     pub fn partitions(self, count: u32) -> Self {
         self.set("partitions", &count.to_string())
     }
@@ -87,17 +87,18 @@ impl AlterTopic {
         self.set("replicas", &count.to_string())
     }
 
-    /// The most bytes that a partition keeps. 0: no limit.
+    /// The maximum number of bytes that a partition keeps. 0: no limit.
     pub fn retention_bytes(self, bytes: u64) -> Self {
         self.set("retention_bytes", &bytes.to_string())
     }
 
-    /// How long records are kept. Zero: for ever.
+    /// How long records are kept. Zero: forever.
     pub fn retention_time(self, time: Duration) -> Self {
         self.set("retention_time_ms", &time.as_millis().to_string())
     }
 
-    /// The acknowledgement that producers wait for by default. It holds for producers that are opened afterwards.
+    /// The acknowledgement that producers wait for by default. It applies to producers that are
+    /// opened afterwards.
     pub fn ack(self, level: AckLevel) -> Self {
         self.set("ack", level.as_str())
     }

@@ -93,7 +93,7 @@ pub struct BrokerStatus {
     pub client_address: String,
     /// The address for other brokers.
     pub peer_address: String,
-    /// The version of its program.
+    /// The broker's version.
     pub version: String,
     /// How many partitions it leads.
     pub leaders: u32,
@@ -143,7 +143,7 @@ pub struct Alarm {
     pub code: String,
     /// The broker that it is about.
     pub broker: Option<BrokerId>,
-    /// A description for people.
+    /// Human-readable description.
     pub text: String,
 }
 
@@ -175,14 +175,14 @@ pub struct PartitionHealth {
 pub struct ClusterChanged {
     /// False if the cluster was in the requested state already.
     pub changed: bool,
-    /// What happens next, for people.
+    /// What happens next, as human-readable text.
     pub detail: String,
 }
 
 impl Admin {
     /// Returns the status of the cluster.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
@@ -198,7 +198,7 @@ impl Admin {
     /// Returns the state of every partition, ordered by topic and number. Asks for several pages if there
     /// are many.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
@@ -275,16 +275,17 @@ impl Admin {
         change
     }
 
-    /// Stops a broker in order, with exit code 75, so that its supervisor starts it again. The broker refuses if
-    /// [`Self::check_broker_start`] fails.
+    /// Stops a broker gracefully, with exit code 75, so that its supervisor starts it again. The
+    /// broker refuses if [`Self::check_broker_start`] fails.
     pub fn restart_broker(&self, broker: BrokerId) -> ChangeCluster {
         ChangeCluster::of_broker(self, ClusterChangeKind::RESTART, broker)
     }
 
-    /// Lets a broker check that it could start again, as `quorate serve --check` does on its machine. Returns `true` if it could,
-    /// and `false` if that broker, or the one that this client has asked, is of a version that cannot check.
+    /// Makes a broker check that it could start again, as `quorate serve --check` does on its
+    /// machine. Returns `true` if it could, and `false` if that broker, or the one that this client
+    /// has asked, is of a version that cannot check.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// The broker could not start, with the reason; it does not answer; or this client is not authorized.
@@ -297,8 +298,8 @@ impl Admin {
         }
     }
 
-    /// Lets a broker read its configuration and certificates again. The answer names the settings that it applied, and
-    /// those that need a restart.
+    /// Makes a broker reload its configuration and certificates. The answer names the settings that
+    /// it applied, and those that need a restart.
     pub fn reload_broker(&self, broker: BrokerId) -> ChangeCluster {
         ChangeCluster::of_broker(self, ClusterChangeKind::RELOAD, broker)
     }

@@ -1,7 +1,8 @@
 //! Publishes the dead letters of a consumer group to the topics that they came from.
 //!
-//! The place of the last letter that was handled in each partition is stored in a compacted topic. A group would do too, but its lag
-//! would raise alerts, and its position would keep `group.release` from deleting letters.
+//! The position of the last dead letter handled in each partition is stored in a compacted topic. A
+//! consumer group would work too, but its lag would raise alerts, and its position would keep
+//! `group.release` from deleting dead letters.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -37,20 +38,21 @@ use crate::producer::ProducerBuilder;
 use crate::reader::Read;
 use crate::record::Record;
 
-/// With the name of a dead-letter topic, the topic that stores how far its letters were moved. So each team has its own.
+/// Followed by the name of a dead-letter topic, names the topic that stores its redrive positions.
+/// So each team has its own.
 const POSITIONS_PREFIX: &str = "quorate.redrives.";
-/// Letters that are published before the position is stored.
+/// How many dead letters are published between two stored positions.
 const PAGE: u32 = 500;
-/// For [`Record::derived_id`]: programs count from 0.
+/// For [`Record::derived_id`]: applications count from 0.
 const ID_NUMBER: u32 = u32::MAX;
 
-/// Decides whether letters may be published to a topic, and says why not.
+/// Decides whether dead letters may be published to a topic, and says why not.
 type TopicCheck = Arc<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
 impl Admin {
     /// Returns the dead-letter topic of a consumer group, if it has one.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// There is no such group, no broker answers within `client.request_timeout_ms`, or this client is not authorized.
@@ -74,12 +76,15 @@ impl Admin {
 
 /// Moves dead letters back when awaited, and returns their number.
 ///
-/// Each letter of the group that is in its dead-letter topic at the start, and was not moved before, is published to its original
-/// topic and partition without the headers of a dead letter. All groups of that topic get the copy. The letters stay where they are;
-/// the compacted topic `quorate.redrives.DEAD_LETTER_TOPIC`, which is created at first use, stores how far they were moved.
+/// Each dead letter of the group that is in its dead-letter topic at the start, and was not moved
+/// before, is published to its original topic and partition without the headers of a dead letter.
+/// All groups of that topic get the copy. The dead letters stay where they are; the compacted topic
+/// `quorate.redrives.DEAD_LETTER_TOPIC`, which is created at first use, stores how far they were
+/// moved.
 ///
-/// Fails if the group has no dead-letter topic, or a letter cannot be read or published; the error says how many were moved. After a
-/// failure, or if the future is dropped, a repetition within the deduplication window of the original topic publishes no letter twice.
+/// Fails if the group has no dead-letter topic, or a dead letter cannot be read or published; the
+/// error says how many were moved. After a failure, or if the future is dropped, a retry within the
+/// deduplication window of the original topic publishes no dead letter twice.
 #[derive(Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct RedriveDeadLetters {
@@ -97,7 +102,8 @@ impl fmt::Debug for RedriveDeadLetters {
     }
 }
 
-/// The time and offset of a letter. The time comes first, because the offsets of a topic in memory begin anew after a restart.
+/// The time and offset of a dead letter. The time comes first, because the offsets of a topic in
+/// memory restart after a restart.
 type DeadLetterPosition = (u64, u64);
 
 fn place(letter: &Record) -> DeadLetterPosition {
@@ -115,7 +121,7 @@ struct Redriven {
 }
 
 impl RedriveDeadLetters {
-    /// Only counts the letters.
+    /// Only counts the dead letters.
     pub fn dry_run(mut self) -> Self {
         self.dry_run = true;
         self
@@ -137,7 +143,7 @@ impl RedriveDeadLetters {
             let error = Error::invalid(format!("the group {name} has no dead-letter topic"));
             return Err(error.with_help(format!("quorate group redrive {name}")));
         };
-        // The first letter may create the topic.
+        // The first dead letter may create the topic.
         let Some(topic) = self.topic(&topic).await? else {
             return Ok(0);
         };
@@ -201,7 +207,8 @@ impl RedriveDeadLetters {
             } else if let Some(last) = page.records.last() {
                 let positions = self.open_positions(&positions_topic(topic), done).await?;
                 let (unmoved, moved) = self.move_page(&page.records, done).await;
-                // The letters before a failure are not read again, however late the request is repeated.
+                // The dead letters before a failure are not read again, however late the request is
+                // repeated.
                 let last = match unmoved {
                     Some(first) => page
                         .records
@@ -223,7 +230,8 @@ impl RedriveDeadLetters {
         }
     }
 
-    /// Publishes the letters of the group. After a failure, also returns the offset of the first that may not be stored.
+    /// Publishes the dead letters of the group. After a failure, also returns the offset of the
+    /// first that may not be stored.
     async fn move_page(
         &self,
         letters: &[Record],

@@ -25,11 +25,11 @@ impl Admin {
     /// Returns a part of what a broker reports about itself. It has no records, private keys or tokens. The broker needs no other
     /// one for it, and writes the request to its audit log.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// The broker does not answer within `client.request_timeout_ms` or runs a version before 0.3, or this client is no
-    /// administrator.
+    /// The broker does not answer within `client.request_timeout_ms` or runs a version before 0.3,
+    /// or this client is not an administrator.
     pub async fn debug_report(&self, broker: BrokerId, part: DebugPart) -> Result<DebugReport> {
         let limit = self.handle.core.options.client.request_timeout;
         let asked = self
@@ -44,7 +44,7 @@ impl Admin {
 
     /// Returns the status of the cluster as this broker sees it. Brokers that cannot reach each other see it differently.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// The broker does not answer within `client.request_timeout_ms`, or this client is not authorized.

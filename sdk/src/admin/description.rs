@@ -89,7 +89,8 @@ pub struct PartitionDescription {
 pub struct Cluster {
     /// The cluster's name.
     pub name: String,
-    /// Its id, which tells it from other clusters of that name. `None` until an upgrade to 0.3 is finalized.
+    /// Its id, which distinguishes it from other clusters of that name. `None` until an upgrade to
+    /// 0.3 is finalized.
     pub id: Option<ClusterId>,
     /// The identity of this client in the cluster.
     pub principal: String,

@@ -24,7 +24,7 @@ use crate::error::Result;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GatewayTokenKind {
-    /// A program sends it in the header `Authorization: Bearer TOKEN`.
+    /// An application sends it in the header `Authorization: Bearer TOKEN`.
     Bearer,
     /// A browser logs in once with the link `https://GATEWAY/login?token=TOKEN`.
     Login,
@@ -79,11 +79,12 @@ impl Admin {
     /// Stores a token for a principal such as `client/billing`. The caller creates the secret, from at least 128 random bits;
     /// `hash` is its SHA-256 in lower-case hexadecimal digits. Without `valid_for` the token is valid until it is withdrawn.
     ///
-    /// If this future is dropped, the token may be stored or not.
+    /// If this future is dropped, the token may or may not be stored.
     ///
     /// # Errors
-    /// An argument is not valid, the cluster has 1,000 tokens of this kind or a feature level below 3, or this client is no
-    /// administrator. If no answer comes within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
+    /// An argument is not valid, the cluster has 1,000 tokens of this kind or a feature level below
+    /// 3, or this client is not an administrator. If no answer comes within
+    /// `client.request_timeout_ms`, the outcome of the error is `Unknown`.
     pub async fn create_gateway_token(
         &self,
         kind: GatewayTokenKind,
@@ -126,10 +127,11 @@ impl Admin {
 
     /// Returns the valid bearer tokens and login links of a principal, the oldest first; all for an empty text.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// No broker answers within `client.request_timeout_ms`, or this client is no administrator.
+    /// No broker answers within `client.request_timeout_ms`, or this client is not an
+    /// administrator.
     pub async fn gateway_tokens(&self, principal: &str) -> Result<Vec<GatewayTokenSummary>> {
         let principal = text("the principal of a token", principal)?;
         let request = ListGatewayTokens { principal };
@@ -142,11 +144,11 @@ impl Admin {
 
     /// Makes a bearer token or a login link invalid at every gateway, and returns it. Streams that were opened with the token end.
     ///
-    /// If this future is dropped, the token may be withdrawn or not.
+    /// If this future is dropped, the token may or may not be withdrawn.
     ///
     /// # Errors
-    /// There is no such token, or this client is no administrator. If no answer comes within `client.request_timeout_ms`, the
-    /// outcome of the error is `Unknown`.
+    /// There is no such token, or this client is not an administrator. If no answer comes within
+    /// `client.request_timeout_ms`, the outcome of the error is `Unknown`.
     pub async fn withdraw_gateway_token(&self, id: &str) -> Result<GatewayTokenSummary> {
         let request = WithdrawGatewayToken {
             id: text("the id of a token", id)?,

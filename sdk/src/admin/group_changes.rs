@@ -1,4 +1,4 @@
-//! Resets consumer groups, and delivers again what they have parked.
+//! Resets consumer groups, and redrives their parked records.
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
@@ -45,8 +45,8 @@ pub struct MovedPosition {
 }
 
 impl Admin {
-    /// Lets a consumer group continue at another position. Members that are connected continue there at once.
-    /// Await the returned builder.
+    /// Moves a consumer group to another position. Members that are connected continue there at
+    /// once. Await the returned builder.
     pub fn reset_group(&self, name: &str, to: Start) -> ResetGroup {
         ResetGroup {
             admin: self.clone(),
@@ -57,21 +57,22 @@ impl Admin {
         }
     }
 
-    /// Delivers the records again that a consumer group has parked, of one topic or of all. Returns their
+    /// Redelivers the parked records of a consumer group, of one topic or of all. Returns their
     /// number.
     ///
-    /// If this future is dropped, the change may be made or not.
+    /// If this future is dropped, the change may or may not be made.
     ///
     /// # Errors
-    /// There is no such group, no broker answers within `client.request_timeout_ms`, a partition has no leader, or this client is not
-    /// authorized. Some records may be delivered again then: the call can be repeated.
+    /// There is no such group, no broker answers within `client.request_timeout_ms`, a partition
+    /// has no leader, or this client is not authorized. Some records may be redelivered then: the
+    /// call can be repeated.
     pub async fn redrive_group(&self, name: &str, topic: Option<&str>) -> Result<u64> {
         self.redrive(name, topic, false).await
     }
 
     /// Returns how many records a consumer group has parked, of one topic or of all.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// There is no such group, no broker answers within `client.request_timeout_ms`, a partition has no leader, or this client is not
@@ -160,7 +161,8 @@ impl Admin {
     }
 }
 
-/// The error of a change that was not finished. `done` says how far it got; `changed`: whether that is anything.
+/// The error of a change that was not finished. `done` says how far it got; `changed`: whether
+/// anything was changed.
 pub(super) fn partly(error: Error, changed: bool, done: &str) -> Error {
     let error = error.at(format_args!("incomplete, with {done}"));
     match changed {
@@ -175,7 +177,7 @@ pub(super) fn partly(error: Error, changed: bool, done: &str) -> Error {
 /// partition that the group may have consumed has no leader within 3 s. The error says how many positions were moved; the request can be
 /// repeated.
 ///
-/// If this future is dropped, the change may be made or not.
+/// If this future is dropped, the change may or may not be made.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct ResetGroup {
@@ -187,7 +189,7 @@ pub struct ResetGroup {
 }
 
 impl ResetGroup {
-    /// Only this topic. Without it: all that the group has consumed.
+    /// Only this topic. Default: all that the group has consumed.
     pub fn topic(mut self, topic: &str) -> Self {
         topic.clone_into(&mut self.topic);
         self

@@ -40,8 +40,8 @@ impl Admin {
         }
     }
 
-    /// Changes the settings of a consumer group that the returned builder names. Members that are connected go on with the new ones.
-    /// `order` and `from` cannot change. Await the builder.
+    /// Changes the settings of a consumer group that the returned builder names. Members that are
+    /// connected continue with the new ones. `order` and `from` cannot change. Await the builder.
     pub fn alter_group(&self, name: &str) -> ConfigureGroup {
         ConfigureGroup {
             admin: self.clone(),

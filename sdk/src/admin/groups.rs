@@ -128,7 +128,7 @@ pub struct GroupPartition {
 pub struct JobCounts {
     /// They are due and wait for a member.
     pub waiting: u64,
-    /// Members have them, including those that they have fetched in advance.
+    /// They are leased to members. Includes prefetched records.
     pub running: u64,
     /// They wait for their time of delivery, or for their next attempt.
     pub delayed: u64,
@@ -137,7 +137,7 @@ pub struct JobCounts {
 impl Admin {
     /// Returns all consumer groups, ordered by name. Waits up to 3 s for partitions without a leader.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, a partition that a group may have consumed has no leader, or this
@@ -146,9 +146,9 @@ impl Admin {
         Box::pin(self.partial_groups()).await?.complete()
     }
 
-    /// As [`Self::groups`], but leaves out partitions without a leader and names them.
+    /// Like [`Self::groups`], but leaves out partitions without a leader and names them.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
@@ -180,7 +180,7 @@ impl Admin {
                         topics: Vec::new(),
                         lag: 0,
                     });
-                // Every member is connected with every broker.
+                // Every member is connected to every broker.
                 known.members = known.members.max(summary.members);
                 known.lag = known.lag.saturating_add(summary.lag);
                 topics.extend(std::mem::take(&mut known.topics));
@@ -213,7 +213,7 @@ impl Admin {
 
     /// Returns the members and positions of a consumer group. Waits up to 3 s for partitions without a leader.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// There is no such group, no broker answers within `client.request_timeout_ms`, a partition that the group may have consumed
@@ -222,9 +222,9 @@ impl Admin {
         Box::pin(self.partial_group(name)).await?.complete()
     }
 
-    /// As [`Self::group`], but leaves out partitions without a leader and names them.
+    /// Like [`Self::group`], but leaves out partitions without a leader and names them.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// There is no such group, no broker answers within `client.request_timeout_ms`, or this client is not authorized.
@@ -332,9 +332,9 @@ impl Admin {
         Ok(found)
     }
 
-    /// Deletes a consumer group with its positions. Its members end.
+    /// Deletes a consumer group with its positions. Its members stop with an error.
     ///
-    /// If this future is dropped, the change may be made or not.
+    /// If this future is dropped, the change may or may not be made.
     ///
     /// # Errors
     /// There is no such group, or this client is not authorized. If no answer comes within
@@ -380,7 +380,7 @@ impl Admin {
         Ok(answers)
     }
 
-    /// A connection with every broker that can be reached. One that is down leads no partition.
+    /// A connection to every broker that can be reached. One that is down leads no partition.
     async fn reachable(&self) -> Result<Vec<Arc<Link>>> {
         let core = &self.handle.core;
         core.refresh_brokers().await?;

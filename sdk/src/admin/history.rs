@@ -23,7 +23,7 @@ pub struct HistoryEntry {
     pub action: String,
     /// The topic, broker or principal; empty: the cluster.
     pub on: String,
-    /// Details for people.
+    /// Human-readable details.
     pub detail: String,
 }
 
@@ -31,7 +31,7 @@ impl Admin {
     /// Returns the newest changes of a topic, broker or principal, or by this principal, the oldest first; all for an empty
     /// text. The cluster remembers 1000 changes.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.

@@ -1,4 +1,5 @@
-//! Join tokens: with one, a program gets its first certificate from a broker, and nobody copies files.
+//! Join tokens: a process uses one to get its first certificate from a broker, so that no files
+//! need to be copied.
 
 use std::fmt;
 use std::future::IntoFuture;
@@ -55,7 +56,7 @@ pub struct JoinTokenSummary {
     pub principal: String,
     /// Until when the token is valid.
     pub expires: SystemTime,
-    /// How many programs may use it.
+    /// How many applications may use it.
     pub uses: u16,
     /// How many have used it.
     pub used: u16,
@@ -73,11 +74,11 @@ impl From<&JoinTokenInfo> for JoinTokenSummary {
     }
 }
 
-/// The first certificate of a program.
+/// The first certificate of an application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JoinedCluster {
-    /// What the program is, such as `client/billing`.
+    /// What the application is, such as `client/billing`.
     pub principal: String,
     /// Its certificate (PEM).
     pub certificate: String,
@@ -120,8 +121,9 @@ pub struct ClusterMember {
 }
 
 impl Admin {
-    /// Creates a token with which a program becomes `principal`, such as `client/billing`. `signing_request` (PKCS#10,
-    /// PEM) has the public key of the token. Await the returned builder.
+    /// Creates a token with which an application becomes `principal`, such as `client/billing`.
+    /// `signing_request` (PKCS#10, PEM) has the public key of the token. Await the returned
+    /// builder.
     pub fn create_join_token(&self, principal: &str, signing_request: &str) -> CreateJoinToken {
         CreateJoinToken {
             admin: self.clone(),
@@ -135,23 +137,24 @@ impl Admin {
 
     /// Returns the join tokens of the last day.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// No broker answers within `client.request_timeout_ms`, or this client is no administrator.
+    /// No broker answers within `client.request_timeout_ms`, or this client is not an
+    /// administrator.
     pub async fn join_tokens(&self) -> Result<Vec<JoinTokenSummary>> {
         let question = ListJoinTokens { id: 0 };
         let list: JoinTokenList = self.ask(rpc::LIST_JOIN_TOKENS, &question).await?;
         Ok(list.tokens.iter().map(JoinTokenSummary::from).collect())
     }
 
-    /// Makes a join token invalid. Returns how many programs had used it.
+    /// Makes a join token invalid. Returns how many applications had used it.
     ///
-    /// If this future is dropped, the token may be withdrawn or not.
+    /// If this future is dropped, the token may or may not be withdrawn.
     ///
     /// # Errors
-    /// There is no such token, no broker answers within `client.request_timeout_ms`, or this client is no
-    /// administrator.
+    /// There is no such token, no broker answers within `client.request_timeout_ms`, or this client
+    /// is not an administrator.
     pub async fn withdraw_join_token(&self, id: u64) -> Result<u16> {
         let lost_answer = LostAnswer {
             maybe_done: "the join token may be withdrawn".to_owned(),
@@ -165,8 +168,9 @@ impl Admin {
         Ok(withdrawn.used)
     }
 
-    /// Asks for the first certificate of this program. The client must have connected with the certificate of a join
-    /// token. `signing_request` (PKCS#10, PEM) has the public key of the new certificate.
+    /// Asks for the first certificate of this application. The client must have connected with the
+    /// certificate of a join token. `signing_request` (PKCS#10, PEM) has the public key of the new
+    /// certificate.
     ///
     /// If this future is dropped, the token may be used.
     ///
@@ -194,7 +198,7 @@ impl Admin {
     /// Adds a broker to the cluster, which others will reach at `peer_address`. The client must have connected with the
     /// certificate of a broker's join token.
     ///
-    /// If this future is dropped, the cluster may have the broker or not.
+    /// If this future is dropped, the cluster may or may not have added the broker.
     ///
     /// # Errors
     /// The token was used, was withdrawn, has expired or is not for a broker, the address is not valid, or no broker answers
@@ -232,8 +236,8 @@ impl Admin {
 
 /// Creates a join token when awaited.
 ///
-/// Fails if the principal is not valid, if this client is no administrator, if the broker issues no certificates, or if
-/// the cluster still has the feature level of an earlier version.
+/// Fails if the principal is not valid, if this client is not an administrator, if the broker
+/// issues no certificates, or if the cluster still has the feature level of an earlier version.
 ///
 /// If the future is dropped, the token may be created; it expires.
 #[derive(Debug, Clone)]
@@ -254,7 +258,7 @@ impl CreateJoinToken {
         self
     }
 
-    /// How many programs may use it, up to 100. Default: 1.
+    /// How many applications may use it, up to 100. Default: 1.
     pub const fn uses(mut self, uses: u16) -> Self {
         self.uses = uses;
         self

@@ -1,4 +1,4 @@
-//! The survey of a broker of version 0.2, put together from the requests that it knows.
+//! Builds the survey of a version 0.2 broker from the requests that it supports.
 
 use std::collections::BTreeSet;
 

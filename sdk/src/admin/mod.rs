@@ -178,7 +178,7 @@ impl Admin {
 
     /// Sends any request of the protocol once, for tests of the brokers. Not part of the stable interface.
     ///
-    /// If this future is dropped, the request may be carried out or not.
+    /// If this future is dropped, the request may or may not be carried out.
     ///
     /// # Errors
     /// The broker refuses it, or does not answer.
@@ -190,7 +190,7 @@ impl Admin {
 
     /// Returns all topics that this client may see, ordered by name.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// No broker answers within `client.request_timeout_ms`, or this client is not authorized.
@@ -202,7 +202,7 @@ impl Admin {
 
     /// Returns the description of a topic and its partitions.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// The topic does not exist, no broker answers within `client.request_timeout_ms`, or this client is
@@ -228,7 +228,7 @@ impl Admin {
     /// Returns the name and the brokers of the cluster, as this client's connection knows them. Waits for a
     /// connection if there is none.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// The client is closed, or the cluster has refused its identity.

@@ -38,14 +38,14 @@ use crate::group::group_name;
 pub struct AsideRecords {
     /// One page of them, ordered by topic, partition and offset.
     pub records: Vec<AsideRecord>,
-    /// The number of all.
+    /// The total number, on all pages.
     pub total: u64,
     /// If there are more: the record after which the next page begins.
     pub next: Option<RecordAddress>,
 }
 
 impl AsideRecords {
-    /// The most records of a page.
+    /// The maximum number of records of a page.
     pub const PAGE_MAX: usize = 1_024;
 }
 
@@ -128,7 +128,7 @@ impl FromStr for RecordAddress {
 impl Admin {
     /// Returns the first 1,024 records that a consumer group has parked, of one topic or of all.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// There is no such group or topic, no broker answers within `client.request_timeout_ms`, a partition that the group may have
@@ -138,9 +138,10 @@ impl Admin {
             .await
     }
 
-    /// As [`Self::list_aside`], with up to `limit` records after a given one, such as [`AsideRecords::next`].
+    /// Like [`Self::list_aside`], with up to `limit` records after a given one, such as
+    /// [`AsideRecords::next`].
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
     /// As for [`Self::list_aside`]; `limit` is not between 1 and 1,024; or the records are beyond the first 1,024 of a broker of
@@ -238,10 +239,10 @@ impl Admin {
         })
     }
 
-    /// Counts records as done that a consumer group has parked: a redrive does not deliver them again. They stay in their topics.
-    /// Returns their number.
+    /// Marks parked records of a consumer group as done: a redrive does not deliver them again.
+    /// They stay in their topics. Returns their number.
     ///
-    /// If this future is dropped, the change may be made or not.
+    /// If this future is dropped, the change may or may not be made.
     ///
     /// # Errors
     /// One of the records is not parked ([`PreconditionFailed`](crate::ErrorKind::PreconditionFailed)), there is no such group,

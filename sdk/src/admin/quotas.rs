@@ -22,7 +22,7 @@ use crate::error::Result;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Quota {
-    /// A principal, a beginning such as `client/team-a/*`, or `*`. It is the name of the quota.
+    /// A principal, a prefix such as `client/team-a/*`, or `*`. It is the name of the quota.
     pub principals: String,
     /// Bytes per second that they may publish; `None`: no limit.
     pub publish: Option<u64>,
@@ -30,7 +30,7 @@ pub struct Quota {
     pub deliver: Option<u64>,
     /// Connections that they may have; `None`: no limit.
     pub connections: Option<u32>,
-    /// The present use on each broker that has answered. Only [`Admin::quotas`] fills it.
+    /// The current use on each broker that has answered. Only [`Admin::quotas`] fills it.
     pub used: Vec<QuotaUse>,
 }
 
@@ -73,8 +73,9 @@ impl From<&QuotaText> for Quota {
 }
 
 impl Admin {
-    /// Creates or changes the quota of a principal, of a beginning such as `client/team-a/*`, or of `*`. Limits that the builder
-    /// does not name stay as they are; a new quota has none. Await the returned builder.
+    /// Creates or changes the quota of a principal, of a prefix such as `client/team-a/*`, or of
+    /// `*`. Limits that are not set on the builder are unchanged; a new quota has none. Await the
+    /// returned builder.
     ///
     /// ```no_run
     /// # async fn limit(client: quorate::Client) -> quorate::Result<()> {
@@ -95,18 +96,18 @@ impl Admin {
 
     /// Removes the quota of this name, and returns it.
     ///
-    /// If this future is dropped, the quota may be removed or not.
+    /// If this future is dropped, the quota may or may not be removed.
     ///
     /// # Errors
-    /// There is no such quota, or this client is no administrator. If no answer comes within `client.request_timeout_ms`, the
-    /// outcome of the error is `Unknown`.
+    /// There is no such quota, or this client is not an administrator. If no answer comes within
+    /// `client.request_timeout_ms`, the outcome of the error is `Unknown`.
     pub async fn remove_quota(&self, principals: &str) -> Result<Quota> {
         self.set_quota(principals).change(true).await
     }
 
-    /// Returns the quotas with their present use, from every broker that answers.
+    /// Returns the quotas with their current use, from every broker that answers.
     ///
-    /// If this future is dropped, the requests end.
+    /// If this future is dropped, the requests are cancelled.
     ///
     /// # Errors
     /// No broker answers, or this client lacks the right `monitor`.
@@ -153,11 +154,12 @@ impl QuotaReport {
 
 /// Creates or changes a quota when awaited, and returns all its limits.
 ///
-/// The rates apply to open streams within a second. Open connections stay, also above a new limit. Fails if the pattern or a limit
-/// is not valid, if the cluster has 1,000 quotas, if this client is no administrator, or if the cluster still has the feature level
-/// of an earlier version. If no answer comes within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
+/// The rates apply to open streams within a second. Open connections stay, also above a new limit.
+/// Fails if the pattern or a limit is not valid, if the cluster has 1,000 quotas, if this client is
+/// not an administrator, or if the cluster still has the feature level of an earlier version. If no
+/// answer comes within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
 ///
-/// If this future is dropped, the change may be made or not.
+/// If this future is dropped, the change may or may not be made.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct SetQuota {

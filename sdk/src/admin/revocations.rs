@@ -75,7 +75,7 @@ impl Admin {
         }
     }
 
-    /// Accepts again what [`Admin::revoke`] has refused. Await the returned builder.
+    /// Undoes [`Admin::revoke`]. Await the returned builder.
     pub fn undo_revocation(&self, principal: &str) -> Revoke {
         Revoke {
             undo: true,
@@ -85,10 +85,11 @@ impl Admin {
 
     /// Returns the revocations, ordered by principal.
     ///
-    /// If this future is dropped, the request ends.
+    /// If this future is dropped, the request is cancelled.
     ///
     /// # Errors
-    /// No broker answers within `client.request_timeout_ms`, or this client is no administrator.
+    /// No broker answers within `client.request_timeout_ms`, or this client is not an
+    /// administrator.
     pub async fn revocations(&self) -> Result<Vec<Revocation>> {
         let request = ListRevocations {
             principal: Text::clipped(""),
@@ -100,11 +101,12 @@ impl Admin {
 
 /// Refuses or accepts certificates when awaited.
 ///
-/// Every broker follows within milliseconds; one that is cut off from the others hears of it later. Fails if there is no such
-/// principal, if this client is no administrator, or if the cluster still has the feature level of an earlier version. If no
-/// answer comes within `client.request_timeout_ms`, the outcome of the error is `Unknown`.
+/// Every broker applies the change within milliseconds; a partitioned broker applies it later.
+/// Fails if there is no such principal, if this client is not an administrator, or if the cluster
+/// still has the feature level of an earlier version. If no answer comes within
+/// `client.request_timeout_ms`, the outcome of the error is `Unknown`.
 ///
-/// If this future is dropped, the change may be made or not.
+/// If this future is dropped, the change may or may not be made.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct Revoke {
@@ -137,7 +139,7 @@ impl Revoke {
 
     /// Makes the change as awaiting the builder does, and also returns the join tokens that it concerns.
     ///
-    /// If this future is dropped, the change may be made or not.
+    /// If this future is dropped, the change may or may not be made.
     ///
     /// # Errors
     /// See [`Revoke`].

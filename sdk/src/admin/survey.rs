@@ -1,4 +1,5 @@
-//! Finds out which broker answers for which partition of a consumer group, and which partitions no broker answers for.
+//! Determines which broker leads each partition of a consumer group, and which partitions have no
+//! reachable leader.
 //!
 //! Only the log of a partition says whether a group has a position there, so for a partition without a leader this must be concluded
 //! from the other partitions of its topic.
@@ -38,7 +39,7 @@ const READS_MAX: usize = 3;
 /// Partitions that an error names. It counts the others.
 const NAMED_MAX: usize = 20;
 
-/// What the brokers have answered, which may leave out partitions.
+/// A result that may omit partitions whose leaders did not answer.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Partial<T> {
@@ -62,7 +63,7 @@ impl<T> Partial<T> {
 #[derive(Debug, Default)]
 pub(super) struct TopicLeaders {
     pub(super) partitions: u32,
-    /// `None`: several brokers take themselves for the leader.
+    /// `None`: several brokers claim to be the leader.
     leaders: BTreeMap<PartitionId, Option<(BrokerId, Term)>>,
     /// Whether the request names the topic, or the group has a position in it.
     pub(super) is_concerned: bool,
@@ -126,7 +127,8 @@ impl Survey {
         self.missing_with(|_, _| false)
     }
 
-    /// As [`Self::missing`], with those partitions of concerned topics whose leader `has_failed` to answer for them.
+    /// Like [`Self::missing`], with those partitions of concerned topics whose leader `has_failed`
+    /// to answer for them.
     pub(super) fn missing_with(
         &self,
         has_failed: impl Fn(&str, PartitionId) -> bool,
@@ -157,7 +159,7 @@ impl Survey {
         Some(error.with_outcome(Outcome::NotApplied).with_help(help))
     }
 
-    /// As [`Self::missing`], with the partitions that have another leader in a `later` survey.
+    /// Like [`Self::missing`], with the partitions that have another leader in a `later` survey.
     fn missing_until(&self, later: &Self) -> Option<Error> {
         self.missing_with(|topic, partition| {
             let leader = |survey: &Self| survey.topics.get(topic)?.leader(partition);
@@ -179,7 +181,7 @@ fn names(partitions: &[(&String, PartitionId)]) -> Option<String> {
 }
 
 impl Admin {
-    /// The question for a survey. An empty name stands for all groups.
+    /// The request for a survey. An empty name stands for all groups.
     ///
     /// # Errors
     /// There is no such topic.
@@ -252,8 +254,8 @@ impl Admin {
         }
     }
 
-    /// What is missing in the answers that the brokers of a survey have given since: they hold for the partitions that have kept
-    /// their leader.
+    /// What is missing in the answers that the brokers of a survey have given since: they are valid
+    /// for the partitions that have kept their leader.
     pub(super) async fn missing_since(
         &self,
         request: &SurveyGroup,

@@ -83,7 +83,7 @@ impl CreateTopic {
         self
     }
 
-    /// The number of partitions. Without it: 1.
+    /// The number of partitions. Default: 1.
     pub fn partitions(mut self, count: u32) -> Self {
         self.options.partitions = count;
         self
@@ -95,13 +95,13 @@ impl CreateTopic {
         self
     }
 
-    /// The most bytes that a partition keeps. 0: no limit.
+    /// The maximum number of bytes that a partition keeps. 0: no limit.
     pub fn retention_bytes(mut self, bytes: u64) -> Self {
         self.options.settings.retention_bytes = bytes;
         self
     }
 
-    /// How long records are kept. Zero: for ever.
+    /// How long records are kept. Zero: forever.
     pub fn retention_time(mut self, time: Duration) -> Self {
         self.options.settings.retention_time = time;
         self
@@ -143,7 +143,7 @@ impl CreateTopic {
         self
     }
 
-    /// Succeeds also if the topic exists already.
+    /// Succeeds even if the topic exists already.
     pub fn if_not_exists(mut self) -> Self {
         self.if_not_exists = true;
         self

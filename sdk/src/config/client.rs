@@ -25,11 +25,11 @@ pub(crate) struct ClientOptions {
     pub(crate) key_file: Option<PathBuf>,
     /// Used instead of the three files.
     pub(crate) identity_text: Option<IdentityText>,
-    /// The context that the three files come from, in the words of errors.
+    /// The context that the three files come from, as errors name it.
     pub(crate) identity_origin: Option<Arc<str>>,
     /// The only cluster to use.
     pub(crate) cluster_id: Option<ClusterId>,
-    /// The id that the context of the three files has learnt.
+    /// The id that the context of the three files has learned.
     pub(crate) known_cluster_id: Option<ClusterId>,
     pub(crate) client_id: String,
     pub(crate) connect_timeout: Duration,

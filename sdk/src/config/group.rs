@@ -14,23 +14,24 @@ use crate::parse;
 use crate::parse::MILLISECOND;
 use crate::position::Start;
 
-/// Records that a program may have without an answer, unless it sets another number.
+/// The default of `group.in_flight_max`.
 const IN_FLIGHT_MAX: usize = 1_000;
 /// The longest `group.handle_timeout_ms`.
 const HANDLE_TIMEOUT_MAX: Duration = Duration::from_secs(7 * 86_400);
-/// The most records that a member may have.
+/// The maximum number of records that a member may have.
 const LEASES_MAX: usize = 16_384;
 
-/// When a group stores that records are done.
+/// When a member commits its acknowledgements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Commit {
     /// After they were acknowledged, within `group.commit_interval_ms`.
     #[default]
     OnAck,
-    /// The same. In addition, asking for the next record acknowledges those returned before.
+    /// Like `OnAck`. In addition, asking for the next record acknowledges those returned before.
     OnNext,
-    /// Only when the program calls [`crate::Group::commit`]. Failures and rejections are stored at once.
+    /// Only when the application calls [`crate::Group::commit`]. Failures and rejections are stored
+    /// at once.
     Manual,
 }
 
@@ -39,7 +40,7 @@ pub(crate) struct GroupOptions {
     pub(crate) member: Option<String>,
     pub(crate) session_timeout: Duration,
     in_flight_max: Option<usize>,
-    /// How long the program may have a record of a work queue without an answer.
+    /// How long a record of a work queue may be in flight.
     pub(crate) handle_timeout: Option<Duration>,
     pub(crate) commit: Commit,
     pub(crate) commit_interval: Duration,
@@ -65,13 +66,13 @@ impl Default for GroupOptions {
 }
 
 impl GroupOptions {
-    /// How many records the program may have without an answer.
+    /// The maximum number of records that are delivered and not yet answered.
     pub(crate) fn in_flight_max(&self) -> usize {
         self.in_flight_max.unwrap_or(IN_FLIGHT_MAX)
     }
 
-    /// How many records of a work queue this member may have, including those that the program has not begun. A limit
-    /// that was set holds for both.
+    /// How many leases this member may hold, including prefetched records. A configured
+    /// `in_flight_max` limits both.
     pub(crate) fn leases_max(&self) -> usize {
         self.in_flight_max.unwrap_or(LEASES_MAX)
     }

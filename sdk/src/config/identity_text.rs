@@ -1,4 +1,4 @@
-//! An identity that the program has in memory instead of in files.
+//! An identity that the application has in memory instead of in files.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub(crate) struct IdentityTexts {
     pub(crate) key: Vec<u8>,
 }
 
-/// The present identity. Clones share it, and its certificate can be renewed.
+/// The current identity. Clones share it, and its certificate can be renewed.
 #[derive(Clone)]
 pub(crate) struct IdentityText {
     texts: Arc<Mutex<IdentityTexts>>,

@@ -53,7 +53,7 @@ pub(crate) struct SubscribeOptions {
     pub(crate) until: End,
     /// Empty: all partitions.
     pub(crate) partitions: Vec<u32>,
-    /// Which records the program gets.
+    /// Which records the application gets.
     pub(crate) filter: RecordFilter,
     pub(crate) prefetch_bytes: usize,
     pub(crate) on_truncated: OnTruncated,

@@ -38,9 +38,9 @@ pub enum Flush {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicSettings {
-    /// The most bytes that a partition keeps. 0: no limit.
+    /// The maximum number of bytes that a partition keeps. 0: no limit.
     pub retention_bytes: u64,
-    /// How long records are kept. Zero: for ever.
+    /// How long records are kept. Zero: forever.
     pub retention_time: Duration,
     /// Where records are stored.
     pub storage: Storage,

@@ -9,8 +9,8 @@ use crate::contexts::Contexts;
 use crate::error::Error;
 use crate::error::Result;
 
-/// Set by `quorate dev -- COMMAND` to the name of its context. It sets the options of that context as
-/// variables too, for programs that do not read contexts.
+/// Set by `quorate dev -- COMMAND` to the name of its context. It sets the options of that context
+/// as variables too, for applications that do not read contexts.
 const DEVELOPMENT: &str = "QUORATE_DEV_CONTEXT";
 
 /// An option that an environment variable sets.

@@ -1,4 +1,5 @@
-//! Keeps a client with one cluster: certificates prove only the name, which a cluster that was created again has too.
+//! Pins a client to one cluster by its id: certificates prove only the name, which a recreated
+//! cluster has too.
 
 use std::sync::OnceLock;
 

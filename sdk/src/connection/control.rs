@@ -35,7 +35,7 @@ use crate::event::Event;
 use crate::event::EventBus;
 use crate::topology::Topology;
 
-/// The most requests without a reply. Later ones wait.
+/// The maximum number of requests without a reply. Later ones wait.
 const PENDING_MAX: usize = 1024;
 /// After this many unanswered pings, the broker counts as gone.
 const PINGS_MISSED_MAX: u32 = 2;

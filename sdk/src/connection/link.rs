@@ -1,4 +1,5 @@
-//! An established connection with a broker: sends requests on the control stream, and opens other streams.
+//! An established connection to a broker: sends requests on the control stream, and opens other
+//! streams.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ pub(super) struct Call {
     pub(super) answer: oneshot::Sender<Result<bytes::Bytes>>,
 }
 
-/// A connection with one broker, after the HelloAck.
+/// A connection to one broker, after the HelloAck.
 #[derive(Debug)]
 pub(crate) struct Link {
     connection: quinn::Connection,
@@ -168,8 +169,9 @@ impl Link {
             _ => Arc::from(format!("broker-{}", ack.broker)),
         };
         let streams = usize::try_from(ack.max_streams).unwrap_or(usize::MAX);
-        // The broker's QUIC engine allows new streams for closed ones only when more than an eighth of all are closed. A stream
-        // that counted on one of these could wait for ever. One more is the control stream.
+        // The broker's QUIC library grants new streams for closed ones only once more than an
+        // eighth of all are closed, so a stream that depended on that share could wait forever. One
+        // more is the control stream.
         let streams = (streams - streams / 8)
             .saturating_sub(1)
             .clamp(1, Semaphore::MAX_PERMITS);
@@ -230,7 +232,7 @@ impl Link {
         take_unknown_topics.cloned().collect()
     }
 
-    /// Takes back `take_unknown_topics`, after the request to the broker has failed.
+    /// Undoes `take_unknown_topics`, after the request to the broker has failed.
     pub(crate) fn forget_topics(&self, names: &[String]) {
         let mut known_topics = self.known_topics.lock();
         names.iter().for_each(|name| {

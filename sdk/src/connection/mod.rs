@@ -1,4 +1,4 @@
-//! Connections with brokers: TLS, QUIC, the handshake, and streams of frames.
+//! Connections to brokers: TLS, QUIC, the handshake, and streams of frames.
 //!
 //! Invariant: no other module names quinn or rustls, and their errors are converted here.
 

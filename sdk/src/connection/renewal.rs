@@ -1,4 +1,5 @@
-//! Replaces this client's certificate by the one that a broker has issued for the same private key.
+//! Replaces this client's certificate with the one that a broker has issued for the same private
+//! key.
 
 use std::fs;
 use std::path::Path;
@@ -51,7 +52,7 @@ impl CertificateFile {
         })
     }
 
-    /// An identity that the program has given as text.
+    /// An identity that the application has given as text.
     pub(super) const fn in_memory(identity: Identity, text: IdentityText) -> Self {
         Self {
             identity,

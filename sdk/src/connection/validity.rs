@@ -23,7 +23,7 @@ pub(super) struct Validity {
     not_after: i64,
 }
 
-/// A cause in the words of an error, and what to do.
+/// A cause as an error states it, and what to do.
 pub(super) type Explanation = (String, &'static str);
 
 impl Validity {
@@ -153,7 +153,7 @@ pub(super) fn explain_rejection(message: &str) -> Option<Explanation> {
     ))
 }
 
-/// A time in its largest unit of which there are at least two.
+/// Formats a duration in the largest unit that gives a count of at least two.
 fn span(seconds: i64) -> String {
     let seconds = seconds.unsigned_abs();
     let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];

@@ -29,8 +29,8 @@ use crate::position::Start;
 /// Opens a [`Subscription`] when awaited. The methods are named like the `subscribe.*` options.
 ///
 /// Waits until brokers have accepted the subscription to every partition, at most
-/// `client.request_timeout_ms`. Fails if an option is wrong, if the topic or a partition does not exist, or
-/// if the start is not in the log and [`Self::on_truncated`] allows no other.
+/// `client.request_timeout_ms`. Fails if an option is invalid, if the topic or a partition does not
+/// exist, or if the start is not in the log and [`Self::on_truncated`] allows no other.
 ///
 /// If the future is dropped, there is no subscription.
 #[derive(Debug, Clone)]
@@ -45,10 +45,10 @@ pub struct Subscribe {
     error: Option<Error>,
 }
 
-/// What determined the list of partitions.
+/// Where the list of partitions came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PartitionChoice {
-    /// The program named them, or subscribes to all.
+    /// The application named them, or subscribes to all.
     Program,
     /// The offsets to resume from. A partition that they omit may be missing by mistake.
     Offsets,
@@ -86,7 +86,7 @@ impl Subscribe {
         self
     }
 
-    /// Where to start. Without it: at the next record to be published.
+    /// Where to start. Default: at the next record to be published.
     pub fn from(mut self, start: Start) -> Self {
         self.options.from = start;
         self
@@ -94,10 +94,10 @@ impl Subscribe {
 
     /// Resumes at these offsets, and subscribes to their partitions: see [`Subscription::position`].
     ///
-    /// Offsets that a program collects from records do not include partitions that had no record yet. To
-    /// follow those too, call [`Self::partitions`] after this method, with all numbers or with none for all
-    /// partitions, and set their start with [`Self::from`]. Or store a [`Position`], which has an offset for
-    /// each partition.
+    /// Offsets that an application collects from records do not include partitions that had no
+    /// record yet. To follow those too, call [`Self::partitions`] after this method, with all
+    /// numbers or with none for all partitions, and set their start with [`Self::from`]. Or store a
+    /// [`Position`], which has an offset for each partition.
     pub fn resume(mut self, position: BTreeMap<PartitionId, Offset>) -> Self {
         if self.options.partitions.is_empty() {
             self.chosen_by = PartitionChoice::Offsets;
@@ -108,8 +108,8 @@ impl Subscribe {
         self
     }
 
-    /// Resumes at a position in the same topic. If the topic was deleted and created again since then, the
-    /// subscription fails with [`crate::ErrorKind::TopicMismatch`].
+    /// Resumes at a position in the same topic. If the topic was deleted and recreated since then,
+    /// the subscription fails with [`crate::ErrorKind::TopicMismatch`].
     pub fn resume_at(mut self, position: Position) -> Self {
         self.topic_id = Some(position.topic());
         let follows_all = position.follows_all();
@@ -129,7 +129,7 @@ impl Subscribe {
         self
     }
 
-    /// The partitions to subscribe to. Without it: all.
+    /// The partitions to subscribe to. Default: all.
     pub fn partitions(mut self, partitions: impl IntoIterator<Item = u32>) -> Self {
         self.options.partitions = partitions.into_iter().collect();
         self.chosen_by = PartitionChoice::Program;
@@ -138,9 +138,10 @@ impl Subscribe {
 
     /// Only the records with this key. The position moves past the others.
     ///
-    /// Offsets stay as they are in the log, and [`Start::Last`] counts all records. A stored position is past the
-    /// skipped records, also for a subscription that wants others. Brokers of this version send hardly any other
-    /// records; older ones send all, and the client leaves them out.
+    /// Offsets stay as they are in the log, and [`Start::Last`] counts all records. A stored
+    /// position is past the skipped records, also for a subscription that wants others. Current
+    /// brokers filter out nearly all other records; older ones send them all, and the client
+    /// filters them.
     ///
     /// ```no_run
     /// # async fn follow(client: quorate::Client) -> quorate::Result<()> {

@@ -73,7 +73,7 @@ pub(super) struct Feed {
     pub(super) queue: Arc<PartitionQueue>,
     pub(super) start: StartPosition,
     pub(super) until: EndPosition,
-    /// Which records the program wants, unless it wants all.
+    /// Which records the application wants, unless it wants all.
     pub(super) filter: Option<RecordFilter>,
     pub(super) on_truncated: OnTruncated,
     pub(super) when_slow: WhenSlow,
@@ -223,7 +223,7 @@ impl Feed {
             .await;
     }
 
-    /// Publishes an event if there is no connection with the leader.
+    /// Publishes an event if there is no connection to the leader.
     fn report_unreachable(&self, error: &Error) {
         if error.code() == ErrorCode::CONNECT || self.core.pool.may_recover(error) {
             self.publish_unavailable(error);

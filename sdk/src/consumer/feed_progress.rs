@@ -1,4 +1,4 @@
-//! How far the feed of one partition has come, and where it ends.
+//! The position of one partition's feed, and where it ends.
 
 use quorate_protocol::Offset;
 

@@ -1,6 +1,7 @@
-//! Leaves out received records that the program does not want.
+//! Applies the subscription's filter to received records.
 //!
-//! A broker that knows filters sends hardly any of them. An older one sends every record.
+//! Brokers that support filters send few records that do not match. Older brokers send every
+//! record.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The records of one partition that a work queue has lent to this client.
+//! The records of one partition that a work queue has leased to this client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl LeasedRecords {
                     from: base.max(*from),
                     until: *to,
                     broker: Arc::clone(broker),
-                    // Lent records are never ordered by time.
+                    // Leased records are never ordered by time.
                     arrived: Duration::ZERO,
                 });
             }

@@ -30,7 +30,7 @@ use crate::position::Start;
 use crate::record::Record;
 use crate::timers::Timers;
 
-/// The least that one partition may buffer, whatever its share of the prefetch is.
+/// The minimum buffer size of a partition, whatever its share of the prefetch is.
 const SHARE_MIN: usize = 64 << 10;
 
 /// A topic of a subscription.
@@ -186,7 +186,7 @@ impl MergedPartitions {
         self.readers.get_mut(self.turn)?.next_in_batch()
     }
 
-    /// Up to `max` records behind `first`. An error behind them comes with the next call.
+    /// Up to `max` records after `first`. An error after them comes with the next call.
     pub(super) fn more(&mut self, first: Record, max: usize) -> Vec<Record> {
         let mut records = vec![first];
         while records.len() < max {

@@ -55,8 +55,8 @@ use crate::record::Record;
 use crate::timers::Timers;
 use crate::topology::PartitionRef;
 
-/// The records of a topic, as they are committed. A `Stream`. After a lost connection it resumes without
-/// loss or repetition.
+/// The records of a topic, as they are committed. A `Stream`. After a lost connection it resumes
+/// without gaps or duplicates.
 ///
 /// Dropping it ends the subscription.
 ///
@@ -277,8 +277,8 @@ impl Subscription {
         self.merged.caught_up()
     }
 
-    /// Sets how many subscribers the cluster counts for this subscription: a program that forwards the
-    /// records to many subscribers counts for all of them. Does not wait.
+    /// Sets how many subscribers the cluster counts for this subscription: an application that
+    /// forwards the records to many subscribers counts for all of them. Does not wait.
     pub fn audience(&self, subscribers: u32) {
         self.merged.signals.audience.send_if_modified(|known| {
             let changed = *known != subscribers;
@@ -293,8 +293,8 @@ impl Subscription {
     /// If this future is dropped, the subscription still continues from the new position.
     ///
     /// # Errors
-    /// A partition refused the new start, or did not answer within `client.request_timeout_ms`; in the
-    /// second case the client goes on asking.
+    /// A partition refused the new start, or did not answer within `client.request_timeout_ms`; in
+    /// the second case the client continues asking.
     pub async fn seek(&mut self, start: Start) -> Result<()> {
         self.merged.options.from = start;
         self.merged.options.positions.clear();

@@ -1,4 +1,4 @@
-//! One partition, followed from an offset: what a consumer group reads the partitions with that it owns.
+//! Reads one partition from an offset, for a group member that owns it.
 
 use std::sync::Arc;
 use std::time::Duration;

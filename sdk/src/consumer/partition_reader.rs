@@ -29,7 +29,7 @@ pub(super) struct PartitionReader {
     passed: HybridTime,
     /// Whether the next batch comes after a later one of another partition.
     late: bool,
-    /// What becomes of records that have expired; `None`: nothing.
+    /// How expired records are handled; `None`: they are returned unchanged.
     pub(super) expiry: Option<Expiry>,
     done: bool,
 }
@@ -80,8 +80,8 @@ impl PartitionReader {
         }
     }
 
-    /// The same from the current batch or the next item of the queue. `None`: that had no record, and the one behind it may be
-    /// later than those of other partitions.
+    /// The same from the current batch or the next item of the queue. `None`: that had no record,
+    /// and the one after it may be later than those of other partitions.
     pub(super) fn take_one(&mut self) -> Option<NextRecord> {
         if let Some(item) = self.next_in_batch() {
             return Some(NextRecord::Ready(Box::new(item)));

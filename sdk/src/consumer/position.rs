@@ -14,8 +14,9 @@ use crate::record::Record;
 /// The length of a topic id as text.
 const ID_LEN: usize = 36;
 
-/// The position of a subscription: the id of the topic, and the next offset in each of its partitions. Its
-/// text form can be stored, best together with the results of the records before it.
+/// The position of a subscription: the id of the topic, and the next offset in each of its
+/// partitions. Its text form can be stored, ideally in one transaction with the results of the
+/// records before it.
 ///
 /// ```no_run
 /// # fn store(text: &str) {}
@@ -39,7 +40,7 @@ const ID_LEN: usize = 36;
 pub struct Position {
     topic: TopicId,
     next: BTreeMap<PartitionId, Offset>,
-    /// The subscription follows also the partitions that the topic gets later.
+    /// The subscription also follows the partitions that the topic gets later.
     follows_all: bool,
 }
 

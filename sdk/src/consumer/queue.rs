@@ -28,7 +28,7 @@ pub(super) enum QueueItem {
         /// The monotonic time of its arrival.
         arrived: Duration,
     },
-    /// The program does not want the records before this offset.
+    /// The application does not want the records before this offset.
     Skipped(Offset),
     /// Records are missing here.
     Missing(Gap),
@@ -88,7 +88,7 @@ pub(super) struct PartitionQueue {
     pub(super) freed: Notify,
     /// How many bytes the queue may hold.
     pub(super) share: usize,
-    /// Why the last stream with the leader failed or could not be opened. None while one is open.
+    /// Why the last stream to the leader failed or could not be opened. None while one is open.
     pub(super) last_failure: Mutex<Option<Error>>,
     inner: Mutex<QueueState>,
 }
@@ -132,7 +132,7 @@ impl PartitionQueue {
     pub(super) fn skip_to(&self, next: Offset) {
         {
             let mut inner = self.inner.lock();
-            // A program that reads slowly leaves one item here, however much is skipped.
+            // An application that reads slowly leaves one item here, however much is skipped.
             if let Some(QueueItem::Skipped(last)) = inner.items.back_mut() {
                 *last = next;
             } else {

@@ -30,9 +30,9 @@ use crate::record::Record;
 use crate::timers::Timers;
 use crate::topology::FollowedPatterns;
 
-/// The most names and patterns of one subscription.
+/// The maximum number of names and patterns of one subscription.
 const PATTERNS_MAX: usize = 64;
-/// The most partitions of one subscription. Each has a stream and a buffer.
+/// The maximum number of partitions of one subscription. Each has a stream and a buffer.
 const FOLLOWED_MAX: usize = 1024;
 /// The partitions among which the prefetch is divided, if there are fewer now.
 const PARTITIONS_EXPECTED: usize = 8;
@@ -42,8 +42,8 @@ const REFUSED_FOR: Duration = Duration::from_secs(10);
 /// Opens a [`TopicsSubscription`] when awaited.
 ///
 /// Waits until brokers have accepted the subscription to every partition that matches now, at most
-/// `client.request_timeout_ms`. Fails if an option is wrong, if a topic that is named without `*` does not exist, or if the
-/// brokers are of an earlier version.
+/// `client.request_timeout_ms`. Fails if an option is invalid, if a topic that is named without `*`
+/// does not exist, or if the brokers are of an earlier version.
 ///
 /// If the future is dropped, there is no subscription.
 #[derive(Debug, Clone)]
@@ -73,8 +73,8 @@ impl SubscribeTopics {
         self
     }
 
-    /// Where to start in the topics that exist now. Without it: at the next record to be published. Topics that are created
-    /// later start at their first record.
+    /// Where to start in the topics that exist now. Default: at the next record to be published.
+    /// Topics that are created later start at their first record.
     pub fn from(mut self, start: Start) -> Self {
         self.options.from = start;
         self
@@ -148,12 +148,13 @@ impl IntoFuture for SubscribeTopics {
     }
 }
 
-/// The records of several topics, as they are committed. A `Stream`. After a lost connection it resumes without loss or
-/// repetition.
+/// The records of several topics, as they are committed. A `Stream`. After a lost connection it
+/// resumes without gaps or duplicates.
 ///
-/// A topic that is created later joins with its first record, a deleted one leaves without an error. A topic that this
-/// client may not consume is left out until it may. A subscription has at most 1,024 partitions. If more match later, an error
-/// says so once, and new topics are left out until they fit. Dropping the subscription ends it.
+/// A topic that is created later is read from its first record; a deleted one is dropped without an
+/// error. A topic that this client is not authorized to consume is skipped until it is. A
+/// subscription has at most 1,024 partitions. If more match later, an error says so once, and new
+/// topics are left out until they fit. Dropping the subscription ends it.
 ///
 /// ```no_run
 /// # async fn follow(client: quorate::Client) -> quorate::Result<()> {
@@ -280,8 +281,8 @@ impl TopicsSubscription {
         });
     }
 
-    /// Subscribes to partitions that match and are not followed yet. Those of the first call start where the program wants,
-    /// later ones at their first record.
+    /// Subscribes to partitions that match and are not followed yet. Those of the first call start
+    /// where the application wants, later ones at their first record.
     fn follow_new_partitions(&mut self) {
         let topology = &self.handle.core.topology;
         let now = self.handle.core.clock.monotonic();

@@ -12,7 +12,7 @@ use toml::de::DeTable;
 /// What is known about the cluster of a context, or of a directory that `quorate join` wrote.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KnownCluster {
-    /// The settings with which this was learnt.
+    /// The settings with which this was learned.
     pub learnt_with: String,
     /// The cluster's id.
     pub id: Option<ClusterId>,
@@ -21,7 +21,8 @@ pub struct KnownCluster {
 }
 
 impl KnownCluster {
-    /// Reads the file. Nothing is known if it is missing or damaged, or was learnt with other settings.
+    /// Reads the file. Nothing is known if it is missing or damaged, or was learned with other
+    /// settings.
     #[must_use]
     pub fn read(file: &Path, learnt_with: &str) -> Self {
         let text = fs::read_to_string(file).unwrap_or_default();

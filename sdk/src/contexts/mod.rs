@@ -154,14 +154,14 @@ impl Contexts {
     /// Returns the client options of a context, for [`ClientBuilder::set`](crate::ClientBuilder::set).
     ///
     /// # Errors
-    /// As [`settings`](Self::settings).
+    /// Like [`settings`](Self::settings).
     pub fn options(&self, name: &str) -> Result<Vec<(String, String)>> {
         let mut options = self.settings(name)?;
         options.retain(|(key, _)| !key.starts_with(GATEWAY));
         Ok(options)
     }
 
-    /// The file with what the `quorate` command has learnt about the cluster of a context.
+    /// The file with what the `quorate` command has learned about the cluster of a context.
     #[doc(hidden)]
     #[must_use]
     pub fn known_file(&self, name: &str) -> PathBuf {
@@ -169,7 +169,8 @@ impl Contexts {
         self.file.with_file_name(name)
     }
 
-    /// The content of that file. It counts only for the servers and the CA with which it was learnt.
+    /// The content of that file. It counts only for the servers and the CA with which it was
+    /// learned.
     #[doc(hidden)]
     #[must_use]
     pub fn known(&self, name: &str) -> KnownCluster {
@@ -195,7 +196,7 @@ impl Contexts {
 /// A context in use.
 #[derive(Debug)]
 pub(crate) struct Chosen {
-    /// Its name and file, in the words of errors.
+    /// Its name and file, as errors name it.
     pub(crate) origin: String,
     pub(crate) options: Vec<(String, String)>,
     pub(crate) known: KnownCluster,

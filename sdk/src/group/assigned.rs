@@ -1,4 +1,4 @@
-//! The partitions that a member owns, shared by the member's streams and the program.
+//! The partitions that a member owns, shared by the member's streams and the application.
 
 mod answers;
 mod dead_letter;
@@ -51,7 +51,7 @@ use crate::group::state::AssignedState;
 use crate::group::state::Ending;
 use crate::inherited::InheritedSetting;
 
-/// The least that one partition may buffer.
+/// The minimum buffer size of a partition.
 const SHARE_MIN: usize = 64 << 10;
 
 /// The partitions of one member.
@@ -92,7 +92,7 @@ impl Assigned {
         })
     }
 
-    /// What the group's members agree on.
+    /// Applies the settings that all members share.
     pub(super) fn set_settings(&self, settings: &GroupSettings) {
         *self.dead_letter.lock() = DeadLetter::of(settings);
         self.settings.lock().clone_from(settings);
@@ -106,7 +106,7 @@ impl Assigned {
         state.has_priority = settings.priority;
     }
 
-    /// Tells the program what the member has inherited. Every broker says so, and it is reported once.
+    /// Reports the inherited settings to the application, once, although every broker sends them.
     pub(super) fn inherit(&self, inherited: Inherited) {
         let before = std::mem::replace(&mut *self.inherited.lock(), inherited.clone());
         if before == inherited || inherited.settings.is_empty() {
@@ -133,7 +133,7 @@ impl Assigned {
             .publish(Event::SettingsInherited { group, settings });
     }
 
-    /// The member cannot go on.
+    /// The member cannot continue.
     pub(super) fn fail(&self, error: Error) {
         let mut state = self.state.lock();
         if matches!(state.ending, Ending::No) {
@@ -175,7 +175,7 @@ impl Assigned {
         state.partitions.values().map(OwnedPartition::lag).sum()
     }
 
-    /// A stream with a broker is open, with this round-trip time.
+    /// Records that a stream to a broker is open, with this round-trip time.
     pub(super) fn connect(&self, broker: BrokerId, knows_failing_jobs: bool, rtt: Duration) {
         let mut state = self.state.lock();
         let session = state.brokers.entry(broker).or_default();
@@ -191,13 +191,14 @@ impl Assigned {
         session.confirm(sent, self.options.session_timeout);
     }
 
-    /// Counts up when there is something to send to a broker.
+    /// Incremented when there is something to send to a broker.
     pub(super) fn work_for(&self, broker: BrokerId) -> watch::Receiver<u64> {
         let mut state = self.state.lock();
         state.brokers.entry(broker).or_default().work.subscribe()
     }
 
-    /// A broker assigns a partition that it leads in this term. After an error the member has to join this broker again.
+    /// A broker assigns a partition that it leads in this term. After an error, the member must
+    /// rejoin this broker.
     pub(super) fn assign(
         &self,
         broker: BrokerId,
@@ -286,7 +287,7 @@ impl Assigned {
             .map(|(key, _)| *key)
     }
 
-    /// A broker asks for a partition.
+    /// A broker revokes a partition.
     pub(super) fn recall(&self, broker: BrokerId, assignment: u32) {
         let mut state = self.state.lock();
         let key = Self::key_of(&state, broker, assignment);
@@ -310,7 +311,7 @@ impl Assigned {
         }
     }
 
-    /// The stream with a broker has ended. Its partitions stay until the session ends.
+    /// The stream to a broker has ended. Its partitions stay until the session ends.
     pub(super) fn suspend(&self, broker: BrokerId) {
         let mut state = self.state.lock();
         let assigned: Vec<PartitionKey> = state
@@ -355,14 +356,14 @@ impl Assigned {
         }
     }
 
-    /// Whether the member has to join again to get partitions back that it has given up.
+    /// Whether the member must rejoin to get back the partitions that it has given up.
     pub(super) fn take_expired(&self, broker: BrokerId) -> bool {
         let mut state = self.state.lock();
         let session = state.brokers.get_mut(&broker);
         session.is_some_and(|session| std::mem::take(&mut session.expired))
     }
 
-    /// What a broker has to be told about the record that the program has.
+    /// The pending announcement of the record in flight, if there is one for this broker.
     pub(super) fn announcement(&self, broker: BrokerId) -> Option<Announce> {
         let mut state = self.state.lock();
         let request = state.last_request + 1;
@@ -371,14 +372,14 @@ impl Assigned {
         Some(frame)
     }
 
-    /// Whether a broker waits for a partition.
+    /// Whether a broker has revoked a partition that is not released yet.
     pub(super) fn is_recalled(&self, broker: BrokerId) -> bool {
         let state = self.state.lock();
         let mut owned = state.partitions.values();
         owned.any(|owned| owned.broker == broker && owned.progress.recalled)
     }
 
-    /// The requests to send to a broker. `release`: give back all partitions.
+    /// The requests to send to a broker. `release`: also release all partitions.
     pub(super) fn requests(&self, broker: BrokerId, release: bool) -> Vec<Settle> {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
@@ -403,7 +404,7 @@ impl Assigned {
         requests
     }
 
-    /// A broker has answered a request. After an error the member has to join this broker again.
+    /// A broker has answered a request. After an error, the member must rejoin this broker.
     pub(super) fn answered(&self, broker: BrokerId, settled: &Settled) -> Result<()> {
         let Settled { request, code } = *settled;
         let mut state = self.state.lock();
@@ -421,7 +422,7 @@ impl Assigned {
                 refused = (code == ErrorCode::INVALID_ARGUMENT).then_some(*key);
                 released = owned.progress.answered(request, code).then_some(*key);
             }
-            // A partition that the broker has asked for is given back with a request of its own.
+            // A revoked partition is released in a separate request.
             more |= owned.progress.recalled
                 || !owned.progress.is_confirmed()
                 || owned.progress.has_returned();
@@ -456,7 +457,7 @@ impl Assigned {
         })
     }
 
-    /// The program has crashed: the brokers are to count that.
+    /// Marks the application as crashed, so that the brokers count the crash.
     pub(super) fn abort(&self) {
         let mut state = self.state.lock();
         state.is_aborted = true;
@@ -467,7 +468,7 @@ impl Assigned {
         self.state.lock().is_aborted
     }
 
-    /// The program wants no more records.
+    /// Stops delivery to the application.
     pub(super) fn end(&self) {
         let mut state = self.state.lock();
         if matches!(state.ending, Ending::No) {

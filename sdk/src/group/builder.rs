@@ -34,13 +34,14 @@ use crate::timers::Timers;
 
 /// How often the member looks for new brokers.
 const BROKERS_INTERVAL: Duration = Duration::from_secs(10);
-/// The most names and patterns of topics.
+/// The maximum number of names and patterns of topics.
 const TOPICS_MAX: usize = 64;
 
 /// Joins a consumer group when awaited. The methods are named like the `group.*` options.
 ///
-/// Waits until a broker has accepted the member, at most `client.request_timeout_ms`. Fails if an option is
-/// wrong, if the group exists with another value of a shared setting, or if this client may not subscribe.
+/// Waits until a broker has accepted the member, at most `client.request_timeout_ms`. Fails if an
+/// option is invalid, if the group exists with another value of a shared setting, or if this client
+/// may not subscribe.
 ///
 /// If the future is dropped, the member leaves the group.
 #[derive(Debug, Clone)]
@@ -86,8 +87,9 @@ impl JoinGroup {
         self
     }
 
-    /// Where the group begins if it does not exist yet: `Earliest`, `Latest` or a time. Without it: at the
-    /// first record in the log. A partition that is created later is consumed from its first record.
+    /// Where the group begins if it does not exist yet: `Earliest`, `Latest` or a time. Default: at
+    /// the first record in the log. A partition that is created later is consumed from its first
+    /// record.
     pub fn from(mut self, start: Start) -> Self {
         if let Err(problem) = self.options.start_at(start) {
             self.error.get_or_insert_with(|| Error::invalid(problem));
@@ -95,13 +97,13 @@ impl JoinGroup {
         self
     }
 
-    /// A name for this member. It keeps its partitions while it restarts, within its session time. Of two
-    /// processes with the same name, the newer one takes over.
+    /// A static name for this member. The member keeps its partitions across a restart within its
+    /// session timeout. If two processes use the same name, the newer one takes over.
     pub fn member(self, name: &str) -> Self {
         self.set("group.member", name)
     }
 
-    /// How long this member may be silent before other members get its partitions: 2 s to 1 h.
+    /// How long this member may miss heartbeats before its partitions are reassigned: 2 s to 1 h.
     pub fn session_timeout(self, timeout: Duration) -> Self {
         self.set(
             "group.session_timeout_ms",
@@ -109,13 +111,14 @@ impl JoinGroup {
         )
     }
 
-    /// How many records the program may have without an answer.
+    /// The maximum number of records that are delivered and not yet answered.
     pub fn in_flight_max(self, records: usize) -> Self {
         self.set("group.in_flight_max", &records.to_string())
     }
 
-    /// In a work queue: how long the program may take for a record before it counts as failed, and goes to another
-    /// member. [`crate::GroupRecord::extend`] asks for more time. Zero, the default: as long as it likes.
+    /// In a work queue: how long the application may take for a record before the attempt counts as
+    /// failed and the record goes to another member. [`crate::GroupRecord::extend`] restarts this
+    /// timeout. Zero, the default, means no limit.
     pub fn handle_timeout(self, timeout: Duration) -> Self {
         self.set(
             "group.handle_timeout_ms",
@@ -123,13 +126,13 @@ impl JoinGroup {
         )
     }
 
-    /// When to store that records are done.
+    /// When acknowledgements are committed.
     pub fn commit(mut self, commit: Commit) -> Self {
         self.options.commit = commit;
         self
     }
 
-    /// How long acknowledged records may wait to be stored together with later ones.
+    /// How long acknowledgements may be batched before they are committed.
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.options.commit_interval = interval;
         self
@@ -219,7 +222,7 @@ impl JoinGroup {
     }
 }
 
-/// A misspelt name would otherwise look like a topic without records.
+/// A misspelled name would otherwise look like a topic without records.
 fn warn_of_missing_topics(group: &Group) {
     let missing = group.missing_topics();
     let name = group.name().to_owned();
@@ -239,7 +242,7 @@ fn warn_of_missing_topics(group: &Group) {
     });
 }
 
-/// Keeps a stream with each broker of the cluster.
+/// Keeps a stream to each broker of the cluster.
 async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
     let assigned = Arc::clone(&template.assigned);
     let core = Arc::clone(&assigned.core);
@@ -260,7 +263,8 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
         }
         tokio::select! {
             () = tokio::time::sleep(BROKERS_INTERVAL) => {}
-            // The next leader may be a new broker, which has to hear from the member within its session time.
+            // The next leader may be a new broker, which has to hear from the member within its
+            // session timeout.
             () = assigned.leader_lost() => {}
             () = cancel.cancelled() => return,
             () = core.cancel.cancelled() => return,
@@ -272,11 +276,11 @@ async fn follow_brokers(template: MemberStream, tasks: TaskTracker) {
 }
 
 fn random_member() -> MemberId {
-    // Numbers of 64 bits belong to members with a name.
+    // Ids that fit in 64 bits are reserved for named members.
     MemberId::new(random_id() | 1 << 64)
 }
 
-/// The id of a member with a name, and an epoch that replaces earlier processes of this name.
+/// The id of a named member, and an epoch that fences earlier processes with this name.
 async fn claim(
     handle: &ClientHandle,
     group: &str,

@@ -1,7 +1,9 @@
-//! Circuit breaker: slows delivery while every handler call fails, as when a database is down, so that the backlog keeps its attempts.
+//! Circuit breaker: slows delivery while every handler call fails, as when a database is down, so
+//! that the backlog does not use up its attempts.
 //!
-//! Only failures of different records open it. While it is open the program gets one record at a time: often one that has not been
-//! tried, which shows whether the failed ones were simply bad, and rarely one that has.
+//! Only failures of distinct records open it. While it is open, one record is delivered at a time:
+//! usually an untried one, which shows whether the failed ones were poison records, and
+//! occasionally a retry.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use quorate_protocol::Offset;
 
 use crate::group::owned::PartitionKey;
 
-/// After so many different records have failed in a row, the program gets one record at a time.
+/// The breaker opens after this many distinct records have failed in a row.
 pub(super) const FAILURES_MAX: u32 = 16;
 /// The pause before a record that has failed before. It doubles with every such failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -22,7 +24,7 @@ const TRIALS_PER_PAUSE: u32 = 256;
 /// Failed records that are remembered. Beyond this, they count as different ones again.
 const REMEMBERED_MAX: usize = 16_384;
 
-/// Which record the program may get during an outage.
+/// Which record may be delivered while the breaker is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trial {
     /// None until this time.
@@ -38,19 +40,20 @@ pub(super) struct CircuitBreaker {
     failed: BTreeSet<(PartitionKey, Offset)>,
     /// Records that have failed for the first time.
     failures: u32,
-    /// Failures during the outage of records that had failed before.
+    /// Failed retries since the breaker opened.
     retries: u32,
     next: Duration,
     next_retry: Duration,
 }
 
 impl CircuitBreaker {
-    /// The program was able to handle a record.
+    /// The application was able to handle a record.
     pub(super) fn succeeded(&mut self) {
         (self.failures, self.retries) = (0, 0);
     }
 
-    /// `is_cheap`: this was a first attempt, and a trial with such a record costs it little. Returns whether an outage begins.
+    /// `is_cheap`: this was a first attempt, and a trial with such a record costs it little.
+    /// Returns whether the breaker opens.
     pub(super) fn failed(
         &mut self,
         now: Duration,
@@ -78,8 +81,8 @@ impl CircuitBreaker {
         self.failures >= FAILURES_MAX
     }
 
-    /// What the program may get now, during an outage. `has_cheap`: records that have not been tried can be asked for, and have a
-    /// further attempt.
+    /// What may be delivered now, while the breaker is open. `has_cheap`: untried records can be
+    /// requested, and would have another attempt after a failure.
     pub(super) fn trial(&self, now: Duration, has_cheap: bool) -> Trial {
         match has_cheap {
             _ if now >= self.next.max(self.next_retry) => Trial::Any,

@@ -1,8 +1,10 @@
-//! Lets a crash of the program count for the record that caused it, and for no other. No I/O, no clock.
+//! Attributes a crash of the application to the record that caused it, and to no other. No I/O, no
+//! clock.
 //!
-//! A member can announce to a broker the only record that its program has. That takes a round trip before the record is delivered,
-//! and another before any other one is, so it does this only where a crash is likely or the cost is small: for its first records,
-//! for suspects of earlier crashes, and for a record that takes long.
+//! A member can announce to a broker the only record that it has in flight. That costs a round trip
+//! before the record is delivered, and another before the next one is. So the member announces only
+//! where a crash is likely or the cost is small: its first records, records suspected of earlier
+//! crashes, and long-running records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,14 +17,16 @@ use quorate_protocol::Offset;
 use crate::group::owned::PartitionKey;
 use crate::group::progress::Suspicion;
 
-/// The first records of a member, which are announced. A program that crashes again and again gets no further.
+/// How many records are announced after a member starts. An application in a crash loop gets no
+/// further than these.
 const FIRST_RECORDS: u32 = 16;
-/// How long a delivery waits for a broker to confirm an announcement, and an announced record for the program.
+/// How long a delivery waits for a broker to confirm an announcement, and an announced record for
+/// the application.
 const CONFIRM_TIME_MAX: Duration = Duration::from_secs(3);
 /// After so long without waiting for suspects, the time spent on them is forgotten.
 const SPENT_MEMORY: Duration = Duration::from_secs(60);
 
-/// A record that the program has, or is to get next.
+/// A record that is in flight, or is the next to be delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct GuardedRecord {
     pub(super) partition: PartitionKey,
@@ -35,7 +39,7 @@ pub(super) struct GuardedRecord {
 #[derive(Debug, Clone, Copy)]
 struct Announced {
     candidate: GuardedRecord,
-    /// Whether the program has got the record.
+    /// Whether the record was delivered.
     is_delivered: bool,
 }
 
@@ -48,10 +52,10 @@ pub(super) struct CrashGuard {
     /// The brokers whose confirmation deliveries wait for, with the number of the request once it is sent.
     awaited: BTreeMap<BrokerId, Option<u64>>,
     confirm_by: Duration,
-    /// How long the program may wait because of suspects, and how long it has.
+    /// How long delivery may be delayed because of suspects, and how long it has been.
     allowed: Duration,
     spent: Duration,
-    /// When the program last had to wait, and whether it still does.
+    /// When the application last had to wait, and whether it still does.
     held: (Duration, bool),
     /// The partition whose next record waits.
     pub(super) waiting: Option<PartitionKey>,
@@ -76,7 +80,7 @@ impl Default for CrashGuard {
 }
 
 impl CrashGuard {
-    /// A broker has named suspects, for which the program may wait this long.
+    /// A broker has named suspects, for which the application may wait this long.
     pub(super) fn allow(&mut self, now: Duration, time: Duration) {
         if now >= self.held.0 + SPENT_MEMORY {
             (self.allowed, self.spent) = (Duration::ZERO, Duration::ZERO);
@@ -92,7 +96,8 @@ impl CrashGuard {
             && self.awaited.is_empty()
     }
 
-    /// Whether the program may get a record now, while it has `others`. If not, returns when to ask again at the latest.
+    /// Whether a record may be delivered now, with `others` in flight. If not, returns the latest
+    /// time to ask again.
     pub(super) fn admit(
         &mut self,
         now: Duration,
@@ -161,7 +166,7 @@ impl CrashGuard {
         (self.first_left, self.spent) = (0, self.spent.max(self.allowed));
     }
 
-    /// Announces the only record that the program has, or is to get.
+    /// Announces the only record that is in flight, or is about to be.
     pub(super) fn announce(&mut self, now: Duration, candidate: GuardedRecord, is_delivered: bool) {
         if let (None, Some((broker, number))) = (self.announced, candidate.assignment) {
             self.announced = Some(Announced {
@@ -185,8 +190,9 @@ impl CrashGuard {
         self.confirm_by = now + CONFIRM_TIME_MAX;
     }
 
-    /// The program has a record no longer; without an offset, none of the partition. After a failure the announcement stays until
-    /// the broker gets the failure, so that it counts also if the program exits before that.
+    /// A record is no longer in flight; without an offset, no record of the partition is. After a
+    /// failure the announcement stays until the broker receives the failure, so that it counts even
+    /// if the application exits first.
     pub(super) fn finished(
         &mut self,
         now: Duration,
@@ -221,7 +227,7 @@ impl CrashGuard {
             .take_if(|one| one.candidate.partition == partition);
     }
 
-    /// Withdraws the announcement of a record that the program has not come back for.
+    /// Withdraws the announcement of a record that the application has not polled for again.
     pub(super) fn expire(&mut self, now: Duration) {
         if now >= self.confirm_by
             && self
@@ -236,7 +242,7 @@ impl CrashGuard {
         }
     }
 
-    /// The brokers that have to be told something.
+    /// The brokers with an unsent announcement or withdrawal.
     pub(super) fn unsent(&self) -> impl Iterator<Item = BrokerId> {
         self.unsent.keys().copied()
     }
@@ -255,7 +261,7 @@ impl CrashGuard {
         self.awaited.get(&broker) == Some(&Some(request)) && self.awaited.remove(&broker).is_some()
     }
 
-    /// The stream with a broker has ended.
+    /// The stream to a broker has ended.
     pub(super) fn disconnect(&mut self, broker: BrokerId) {
         self.unsent.remove(&broker);
         self.awaited.remove(&broker);
@@ -283,7 +289,8 @@ mod tests {
         }
     }
 
-    /// Delivers a record, with a broker that answers at once. Returns what it was told: `Some(None)` is a withdrawal.
+    /// Delivers a record, with a broker that answers at once. Returns what was announced:
+    /// `Some(None)` is a withdrawal.
     fn deliver(
         guard: &mut CrashGuard,
         candidate: GuardedRecord,

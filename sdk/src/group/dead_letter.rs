@@ -50,12 +50,13 @@ pub(crate) fn origin<Address: FromStr>(record: &Record, group: &str) -> Option<A
     std::str::from_utf8(from).ok()?.parse().ok()
 }
 
-/// A record that a group gives up.
+/// A record that has failed for the last time.
 pub(super) struct FailedDelivery<'a> {
     pub(super) group: &'a str,
     pub(super) record: &'a Record,
     pub(super) topic_id: TopicId,
-    /// Of a work queue, where it counts the resets: a record that fails again after one gets another letter.
+    /// In a work queue, where it counts resets: a record that fails again after a reset gets a new
+    /// dead letter.
     pub(super) generation: Generation,
     pub(super) attempts: u32,
     pub(super) reason: &'a str,
@@ -97,7 +98,8 @@ impl FailedDelivery<'_> {
     }
 }
 
-/// The reason with which a record is parked whose dead letter has failed, which is also logged.
+/// Logs that a dead letter could not be published, and returns the reason with which the record is
+/// parked instead.
 pub(super) fn without_dead_letter(
     group: &str,
     topic: &str,

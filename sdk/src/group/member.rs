@@ -51,10 +51,10 @@ use crate::event::QuotaLimit;
 use crate::group::assigned::Assigned;
 use crate::retry::Retry;
 
-/// How long a broker may take to take the partitions back when the member leaves.
+/// How long releasing the partitions may take when the member leaves.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Who the member is, the same with all brokers.
+/// The member's identity, the same for all brokers.
 #[derive(Debug, Clone)]
 pub(super) struct MemberIdentity {
     pub(super) member: MemberId,
@@ -64,7 +64,7 @@ pub(super) struct MemberIdentity {
     pub(super) stays: bool,
 }
 
-/// A member's stream with one broker.
+/// A member's stream to one broker.
 #[derive(Debug, Clone)]
 pub(super) struct MemberStream {
     pub(super) assigned: Arc<Assigned>,
@@ -72,11 +72,12 @@ pub(super) struct MemberStream {
     pub(super) broker: BrokerId,
     /// Cancelled when the member leaves.
     pub(super) cancel: CancellationToken,
-    /// Cancelled before that if the member gives its partitions back although it has a name.
+    /// Cancelled before `cancel` if a named member is to release its partitions.
     pub(super) leave: CancellationToken,
     /// Set once a broker has accepted the member, or has refused it for good.
     pub(super) decided: watch::Sender<bool>,
-    /// False once the group's settings were changed while the member ran: it goes on with the new ones.
+    /// False once the group's settings were changed while the member ran: it continues with the new
+    /// ones.
     pub(super) expects_all: bool,
 }
 
@@ -113,9 +114,9 @@ struct Schedule {
     broker_name: Arc<str>,
     /// The last demand that was sent.
     demand: Option<Demand>,
-    /// When to look at what the program does with its records.
+    /// When to check for long-running and unused records.
     watch_at: Option<Duration>,
-    /// When to look for records that the program has had for too long.
+    /// When to check for expired handle timeouts.
     expire_at: Option<Duration>,
 }
 
@@ -131,7 +132,7 @@ impl Schedule {
 }
 
 impl MemberStream {
-    /// Keeps the stream until the member leaves or cannot go on.
+    /// Keeps the stream until the member leaves or cannot continue.
     pub(super) async fn run(mut self) {
         let core = Arc::clone(&self.assigned.core);
         let _user = core.pool.register_user();
@@ -273,7 +274,8 @@ impl MemberStream {
         if is_watched {
             schedule.watch_at = self.assigned.watch_program(self.broker);
         }
-        // A program that has become slow returns what it has not begun, and one that keeps a recalled partition too long loses it.
+        // An application that has become slow returns its prefetched records, and one that keeps a
+        // revoked partition for too long loses it.
         let has_changed =
             is_watched && (self.assigned.is_work_queue() || self.assigned.is_recalled(self.broker));
         if has_changed || schedule.flush_at.is_some_and(|at| at <= now) {
@@ -307,7 +309,8 @@ impl MemberStream {
             .then(|| self.assigned.demand(self.broker));
         let before = std::mem::replace(&mut schedule.demand, demand);
         let mut demand = demand.filter(|demand| Some(*demand) != before);
-        // The broker lends again as soon as it has the answers, so it gets a narrower demand first.
+        // The broker leases again as soon as it has the answers, so it gets a narrower demand
+        // first.
         let is_narrower = |demand: &mut Demand| {
             before.is_some_and(|before| {
                 demand.records < before.records || demand.untried || demand.standby
@@ -432,7 +435,7 @@ impl MemberStream {
         Err(Error::invalid(message))
     }
 
-    /// Stores what is done, gives the partitions back, and ends the stream.
+    /// Commits the answers, releases the partitions, and ends the stream.
     async fn leave(&self, stream: &mut Stream, schedule: &mut Schedule) -> Result<()> {
         let is_aborted = self.assigned.is_aborted();
         let release = !is_aborted && (!self.identity.stays || self.leave.is_cancelled());
@@ -462,7 +465,7 @@ impl MemberStream {
                 }
             }
         };
-        // What is not stored in time is delivered again.
+        // What is not stored in time is redelivered.
         let finished = tokio::time::timeout(LEAVE_TIME_MAX, finishing).await;
         if let Ok(Err(error)) = &finished {
             tracing::debug!(group = self.assigned.name, %error, "could not leave the group in order");
@@ -487,7 +490,7 @@ fn ended_by_broker() -> Error {
     Error::new(ErrorCode::LEADER_UNKNOWN, "the broker ended the stream")
 }
 
-/// Whether the member cannot go on with any broker.
+/// Whether the member cannot continue with any broker.
 fn is_final(error: &Error) -> bool {
     let code = error.code();
     match code.class() {

@@ -1,8 +1,11 @@
-//! Consumer groups: members share the partitions of topics, and the group remembers what it has done.
+//! Consumer groups: members share the partitions of topics, and the brokers store the group's
+//! progress.
 //!
-//! `member` keeps one stream with each broker, which assigns the partitions that it leads. The records of a
-//! partition arrive as for a subscription; those of a work queue arrive on the same stream as the assignments.
-//! `assigned` holds the partitions, `owned` is one of them, `progress` its rules.
+//! `member` keeps one stream to each broker, which assigns the partitions that it leads. In
+//! partition order, records arrive as for a subscription; in a work queue they arrive on the
+//! member's stream. `partitioned` and `queue` have what only one of these modes needs. Both use the
+//! rest: `assigned` and `state` hold the member's partitions, `owned` is one of them, and
+//! `progress` tracks its records.
 
 mod assigned;
 mod builder;
@@ -58,21 +61,21 @@ use crate::group::owned::NextDelivery;
 use crate::inherited::InheritedSetting;
 use crate::timers::Timers;
 
-/// How long a member that closes waits until what it has acknowledged is stored.
+/// How long a closing member waits for its acknowledgements to be stored.
 const STORE_TIME_MAX: Duration = Duration::from_secs(5);
-/// How long it may take to give the partitions back after that.
+/// How long it may then take to release its partitions.
 pub(super) const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// A member of a consumer group: gets the records of the partitions that it owns. A `Stream`.
+/// A member of a consumer group: a `Stream` of the records of the partitions that it owns.
 ///
-/// Answer each record: [`GroupRecord::ack`] if it is done, [`GroupRecord::nack`] to get it again,
-/// [`GroupRecord::reject`] to set it aside. A record that is dropped without an answer counts as failed. After
-/// a failure the later records of the same partition wait.
+/// Answer each record: [`GroupRecord::ack`] when it is processed, [`GroupRecord::nack`] to have it
+/// redelivered, [`GroupRecord::reject`] to park it. A record that is dropped without an answer
+/// counts as failed. After a failure, later records of the same partition wait.
 ///
-/// A record may be delivered to another member if this one ends, or is cut off for
-/// `group.session_timeout_ms`, before the record was acknowledged and the acknowledgement stored.
+/// A record may be redelivered to another member if this one stops, or is unreachable for
+/// `group.session_timeout_ms`, before the record's acknowledgement is stored.
 ///
-/// Dropping the group gives its partitions back in the background; [`Self::close`] waits for it.
+/// Dropping the group releases its partitions in the background; [`Self::close`] waits for it.
 ///
 /// ```no_run
 /// # async fn work(client: quorate::Client) -> quorate::Result<()> {
@@ -90,7 +93,7 @@ pub struct Group {
     _handle: Arc<ClientHandle>,
     assigned: Arc<Assigned>,
     commit: Commit,
-    /// The topics that the member has named without a `*`.
+    /// The member's topics that are not patterns.
     named: Vec<String>,
     timer: Option<Pin<Box<Sleep>>>,
     tasks: TaskTracker,
@@ -111,15 +114,16 @@ impl Group {
     /// Cancel-safe: no record is lost if this future is dropped.
     ///
     /// # Errors
-    /// An item is an error if records are missing at this place ([`crate::ErrorKind::Gap`]; the group
-    /// continues), or if the member cannot go on: another process has taken its name, or the group was
-    /// deleted.
+    /// An item is an error if records are missing at this place ([`crate::ErrorKind::Gap`]; the
+    /// group continues), or if the member cannot continue: another process has taken its name, or
+    /// the group was deleted.
     pub async fn next(&mut self) -> Option<Result<GroupRecord>> {
         poll_fn(|cx| self.poll_record(cx, false)).await
     }
 
-    /// As [`Self::next`], for handlers that run side by side: unless the group is a work queue, returns no record of a partition
-    /// while the program has another one of it. Never acknowledges earlier records, also with `group.commit = on_next`.
+    /// Like [`Self::next`], for concurrent handlers: unless the group is a work queue, returns no
+    /// record of a partition while another record of that partition is in flight. Never
+    /// acknowledges earlier records, even with `group.commit = on_next`.
     ///
     /// Cancel-safe: no record is lost if this future is dropped.
     ///
@@ -135,9 +139,10 @@ impl Group {
         self.assigned.settings.lock().clone()
     }
 
-    /// Notices of the partitions that this member gets and loses, beginning with those that it owns now. A partition waits until
-    /// its notice is dropped, so read them beside the records. There are none in a work queue, and none while the result of an
-    /// earlier call exists.
+    /// Notices of the partitions that are assigned to this member or revoked, starting with those
+    /// that it owns now. A partition is paused until its notice is dropped, so read them
+    /// concurrently with the records. The stream is empty in a work queue, and while the stream
+    /// from an earlier call still exists.
     #[must_use]
     pub fn notices(&self) -> PartitionNotices {
         PartitionNotices::new(&self.assigned)
@@ -156,10 +161,11 @@ impl Group {
             .collect()
     }
 
-    /// Asks which of the topics that the member has named do not exist, and returns the error for each, which suggests similar
-    /// names. The member gets the records of such a topic once it is created; it has logged a warning when it joined.
+    /// Checks which of the member's topics do not exist, and returns an error for each, which
+    /// suggests similar names. The member consumes such a topic once it is created; it logged a
+    /// warning when it joined.
     ///
-    /// If this future is dropped, the requests end.
+    /// If this future is dropped, the requests are cancelled.
     pub fn missing_topics(&self) -> impl Future<Output = Vec<Error>> + Send + use<> {
         let core = Arc::clone(&self.assigned.core);
         let named = self.named.clone();
@@ -209,10 +215,10 @@ impl Group {
         Poll::Pending
     }
 
-    /// Stores all answers that were given so far, and waits until brokers have confirmed them and their dead letters. The group
-    /// can be used meanwhile.
+    /// Commits all answers given so far, and waits until the brokers have confirmed them and their
+    /// dead letters. The group remains usable meanwhile.
     ///
-    /// Cancel-safe: what was acknowledged is stored also if this future is dropped.
+    /// Cancel-safe: the acknowledgements are stored even if this future is dropped.
     ///
     /// # Errors
     /// A partition was assigned to another member meanwhile.
@@ -227,7 +233,8 @@ impl Group {
         self.assigned.lag()
     }
 
-    /// How many records the program has without an answer, including those that it has handed on with receipts.
+    /// The number of records that were delivered and not yet answered, including those that were
+    /// handed on as receipts.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.assigned.in_flight()
@@ -239,10 +246,10 @@ impl Group {
         self.assigned.assignment()
     }
 
-    /// Stores what was acknowledged, and leaves the group: other members get the partitions at once. A member
-    /// with a name keeps them for its session time, so that it can come back; see [`Self::leave`]. Records
-    /// without an answer are delivered again, and with `group.commit = manual` so are those acknowledged since the last commit.
-    /// Takes at most 10 s.
+    /// Commits the acknowledged records and leaves the group: its partitions are reassigned
+    /// immediately. A named member keeps them for its session timeout, so that it can rejoin; see
+    /// [`Self::leave`]. Unanswered records are redelivered, and with `group.commit = manual` so are
+    /// those acknowledged since the last commit. Takes at most 10 s.
     ///
     /// If this future is dropped, closing continues in the background.
     pub async fn close(mut self) {
@@ -263,7 +270,7 @@ impl Group {
         self.assigned.end();
         self.cancel = None;
         self.tasks.close();
-        // The sessions of a member that cannot reach its brokers end by themselves.
+        // If the member cannot reach its brokers, its sessions time out.
         let _in_time = self
             .assigned
             .core
@@ -273,7 +280,7 @@ impl Group {
             .is_ok();
     }
 
-    /// As [`Self::close`]; a member with a name gives its partitions back too.
+    /// Like [`Self::close`], but a named member releases its partitions too.
     ///
     /// If this future is dropped, closing continues in the background.
     pub async fn leave(self) {
@@ -281,8 +288,9 @@ impl Group {
         self.close().await;
     }
 
-    /// Leaves the group at once, for a member that passes its records to another process and has lost the connection with it. That
-    /// process may have crashed: if this happens twice with the same record, and with no other, it counts as a failed attempt.
+    /// Leaves the group immediately. For a member that forwards its records to another process and
+    /// has lost its connection to that process, which may have crashed. If this happens twice while
+    /// the same record, and no other, is in flight, it counts as a failed attempt.
     pub fn abort(self) {
         self.assigned.abort();
     }

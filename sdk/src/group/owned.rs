@@ -26,7 +26,7 @@ use crate::record::Record;
 
 pub(super) type PartitionKey = (TopicId, PartitionId);
 
-/// A record that the program gets.
+/// A record that is delivered to the application.
 #[derive(Debug)]
 pub(super) struct Delivered {
     pub(super) record: Record,
@@ -34,27 +34,27 @@ pub(super) struct Delivered {
     pub(super) partition: PartitionKey,
     /// See [`OwnedPartition::period`].
     pub(super) period: u64,
-    /// Tells this delivery from later ones of the same record.
+    /// Distinguishes this delivery from later ones of the same record.
     pub(super) serial: u64,
 }
 
-/// Which records the program may get.
+/// Which records may be delivered.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
-    /// Only of partitions of which it has none.
+    /// Only from partitions with no record in flight.
     pub(super) one: bool,
     /// Only those that have not failed.
     pub(super) untried: bool,
 }
 
-/// What comes next for the program.
+/// The result of polling for a record.
 #[expect(
     clippy::large_enum_variant,
     reason = "nearly every step is a record, and none is stored"
 )]
 pub(super) enum NextDelivery {
     Item(Result<Delivered>),
-    /// Nothing now. Look again at this time, if there is one.
+    /// No record is ready. Poll again at this time, if there is one.
     Wait(Option<Duration>),
     Ended,
 }
@@ -64,7 +64,7 @@ pub(super) enum NextDelivery {
 pub(super) enum PartitionSource {
     /// All records of the partition, in order.
     Followed(PartitionFeed),
-    /// Those that a work queue lends to this member.
+    /// Those that a work queue leases to this member.
     Leased(LeasedRecords),
 }
 
@@ -72,11 +72,12 @@ pub(super) enum PartitionSource {
 #[derive(Debug)]
 pub(super) struct OwnedPartition {
     pub(super) topic: Arc<str>,
-    /// Where the member has named the topic.
+    /// The topic's position in the member's list of topics.
     pub(super) position: usize,
-    /// With `group.priority`: the number of the last record that the program got of this partition.
+    /// With `group.priority`: the sequence number of this partition's last delivery.
     pub(super) last_turn: u64,
-    /// Changes when the member loses the partition and gets it again. Records from before are delivered again.
+    /// Changes when the member loses the partition and gets it again. Records from before are
+    /// redelivered.
     pub(super) period: u64,
     pub(super) progress: PartitionProgress,
     pub(super) source: PartitionSource,
@@ -84,25 +85,27 @@ pub(super) struct OwnedPartition {
     pub(super) broker: BrokerId,
     /// The term in which that broker led the partition.
     pub(super) term: Term,
-    /// Until when the assignment holds if that broker does not confirm it any more. Later heartbeats do
-    /// not extend it.
+    /// When the assignment expires if that broker no longer confirms it. Later heartbeats do not
+    /// extend it.
     pub(super) suspended_until: Option<Duration>,
-    /// Whether records were missing that compaction has removed. They count as done, which the broker has to know.
+    /// Whether offsets were skipped because compaction removed them. They count as done, which must
+    /// be reported to the broker.
     pub(super) skipped: bool,
     /// Whether the last notice of the partition says that it is assigned.
     pub(super) is_noticed: bool,
-    /// The number of a notice that the program has not dropped, and until when deliveries and the release wait for that.
+    /// The number of a notice that the application has not dropped, and until when deliveries and
+    /// the release wait for that.
     pub(super) notice: Option<(u64, Duration)>,
-    /// Until when a partition that the broker has asked for waits for a commit of the program.
+    /// How long a revoked partition waits for the application to commit.
     pub(super) commit_by: Duration,
 }
 
 /// The session with one broker.
 #[derive(Debug)]
 pub(super) struct BrokerSession {
-    /// Until when the broker gives the member's partitions to no other one.
+    /// Until this time, the broker does not reassign the member's partitions.
     pub(super) valid_until: Duration,
-    /// Counts up when there is something to send.
+    /// Incremented when there is something to send.
     pub(super) work: watch::Sender<u64>,
     pub(super) has_work: bool,
     /// Whether the member has given up partitions that the broker may still count as its own.
@@ -132,18 +135,19 @@ impl Default for BrokerSession {
 impl BrokerSession {
     /// The broker has answered a heartbeat that was sent at `sent`.
     pub(super) fn confirm(&mut self, sent: Duration, session_time: Duration) {
-        // The broker counts from when it received the sign; the rest is a margin for slow clocks.
+        // The broker counts from when it received the heartbeat; the last sixth is a margin for
+        // clock drift.
         self.valid_until = self.valid_until.max(sent + session_time * 5 / 6);
     }
 
-    /// There is something to send, which may wait for what is planned already.
+    /// Notes that there is something to send. It may wait for a flush that is already scheduled.
     pub(super) fn add_work(&mut self) {
         if !self.has_work {
             self.hurry();
         }
     }
 
-    /// A caller or the broker waits: the stream decides anew when to send.
+    /// Makes the stream reschedule its flush, because a caller or the broker is waiting.
     pub(super) fn hurry(&mut self) {
         self.has_work = true;
         self.work.send_modify(|number| *number += 1);
@@ -151,13 +155,14 @@ impl BrokerSession {
 }
 
 impl OwnedPartition {
-    /// Until when no other member gets the partition. `session` is the one with its broker.
+    /// Until this time, no other member is assigned the partition. `session` is the session with
+    /// its broker.
     pub(super) fn valid_until(&self, session: Option<&BrokerSession>) -> Duration {
         let session = session.map(|session| session.valid_until);
         self.suspended_until.or(session).unwrap_or_default()
     }
 
-    /// Whether the broker has asked for the partition, and the program has had its time to store what it has done.
+    /// Whether the partition is revoked, and the application has had its time to commit.
     pub(super) fn is_to_release(&self, now: Duration) -> bool {
         let has_staged = self
             .progress
@@ -170,13 +175,13 @@ impl OwnedPartition {
             && (!has_staged || now >= self.commit_by)
     }
 
-    /// Gives back the lent records that the program has not begun, and frees their memory.
+    /// Returns the prefetched records to the broker, and frees their memory.
     pub(super) fn return_prefetched(&mut self) {
         let PartitionSource::Leased(records) = &mut self.source else {
             return;
         };
         self.progress.return_prefetched();
-        // No record can be begun any more, so only errors are left.
+        // No record can be delivered any more, so only errors are left.
         let errors =
             std::iter::from_fn(|| next_leased(records, &mut self.progress, Duration::ZERO));
         let errors: Vec<_> = errors.filter_map(|next| next.err().map(Err)).collect();
@@ -185,7 +190,7 @@ impl OwnedPartition {
         }
     }
 
-    /// Committed records that the program did not get yet, as far as the broker has reported.
+    /// Committed records that the application did not get yet, as far as the broker has reported.
     pub(super) fn lag(&self) -> u64 {
         match &self.source {
             PartitionSource::Followed(feed) => feed.lag() + self.progress.put_back_count(),
@@ -193,7 +198,8 @@ impl OwnedPartition {
         }
     }
 
-    /// Takes the program's answer for a record. Returns false if it had no longer the record.
+    /// Applies the application's answer for a record. Returns false if the record was no longer in
+    /// flight.
     pub(super) fn answer(
         &mut self,
         offset: Offset,
@@ -207,7 +213,8 @@ impl OwnedPartition {
         self.progress.answer(offset, answer, rules, now)
     }
 
-    /// Another program has answered for a record. Returns false if this one had it no longer.
+    /// Applies another process's answer for a record. Returns false if the record was no longer in
+    /// flight.
     pub(super) fn answered_elsewhere(&mut self, offset: Offset, passed: bool) -> bool {
         if !passed {
             self.find_keys();
@@ -215,8 +222,8 @@ impl OwnedPartition {
         self.progress.answered_elsewhere(offset, passed)
     }
 
-    /// Looks at the keys of all records that have arrived: after a failure, the later ones of its key are
-    /// given back.
+    /// Reads the keys of all received records, so that after a failure the later records with the
+    /// same key can be returned to the broker.
     fn find_keys(&mut self) {
         let PartitionSource::Leased(records) = &mut self.source else {
             return;
@@ -294,7 +301,7 @@ impl OwnedPartition {
                         let attempt = self.progress.deliver(record.offset, now);
                         return delivered(record, attempt);
                     }
-                    // The broker takes the partitions of a deleted topic back.
+                    // The broker revokes the partitions of a deleted topic.
                     Err(error) if error.code() == ErrorCode::UNKNOWN_TOPIC => break,
                     Err(error) => {
                         if let Some(gap) = error.gap() {
@@ -310,7 +317,7 @@ impl OwnedPartition {
     }
 }
 
-/// The next lent record that the program has not begun, with the number of the attempt.
+/// The next prefetched record, with its attempt number.
 fn next_leased(
     records: &mut LeasedRecords,
     progress: &mut PartitionProgress,

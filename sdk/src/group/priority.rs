@@ -7,11 +7,11 @@ use quorate_protocol::TopicPatterns;
 /// How long a member waits for the broker of an earlier topic before it takes a record of a later one.
 const WAIT: Duration = Duration::from_millis(5);
 
-/// How many records a member has in advance. One that has few asks all brokers at once, and the one with the preferred topic need not
-/// answer first.
+/// How many records a member has prefetched. One that has few asks all brokers at once, and the one
+/// with the preferred topic need not answer first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reserve {
-    /// The program is slow, so the wait costs it little.
+    /// The application is slow, so the wait costs little.
     None,
     /// The topic of the last record may have more that have not arrived yet.
     Few,
@@ -22,7 +22,7 @@ pub(super) enum Reserve {
 #[derive(Debug)]
 pub(super) struct TopicPriority {
     topics: TopicPatterns,
-    /// How many records the program has got.
+    /// How many records were delivered.
     turn: u64,
     /// The position of the last one's topic.
     last: usize,
@@ -40,7 +40,7 @@ impl TopicPriority {
         }
     }
 
-    /// Where the member has named a topic.
+    /// A topic's position in the member's list of topics.
     pub(super) fn position(&self, topic: &str) -> usize {
         self.topics.position(topic).unwrap_or_default()
     }
@@ -66,7 +66,7 @@ impl TopicPriority {
         until.filter(|until| *until > now)
     }
 
-    /// The program gets a record of the topic at this position. Returns the number of the record, from 1.
+    /// Counts a delivery from the topic at this position. Returns the number of the record, from 1.
     pub(super) fn delivered(&mut self, position: usize) -> u64 {
         (self.last, self.waits_until) = (position, None);
         self.turn += 1;

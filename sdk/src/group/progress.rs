@@ -1,4 +1,4 @@
-//! One partition that a member owns: which records the program has, which are done, and what the broker
+//! The progress of one partition: which records are in flight, which are done, and what the broker
 //! has confirmed. No I/O, no clock.
 
 mod leases;
@@ -28,55 +28,55 @@ use crate::record::Record;
 
 pub(super) use retry_rules::RetryRules;
 
-/// How far the program may be ahead of the first record that is not done.
+/// How far the application may be ahead of the first record that is not done.
 const SPAN_MAX: u64 = 16_384;
-/// Failures that may wait to be sent. With so many, the program gets no further record.
+/// The limit of unsent failures. Delivery pauses when it is reached.
 const UNSENT_MAX: usize = 4_096;
 
 /// Whether a member may have crashed with a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Suspicion {
     None,
-    /// The record is announced if the program has no other.
+    /// The record is announced if no other record is in flight.
     Announce,
-    /// The program is to have no other record meanwhile.
+    /// No other record may be in flight with it.
     Alone,
 }
 
-/// How the program has dealt with a record.
+/// The application's answer for a record.
 #[derive(Debug)]
 pub(super) enum Answer {
     /// It is done.
     Done,
-    /// It failed, and is delivered again after a wait.
+    /// It failed, and is redelivered after a wait.
     Retry {
         record: Box<Record>,
-        /// Instead of the group's back-off.
+        /// Instead of the group's backoff.
         delay: Option<Duration>,
         reason: String,
     },
     /// It cannot be handled.
     Reject { reason: String },
-    /// The program had it for longer than `group.handle_timeout_ms`.
+    /// It was in flight for longer than `group.handle_timeout_ms`.
     Overdue,
     /// It is to be delivered after this time.
     Early { wait: Duration },
 }
 
-/// A record that the program has.
+/// A record that was delivered and not yet answered.
 #[derive(Debug, Clone, Copy)]
 struct InFlightRecord {
     /// The number of the attempt, from 1.
     attempt: u32,
-    /// When the program got it, or has asked for more time.
+    /// When it was delivered, or its timeout was last extended.
     since: Duration,
     /// Differs for each delivery, so that a late answer does not count for the next one.
     serial: u64,
-    /// Whether the program has answered, and the dead letter is being published.
+    /// Whether the application has answered, and the dead letter is being published.
     is_dead_lettering: bool,
 }
 
-/// A record that is to be delivered again.
+/// A record that waits for its next attempt.
 #[derive(Debug)]
 struct PendingRetry {
     record: Record,
@@ -92,18 +92,18 @@ struct Unconfirmed {
     release: bool,
 }
 
-/// What a work queue has lent to this member.
+/// The member's leases in a partition of a work queue.
 #[derive(Debug, Default)]
 struct LeaseState {
-    /// Records without an answer, including those that the program has not begun.
+    /// Unanswered records, including prefetched ones.
     open: RangeSet,
-    /// Records to give back.
+    /// Records to return to the broker.
     returned: RangeSet,
-    /// Whether the broker has to be told what the member has.
+    /// Whether a claim must be sent to the broker.
     claim_due: bool,
     /// None unless the records of each key stay in order.
     keys: Option<KeyQueues>,
-    /// What the program gets before the records that have arrived.
+    /// Items to deliver before the received records.
     front: VecDeque<Result<Record>>,
 }
 
@@ -113,7 +113,7 @@ pub(super) struct PartitionProgress {
     pub(super) generation: Generation,
     /// The number of the assignment on the broker's stream. None while no broker confirms it.
     pub(super) number: Option<u32>,
-    /// Records that the program has.
+    /// Records that were delivered and not yet answered.
     delivered: BTreeMap<Offset, InFlightRecord>,
     retries: VecDeque<PendingRetry>,
     /// Failed attempts of records that are not done.
@@ -122,17 +122,17 @@ pub(super) struct PartitionProgress {
     confirmed: RangeSet,
     /// Done, and not yet sent.
     settled: RangeSet,
-    /// With `group.commit = manual`: done, and not to be sent before the program commits.
+    /// With `group.commit = manual`: done, and not to be sent before the application commits.
     pub(super) staged: Option<RangeSet>,
     /// Parked, and not confirmed. Only the failure is sent: a broker would store a settled record as done.
     parked: RangeSet,
-    /// The suspects of crashes, and those of them that come alone.
+    /// Records suspected of causing a crash, and those of them that must be delivered alone.
     suspects: [RangeSet; 2],
     last_serial: u64,
     failed: Vec<FailedRecord>,
     sent: Option<Unconfirmed>,
     waiting: Vec<(Offset, oneshot::Sender<Result<()>>)>,
-    /// The broker has asked for the partition.
+    /// The broker has revoked the partition.
     pub(super) recalled: bool,
     /// None unless the group is a work queue.
     leases: Option<LeaseState>,
@@ -197,7 +197,7 @@ impl PartitionProgress {
         let lists = details.chain([(assign.next, &*assign.settled)]);
         let ends = lists.filter_map(|(from, runs)| offset_ranges(from, runs).last());
         let reach = ends.fold(assign.next, |reach, (_, end)| reach.max(end));
-        // An earlier broker cuts a long list without saying so.
+        // Older brokers silently truncate a long list.
         assign.settled.len() < 16_384 && self.confirmed.next_range(reach).is_some()
     }
 
@@ -248,16 +248,17 @@ impl PartitionProgress {
         sets.into_iter().flatten().any(|set| set.contains(offset))
     }
 
-    /// Whether the next record may be delivered now. `one`: only if the program has none of this partition.
+    /// Whether the next record may be delivered now. `one`: only if no record of this partition is
+    /// in flight.
     pub(super) fn may_deliver(&self, next: Offset, one: bool) -> bool {
         let first = self.delivered.first_key_value().map(|(offset, _)| *offset);
         let span = first.map_or(0, |first| next.distance_from(first));
-        // A record that is to be delivered again holds back the records after it.
+        // A record that is to be redelivered holds back the records after it.
         let is_free = self.retries.is_empty() && !(one && first.is_some());
         is_free && !self.recalled && span < SPAN_MAX && !self.is_congested()
     }
 
-    /// Whether so many failures wait to be sent that the program gets no further record.
+    /// Whether so many failures wait to be sent that delivery pauses.
     pub(super) fn is_congested(&self) -> bool {
         self.failed.len() >= UNSENT_MAX
     }
@@ -268,7 +269,8 @@ impl PartitionProgress {
         first.is_some_and(|retries| self.attempts.contains_key(&retries.record.offset))
     }
 
-    /// The program does not get a record yet that counts as delivered. It is the next one again.
+    /// Undoes the delivery of a record that the application has not received. It becomes the next
+    /// record again.
     pub(super) fn put_back(&mut self, record: Record) {
         self.delivered.remove(&record.offset);
         let due = Duration::ZERO;
@@ -300,7 +302,7 @@ impl PartitionProgress {
         Some(Ok((record, attempt)))
     }
 
-    /// Notes that the program gets a record. Returns the number of the attempt, from 1.
+    /// Marks a record as in flight. Returns the number of the attempt, from 1.
     pub(super) fn deliver(&mut self, offset: Offset, now: Duration) -> u32 {
         let attempt = self.attempts.get(&offset).copied().unwrap_or_default() + 1;
         self.last_serial += 1;
@@ -319,27 +321,28 @@ impl PartitionProgress {
         self.last_serial
     }
 
-    /// Whether the program still has a record from this delivery.
+    /// Whether this delivery of a record is still in flight.
     pub(super) fn has(&self, offset: Offset, serial: u64) -> bool {
         self.delivered
             .get(&offset)
             .is_some_and(|held| held.serial == serial)
     }
 
-    /// The dead letter of a record is being published. The record counts as delivered until that is over, also if the member closes.
+    /// The dead letter of a record is being published. The record counts as delivered until that is
+    /// over, even if the member closes.
     pub(super) fn begin_dead_letter(&mut self, offset: Offset) {
         self.delivered
             .entry(offset)
             .and_modify(|held| held.is_dead_lettering = true);
     }
 
-    /// The program still works on a record. Returns false if it has the record no longer.
+    /// Restarts a record's handle timeout. Returns false if the record is no longer in flight.
     pub(super) fn extend(&mut self, offset: Offset, now: Duration) -> bool {
         let held = self.delivered.get_mut(&offset);
         held.map(|held| held.since = now).is_some()
     }
 
-    /// The records that the program has since `since` or longer, each with the number of its attempt.
+    /// The records in flight since `since` or earlier, each with its attempt number.
     pub(super) fn delivered_before(&self, since: Duration) -> Vec<(Offset, u32)> {
         let held = self.delivered.iter();
         let early = held.filter(|(_, held)| held.since <= since && !held.is_dead_lettering);
@@ -357,7 +360,7 @@ impl PartitionProgress {
         self.settled.insert(start, end);
     }
 
-    /// All records that the program has are done. Returns their number.
+    /// Acknowledges all records in flight. Returns their number.
     pub(super) fn finish_delivered(&mut self) -> usize {
         let done = self
             .delivered
@@ -367,7 +370,7 @@ impl PartitionProgress {
         done.len()
     }
 
-    /// `at_once`: it is sent without a commit of the program.
+    /// `at_once`: it is sent without a commit of the application.
     fn finish(&mut self, offset: Offset, at_once: bool) {
         let staged = self.staged.as_mut().filter(|_| !at_once);
         staged
@@ -376,7 +379,8 @@ impl PartitionProgress {
         self.forget(offset, true);
     }
 
-    /// A record has an answer. `passed`: the group goes on without it, so that later ones of its key follow.
+    /// A record has an answer. `passed`: the group continues without it, so that later ones of its
+    /// key follow.
     fn forget(&mut self, offset: Offset, passed: bool) {
         self.attempts.remove(&offset);
         for suspects in self.suspects.iter_mut().filter(|set| !set.is_empty()) {
@@ -400,7 +404,8 @@ impl PartitionProgress {
         }
     }
 
-    /// Takes the program's answer for a record. Returns false if it had no longer the record.
+    /// Applies the application's answer for a record. Returns false if the record was no longer in
+    /// flight.
     pub(super) fn answer(
         &mut self,
         offset: Offset,
@@ -445,7 +450,7 @@ impl PartitionProgress {
             reason: Text::clipped(reason),
         });
         if self.leases.is_some() {
-            // The broker sets the record aside, or lends it again later.
+            // The broker parks the record, or leases it again later.
             self.forget(offset, park);
         } else if park {
             self.parked.insert(offset, offset.next());
@@ -462,7 +467,8 @@ impl PartitionProgress {
         true
     }
 
-    /// Another program has answered for a record. Returns false if this one had it no longer.
+    /// Applies another process's answer for a record. Returns false if the record was no longer in
+    /// flight.
     pub(super) fn answered_elsewhere(&mut self, offset: Offset, passed: bool) -> bool {
         let had = self.delivered.remove(&offset).is_some();
         if had {
@@ -491,7 +497,7 @@ impl PartitionProgress {
         }
     }
 
-    /// The program has ended: records without an answer count as not delivered.
+    /// The application has stopped: unanswered records count as not delivered.
     pub(super) fn abandon_delivered(&mut self) {
         self.delivered.retain(|_, held| held.is_dead_lettering);
         self.retries.clear();

@@ -1,4 +1,4 @@
-//! A record of a consumer group, and the program's answer for it.
+//! A record of a consumer group, and the application's answer for it.
 
 use std::fmt;
 use std::ops::Deref;
@@ -16,7 +16,8 @@ use crate::group::progress::Answer;
 use crate::group::queue::receipt::LoanReceipt;
 use crate::record::Record;
 
-/// Where a record is stored. No other record has the same place, also if its topic is deleted and created again.
+/// Where a record is stored. No other record has the same place, even if its topic is deleted and
+/// recreated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordPlace {
     /// The id of the topic.
@@ -69,9 +70,10 @@ impl GroupRecord {
         most > 0 && self.attempt() >= most
     }
 
-    /// Where the record is stored. A program whose group keeps the order of partitions writes this to its database in the same
-    /// transaction as its result, one row per partition, and skips records up to that offset. That also skips what a redrive or a reset
-    /// delivers again. For those, and in a work queue, see [`Record::derived_id`].
+    /// Where the record is stored. An application whose group keeps the order of partitions writes
+    /// this to its database in the same transaction as its result, one row per partition, and skips
+    /// records up to that offset. That also skips what a redrive or a reset delivers again. For
+    /// those, and in a work queue, see [`Record::derived_id`].
     #[must_use]
     pub const fn place(&self) -> RecordPlace {
         RecordPlace {
@@ -81,29 +83,29 @@ impl GroupRecord {
         }
     }
 
-    /// Whether this member still owns the partition, and `group.handle_timeout_ms` is not over. If not, the record is delivered
-    /// again, whatever the answer is.
+    /// Whether this member still owns the partition, and `group.handle_timeout_ms` has not expired.
+    /// If not, the record is redelivered regardless of the answer.
     #[must_use]
     pub fn is_owned(&self) -> bool {
         let delivered = self.delivered.as_ref();
         delivered.is_some_and(|delivered| self.assigned.owns(delivered))
     }
 
-    /// The program still works on this record: `group.handle_timeout_ms` begins anew. Returns false if the
-    /// record is delivered to another member, whatever the answer is.
+    /// Restarts `group.handle_timeout_ms` for a record that is still being processed. Returns false
+    /// if it is too late: the record goes to another member regardless of the answer.
     #[must_use = "if it is false, the work is wasted"]
     pub fn extend(&self) -> bool {
         let delivered = self.delivered.as_ref();
         delivered.is_some_and(|delivered| self.assigned.extend(delivered))
     }
 
-    /// Keeps the record in delivery, and returns a receipt with which any program can answer for it: see
-    /// [`Client::settle`](crate::Client::settle). Set `group.handle_timeout_ms`, so that the record is delivered again if no
-    /// answer comes. This member has to stay connected until then, unless [`SettleRecords::hold`](crate::SettleRecords::hold)
-    /// leaves the record to the brokers.
+    /// Keeps the record in flight, and returns a receipt with which any process can answer for it:
+    /// see [`Client::settle`](crate::Client::settle). Set `group.handle_timeout_ms`, so that the
+    /// record is redelivered if no answer comes. This member must stay connected until then, unless
+    /// [`SettleRecords::hold`](crate::SettleRecords::hold) moves the lease to the brokers.
     ///
     /// # Errors
-    /// The group is no work queue. The record is given back.
+    /// The group is not a work queue. The error holds the record.
     #[expect(clippy::result_large_err, reason = "the record is given back whole")]
     pub fn into_receipt(mut self) -> std::result::Result<LoanReceipt, Self> {
         let delivered = self.delivered.as_ref();
@@ -117,24 +119,27 @@ impl GroupRecord {
         }
     }
 
-    /// The record is done. Does not wait: `group.commit` says when this is stored.
+    /// Acknowledges the record. Does not wait: `group.commit` determines when the acknowledgement
+    /// is stored.
     pub fn ack(mut self) {
         self.answer(Answer::Done);
     }
 
-    /// As [`Self::ack`]. Returns false if the answer comes too late, so that the record is delivered again.
+    /// Like [`Self::ack`]. Returns false if the answer comes too late, so that the record is
+    /// redelivered.
     #[must_use = "if it does not matter, use `ack`"]
     pub fn try_ack(mut self) -> bool {
         let was_acked = self.acked_by_next && self.is_owned();
         self.answer(Answer::Done) || was_acked
     }
 
-    /// The record is done. Waits until a majority of brokers has stored that.
+    /// Acknowledges the record, and waits until a majority of brokers has stored the
+    /// acknowledgement.
     ///
-    /// If this future is dropped, the record is done nevertheless.
+    /// If this future is dropped, the record is still acknowledged.
     ///
     /// # Errors
-    /// This member does not own the partition any more: another one gets the record again.
+    /// This member no longer owns the partition: the record is redelivered to another member.
     pub async fn ack_wait(mut self) -> Result<()> {
         let Some(delivered) = self.delivered.take() else {
             return Ok(());
@@ -142,13 +147,13 @@ impl GroupRecord {
         self.assigned.settle_and_wait(delivered).await
     }
 
-    /// The record could not be handled: it is delivered again after `delay`, or after the group's back-off. It
-    /// is parked after `group.retry_attempts_max` attempts.
+    /// Reports a failed attempt: the record is redelivered after `delay`, or after the group's
+    /// backoff. It is parked after `group.retry_attempts_max` attempts.
     pub fn nack(self, delay: Option<Duration>) {
         self.nack_because("the program asked for another attempt", delay);
     }
 
-    /// As [`Self::nack`]. The reason is stored with the failure.
+    /// Like [`Self::nack`]. The reason is stored with the failure.
     pub fn nack_because(mut self, reason: &str, delay: Option<Duration>) {
         let record = Box::new(self.record.clone());
         let reason = reason.to_owned();
@@ -159,7 +164,7 @@ impl GroupRecord {
         });
     }
 
-    /// The record can never be handled: it is parked and not delivered again.
+    /// Rejects a record that can never be processed: it is parked and not redelivered.
     pub fn reject(mut self, reason: &str) {
         let reason = reason.to_owned();
         self.answer(Answer::Reject { reason });

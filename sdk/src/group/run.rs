@@ -1,4 +1,4 @@
-//! Runs a program's handler for the records of a group.
+//! Runs an application's handler for the records of a group.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -14,15 +14,16 @@ impl Group {
     /// Calls `handler` for each record, for up to `parallel` records at a time, until `stop` is ready. `Ok`
     /// acknowledges a record; an error counts as a failed attempt, after which the record is handled again.
     ///
-    /// Unless the group is a work queue, the records of a partition are handled one after the other.
+    /// Unless the group is a work queue, the records of a partition are handled sequentially.
     ///
-    /// When `stop` is ready, handlers that have begun are finished. A handler whose partition was lost
-    /// meanwhile is finished too, and its record is delivered to another member.
+    /// When `stop` is ready, running handlers are awaited. A handler whose partition was lost
+    /// meanwhile also runs to completion, and its record is redelivered to another member.
     ///
-    /// If this future is dropped, handlers that have begun are stopped, and their records count as failed attempts.
+    /// If this future is dropped, running handlers are cancelled, and their records count as failed
+    /// attempts.
     ///
     /// # Errors
-    /// The member cannot go on: another process has taken its name, or the group was deleted.
+    /// The member cannot continue: another process has taken its name, or the group was deleted.
     pub async fn run<H, F, E>(
         &mut self,
         parallel: usize,
@@ -41,12 +42,12 @@ impl Group {
         self.for_each(parallel, stop, handler).await
     }
 
-    /// As [`Self::run`], but `handler` answers each record itself.
+    /// Like [`Self::run`], but `handler` answers each record itself.
     ///
-    /// If this future is dropped, handlers that have begun are stopped.
+    /// If this future is dropped, running handlers are cancelled.
     ///
     /// # Errors
-    /// The member cannot go on: another process has taken its name, or the group was deleted.
+    /// The member cannot continue: another process has taken its name, or the group was deleted.
     pub async fn for_each<H, F>(
         &mut self,
         parallel: usize,

@@ -1,4 +1,4 @@
-//! What a member knows of its partitions and its brokers. No I/O, no clock.
+//! The state of a member's partitions and broker sessions. No I/O, no clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,41 +46,41 @@ pub(super) struct AssignedState {
     /// Whether the group has `group.priority`.
     pub(super) has_priority: bool,
     pub(super) priority: TopicPriority,
-    /// How fast the program handles records.
+    /// How fast the application handles records.
     pub(super) rate: RateMeter,
-    /// How fast it takes records while it has many without an answer.
+    /// How fast it takes records while many are in flight.
     pub(super) collecting: RateMeter,
-    /// Whether the program waits for a record of a work queue.
+    /// Whether the application waits for a record of a work queue.
     pub(super) starving: bool,
-    /// Since when records are there for a program that waited, and has not asked again.
+    /// Since when records have been ready for an application that has not polled again.
     pub(super) offered: Option<Duration>,
-    /// Whether the program has stopped waiting.
+    /// Whether the application has stopped waiting.
     pub(super) is_standby: bool,
     /// Whether it waits for a record that has not failed.
     pub(super) wants_untried: bool,
     pub(super) guard: CrashGuard,
-    /// None unless the program reads notices.
+    /// None unless the application reads notices.
     pub(super) notices: Option<NoticeQueue>,
-    /// Whether the program has crashed.
+    /// Whether the application has crashed.
     pub(super) is_aborted: bool,
     pub(super) breaker: CircuitBreaker,
-    /// Records that the program has.
+    /// Records that were delivered and not yet answered.
     pub(super) in_flight: usize,
     /// The partition whose turn it is, and how many records it has had.
     pub(super) turn: Option<(PartitionKey, u32)>,
     pub(super) last_request: u64,
-    /// How many times a partition was assigned anew.
+    /// Counts new assignments of partitions.
     pub(super) periods: u64,
     pub(super) ending: Ending,
     /// Notified when a partition has lost its leader.
     pub(super) leader_lost: Arc<Notify>,
 }
 
-/// Whether the member goes on.
+/// Whether the member has stopped.
 #[derive(Debug)]
 pub(super) enum Ending {
     No,
-    /// The program has not been told yet.
+    /// The error was not returned to the application yet.
     Failed(Error),
     Ended(Option<Error>),
 }
@@ -117,8 +117,8 @@ impl AssignedState {
         }
     }
 
-    /// Refuses an assignment of a leader that another one has replaced. The member would get records that the newer leader gives to
-    /// others, and that leader would not assign the partition a second time.
+    /// Rejects an assignment from a stale leader. The member would get records that the newer
+    /// leader gives to others, and that leader would not assign the partition a second time.
     pub(super) fn check_term(&self, key: PartitionKey, term: Term) -> Result<()> {
         match self.partitions.get(&key).filter(|owned| owned.term > term) {
             Some(owned) => {
@@ -166,7 +166,7 @@ impl AssignedState {
             .insert((assign.topic, assign.partition), owned);
     }
 
-    /// Notices when the program cannot handle any record.
+    /// Passes the outcome of a record to the circuit breaker.
     pub(super) fn note_outcome(
         &mut self,
         delivered: &Delivered,
@@ -189,7 +189,8 @@ impl AssignedState {
                     );
                 }
             }
-            // The program or the message has asked for another time, or one of several programs with receipts has ended.
+            // The application or the message asked for a delay, or one of several processes with
+            // receipts has stopped.
             Answer::Retry { .. } | Answer::Early { .. } | Answer::Overdue => {}
         }
     }
@@ -201,7 +202,7 @@ impl AssignedState {
         (owned.period == delivered.period).then_some(owned)
     }
 
-    /// The same, if the program still has the record from this delivery.
+    /// Like [`Self::kept`], if this delivery of the record is still in flight.
     pub(super) fn holding(&mut self, delivered: &Delivered) -> Option<&mut OwnedPartition> {
         let owned = self.kept(delivered)?;
         owned
@@ -210,7 +211,7 @@ impl AssignedState {
             .then_some(owned)
     }
 
-    /// As [`Self::kept`], if no other member can have the partition.
+    /// Like [`Self::kept`], if no other member can have the partition.
     pub(super) fn owned(
         &mut self,
         delivered: &Delivered,
@@ -280,7 +281,8 @@ impl AssignedState {
         })
     }
 
-    /// Gives a record to the program, or puts it back until a broker knows what the program has.
+    /// Delivers a record, or holds it back until the broker has confirmed the crash guard's
+    /// announcement.
     pub(super) fn hand_out(&mut self, delivered: Delivered, now: Duration) -> NextDelivery {
         let record = (delivered.record.offset, delivered.attempt);
         if !self.guard.is_passive()
@@ -297,7 +299,7 @@ impl AssignedState {
         NextDelivery::Item(Ok(delivered))
     }
 
-    /// The program has a record no longer; see [`CrashGuard::finished`].
+    /// A record is no longer in flight; see [`CrashGuard::finished`].
     pub(super) fn finished(
         &mut self,
         now: Duration,
@@ -317,8 +319,9 @@ impl AssignedState {
         }
     }
 
-    /// Whether a caller waits for a confirmation of this broker, or the broker for a partition or an announcement. A program
-    /// may exit after a failure, so that is urgent too where answers wait for long.
+    /// Whether a caller waits for this broker's confirmation, or the broker waits for a partition
+    /// or an announcement. An application may exit after a failure, so failures are urgent too
+    /// where answers are batched for long.
     pub(super) fn is_urgent(&self, broker: BrokerId) -> bool {
         let mut owned = self
             .partitions
@@ -338,7 +341,7 @@ impl AssignedState {
         self.brokers.entry(broker).or_default().add_work();
     }
 
-    /// As [`Self::add_work`], for something that a caller or the broker waits for.
+    /// Like [`Self::add_work`], for something that a caller or the broker waits for.
     pub(super) fn hurry(&mut self, broker: BrokerId) {
         self.brokers.entry(broker).or_default().hurry();
     }

@@ -24,8 +24,8 @@ use crate::timers::Timers;
 
 /// How long the first server may take before the next one is tried too.
 const STAGGER: Duration = Duration::from_millis(100);
-/// How long the other servers may take once one has refused the certificate as revoked. That one may not have heard that the
-/// revocation was taken back.
+/// How long the other servers may take once one has refused the certificate as revoked. That server
+/// may not know yet that the revocation was undone.
 const REVOKED_WAIT: Duration = Duration::from_millis(500);
 /// The longest wait between two attempts while a request has no answer. Requests have a time limit,
 /// and the wait may have grown to several seconds before they were made.
@@ -38,8 +38,8 @@ impl Pool {
         self.attempt().await
     }
 
-    /// Returns a connection with any broker. Without one, connects and retries until it succeeds or the
-    /// client is closed. Fails at once if every broker refuses this client.
+    /// Returns a connection to any broker. Without one, connects and retries until it succeeds or
+    /// the client is closed. Fails at once if every broker refuses this client.
     pub(crate) async fn any(self: &Arc<Self>) -> Result<Arc<Link>> {
         if let Some(link) = self.usable(None) {
             return Ok(link);
@@ -93,7 +93,7 @@ impl Pool {
         self.executor.sleep(wait).await;
     }
 
-    /// Returns a connection with this broker. Without one, tries to connect once.
+    /// Returns a connection to this broker. Without one, tries to connect once.
     pub(crate) async fn connection_to(self: &Arc<Self>, broker: BrokerId) -> Result<Arc<Link>> {
         if let Some(link) = self.usable(Some(broker)) {
             return Ok(link);
@@ -110,7 +110,7 @@ impl Pool {
         Arc::clone(self.links.lock().dials.entry(broker).or_default())
     }
 
-    /// Connects to the address that the cluster has told for this broker.
+    /// Connects to the address that the cluster advertises for this broker.
     pub(super) async fn dial_broker(self: &Arc<Self>, broker: BrokerId) -> Result<Arc<Link>> {
         let known = self.links.lock().brokers.get(&broker).cloned();
         let Some(known) = known else {
@@ -158,8 +158,9 @@ impl Pool {
         });
     }
 
-    /// A connection with another broker than this one. Without one, tries to connect once: a new client has only one
-    /// connection, and its broker may be cut off from the metadata's leader. Cancel-safe.
+    /// A connection to another broker than this one. Without one, tries to connect once: a new
+    /// client has only one connection, and its broker may be cut off from the metadata's leader.
+    /// Cancel-safe.
     pub(crate) async fn reach_other_than(self: &Arc<Self>, broker: BrokerId) -> Option<Arc<Link>> {
         if let Some(other) = self.other_than(broker) {
             return Some(other);

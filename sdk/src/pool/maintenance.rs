@@ -1,4 +1,4 @@
-//! Keeps a client connected: with one broker at least, and with two while it has producers or
+//! Keeps a client connected: to at least one broker, and to two while it has producers or
 //! subscriptions. Subscribes each connection to changes of the client's topics.
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::topology::Topology;
 
 /// The wait before the second connection. A client that is closed earlier does not need it.
 const SETTLE: Duration = Duration::from_millis(100);
-/// The most topics in one request.
+/// The maximum number of topics in one request.
 const NAMES_MAX: usize = 1024;
 
 /// The task that maintains a client's connections.
@@ -82,7 +82,7 @@ impl PoolMaintainer {
         }
     }
 
-    /// Whether the client needs a connection with another broker.
+    /// Whether the client needs a connection to another broker.
     fn wants_another(&self) -> bool {
         let used = self.pool.users.load(Ordering::Relaxed) > 0;
         let links = self.pool.links.lock();

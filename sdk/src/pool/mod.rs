@@ -47,17 +47,17 @@ use crate::pool::refusals::Refusals;
 use crate::pool::refusals::is_refusal;
 use crate::timers::Timers;
 
-/// A client with producers or subscriptions keeps connections with this many brokers, if the cluster has
-/// them.
+/// A client with producers or subscriptions keeps connections to this many brokers, if the cluster
+/// has them.
 const BROKERS_KEPT: usize = 2;
 
 /// The state of a client's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum State {
-    /// Connected with at least one broker.
+    /// Connected to at least one broker.
     Connected,
-    /// Connected with no broker. The client goes on trying.
+    /// Not connected to any broker. The client keeps retrying.
     Reconnecting,
     /// No broker accepts this client, usually because of its identity. The client tries again every 10
     /// seconds, and with its next request after the identity files have changed.
@@ -196,7 +196,7 @@ impl Pool {
             .is_ok();
     }
 
-    /// Why there is no connection with any broker, if the last attempt has failed.
+    /// Why there is no connection to any broker, if the last attempt has failed.
     pub(crate) fn no_broker(&self) -> Option<Error> {
         self.links.lock().no_broker.clone()
     }
@@ -232,7 +232,7 @@ impl Pool {
         }
     }
 
-    /// Counts a producer or subscription. While there are any, the client keeps connections with two
+    /// Counts a producer or subscription. While there are any, the client keeps connections to two
     /// brokers.
     pub(crate) fn register_user(self: &Arc<Self>) -> PoolUser {
         self.users.fetch_add(1, Ordering::Relaxed);
@@ -320,7 +320,7 @@ impl Pool {
         responsive.or_else(|| links.usable().find(fits).cloned())
     }
 
-    /// A connection with another broker than this one, if there is one that is not late.
+    /// A connection to another broker than this one, if there is one that is not late.
     pub(crate) fn other_than(&self, broker: BrokerId) -> Option<Arc<Link>> {
         let links = self.links.lock();
         let mut others = links
@@ -329,7 +329,7 @@ impl Pool {
         others.next().cloned()
     }
 
-    /// A connection with a broker that renews certificates.
+    /// A connection to a broker that renews certificates.
     pub(crate) fn link_that_renews(&self) -> Option<Arc<Link>> {
         let links = self.links.lock();
         let mut renewing = links.usable().filter(|link| link.renews_certificates);

@@ -1,6 +1,6 @@
-//! Remembers the brokers that this client cannot use because one side refuses the other: an identity, a
-//! protocol version or a cluster does not fit. The refusal of one broker says nothing about the others, and
-//! it may end: a broker is put right, or a certificate becomes valid.
+//! Remembers the brokers that this client cannot use because one side refuses the other: an
+//! identity, a protocol version or a cluster does not fit. The refusal of one broker says nothing
+//! about the others, and it may end: a broker is reconfigured, or a certificate becomes valid.
 //!
 //! Pure: the time is an argument.
 
@@ -37,7 +37,8 @@ pub(super) struct Refusals {
     by_address: BTreeMap<String, BrokerRefusal>,
     /// Since when no broker accepts this client.
     everywhere_since: Option<Duration>,
-    /// A broker has refused the present identity files as revoked, and none has accepted the client since.
+    /// A broker has refused the current identity files as revoked, and none has accepted the client
+    /// since.
     revoked: bool,
 }
 
@@ -82,7 +83,8 @@ impl Refusals {
         self.revoked |= error.code() == ErrorCode::REVOKED;
     }
 
-    /// Whether the client's certificate is revoked. That holds for the whole cluster, so waiting does not help.
+    /// Whether the client's certificate is revoked. That applies to the whole cluster, so waiting
+    /// does not help.
     pub(super) fn is_revocation(&self, error: &Error) -> bool {
         self.revoked && error.code() == ErrorCode::REVOKED
     }

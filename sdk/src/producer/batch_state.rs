@@ -1,5 +1,5 @@
-//! The result of one batch: stored once, shared by the deliveries of its messages, and reported to the
-//! program's sink.
+//! The result of one batch: stored once, shared by the deliveries of its messages, and reported to
+//! the application's sink.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -25,8 +25,8 @@ use crate::record::Receipt;
 
 /// Receives the results of messages that were sent with a tag, in one report per batch.
 ///
-/// For programs that would otherwise await a large number of deliveries: a report does no work per message
-/// until its methods are called.
+/// For applications that would otherwise await a large number of deliveries: a report does no work
+/// per message until its methods are called.
 pub trait ReportSink: fmt::Debug + Send + Sync {
     /// Called once for each batch with a tagged message, when it was acknowledged or has failed. Runs on the
     /// client's executor and must not block.
@@ -239,7 +239,7 @@ impl BatchState {
             .collect();
         progress.known.extend(known);
         progress.known.sort_unstable();
-        // The slots stay: each delivery that goes on waiting uses its own again.
+        // The slots stay: each delivery that continues waiting uses its own again.
         let wakers: Vec<_> = progress
             .wakers
             .iter_mut()

@@ -27,7 +27,7 @@ use crate::producer::batch_state::Destination;
 
 /// A batch takes no more messages after this time, because all its messages share one deadline.
 const OPEN_US_MAX: u64 = 100_000;
-/// The most bytes that a batch reserves at once, beyond what it needs.
+/// The maximum number of bytes that a batch reserves at once, beyond what it needs.
 const RESERVE_BYTES_MAX: usize = 64 << 10;
 /// The capacity of the first batch, whose size cannot be estimated yet.
 const CAPACITY_MIN: usize = 1 << 10;
@@ -61,7 +61,7 @@ pub(super) struct PendingBatch {
     tags: Vec<Option<NonZeroU64>>,
     /// Estimate of how many messages the batch will hold.
     expected: usize,
-    /// What its message expects.
+    /// The precondition of its message.
     pub(super) condition: Option<Condition>,
 }
 
@@ -77,7 +77,7 @@ pub(super) struct PushOptions {
     pub(super) timeout: Duration,
     /// The caller's tag.
     pub(super) tag: Option<NonZeroU64>,
-    /// What the message expects. Such a message is a batch of its own.
+    /// The precondition of the message. Such a message is a batch of its own.
     pub(super) condition: Option<Condition>,
 }
 
@@ -331,7 +331,7 @@ impl BatchQueue {
         self.closed.is_some()
     }
 
-    /// Whether the program closed or dropped the producer.
+    /// Whether the application closed or dropped the producer.
     pub(super) fn is_closed_by_program(&self) -> bool {
         let closed = self.closed.as_ref();
         closed.is_some_and(|error| error.code() == ErrorCode::CLOSED)
@@ -363,7 +363,7 @@ impl BatchQueue {
         all.map(|pending| pending.deadline).min()
     }
 
-    /// Lets all batches expire later.
+    /// Extends the deadlines of all batches.
     pub(super) fn postpone(&mut self, by: Duration) {
         for pending in self.full.iter_mut().chain(&mut self.open) {
             pending.deadline = pending.deadline.saturating_add(by);

@@ -37,9 +37,9 @@ use crate::producer::shared::Shared;
 
 /// Opens a [`Producer`] when awaited. The methods are named like the `producer.*` options.
 ///
-/// Waits until a broker has described the topic and assigned a producer id. If the topic does not exist and
-/// the cluster creates topics automatically, it is created. Fails if an option is wrong, the topic does not
-/// exist, or no broker answers within `client.request_timeout_ms`.
+/// Waits until a broker has described the topic and assigned a producer id. If the topic does not
+/// exist and the cluster creates topics automatically, it is created. Fails if an option is
+/// invalid, the topic does not exist, or no broker answers within `client.request_timeout_ms`.
 ///
 /// If the future is dropped, there is no producer; the topic may be created.
 #[derive(Debug, Clone)]

@@ -48,12 +48,13 @@ impl Delivery {
         drop(self);
     }
 
-    /// Waits for the receipt. If there is none, returns the message with the error, so that the program can send it again or
-    /// store it elsewhere. `message` is a clone of the sent one, which shares its bytes.
+    /// Waits for the receipt. If there is none, returns the message with the error, so that the
+    /// application can send it again or store it elsewhere. `message` is a clone of the sent one,
+    /// which shares its bytes.
     ///
     /// If [`Error::outcome`] is `Unknown`, the topic may have the message: send it again only with a message id.
     ///
-    /// Cancel-safe: the message is sent also if this future is dropped.
+    /// Cancel-safe: the message is sent even if this future is dropped.
     ///
     /// # Errors
     /// The message failed, or has no receipt within the delivery timeout.

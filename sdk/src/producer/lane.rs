@@ -76,7 +76,7 @@ pub(super) struct Lane {
     pub(super) window: Mutex<Window>,
     /// Wakes the sender.
     pub(super) wake: Notify,
-    /// Why the last stream with the leader failed or could not be opened. None while one is open.
+    /// Why the last stream to the leader failed or could not be opened. None while one is open.
     pub(super) last_failure: Mutex<Option<Error>>,
     /// Batches with a lower number have a result.
     answered_below: watch::Sender<u64>,
@@ -109,7 +109,7 @@ pub(super) enum NextStep {
     /// Send this batch.
     Publish {
         batch: Bytes,
-        /// What its message expects.
+        /// The precondition of its message.
         condition: Option<Condition>,
     },
     /// Tell the broker the sequence at which publishing resumes.
@@ -323,7 +323,7 @@ impl Lane {
 
     /// Fails the messages whose delivery timeout has passed.
     pub(super) fn expire(&self, now: Duration) {
-        // A message that was accepted after the newest notice has not got that time.
+        // A message that was accepted after the newest notice was not granted that extension.
         if now < self.throttled_until() {
             return;
         }
@@ -423,7 +423,7 @@ impl Lane {
         self.counts.lock().failed += messages;
         self.failed.lock().get_or_insert_with(|| error.clone());
         if self.queue.lock().is_closed_by_program() {
-            // The program may have dropped every handle that could report the failure.
+            // The application may have dropped every handle that could report the failure.
             let topic = &*self.destination.topic;
             let partition = self.destination.partition.get();
             tracing::warn!(topic, partition, messages, %error, "accepted messages were not delivered");

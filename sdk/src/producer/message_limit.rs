@@ -34,7 +34,7 @@ impl MessageLimit {
         limit
     }
 
-    /// Takes the present settings of the topic.
+    /// Takes the current settings of the topic.
     pub(super) fn update(&self, settings: &TopicSettings) {
         let topic = usize::try_from(settings.record_bytes_max).unwrap_or(usize::MAX);
         self.topic.store(topic, Ordering::Relaxed);
@@ -77,7 +77,7 @@ impl MessageLimit {
         const ELSEWHERE: &str = "store large content elsewhere and send a reference";
         let record = self.topic.load(Ordering::Relaxed);
         let batch = self.batch;
-        // Brokers do not tell clients their `limits.record_bytes_max`.
+        // Brokers do not advertise their `limits.record_bytes_max`.
         let limits = format!(
             "a message must fit record_bytes_max of the topic ({record}), and limits.record_bytes_max and \
              limits.batch_bytes_max ({batch}) of the brokers"

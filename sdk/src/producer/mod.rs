@@ -96,7 +96,8 @@ impl Producer {
         self.shared.has_ended()
     }
 
-    /// Accepts a message and fixes its place in the order. Waits only while the buffers are full.
+    /// Accepts a message, which determines its position in the order. Waits only while the buffers
+    /// are full.
     ///
     /// The returned [`Delivery`] is a future of the receipt.
     ///

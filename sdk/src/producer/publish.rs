@@ -28,8 +28,8 @@ const TOPICS_MAX: usize = 3;
 
 /// Publishes one message when awaited, and returns its receipt.
 ///
-/// Waits until the message is acknowledged or the timeout has passed. If the future is dropped, the message
-/// may be sent or not.
+/// Waits until the message is acknowledged or the timeout has passed. If the future is dropped, the
+/// message may or may not be sent.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct Publish {
@@ -105,7 +105,8 @@ impl Publish {
         let timeout = self.timeout.unwrap_or(default);
         let mut accepted = false;
         let publishing = self.send(timeout, &mut accepted);
-        // The delivery has the same timeout. A little later its error is known, which says more than ours.
+        // The delivery has the same timeout. Its error arrives a little later and is more specific
+        // than this one.
         let limit = timeout.saturating_add(Duration::from_millis(100));
         let core = self.owner.core();
         let time = (core.clock.monotonic(), limit);

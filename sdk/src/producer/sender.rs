@@ -173,7 +173,7 @@ async fn wait_before_retry(
     while_expiring(lane, &mut StallDetector::default(), waiting).await;
 }
 
-/// Opens a stream with the leader of the partition.
+/// Opens a stream to the leader of the partition.
 async fn open(lane: &Lane, attempt: &mut SendAttempt) -> Result<Stream, Rejected> {
     let opening = async {
         let core = &lane.context.core;

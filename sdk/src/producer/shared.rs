@@ -33,7 +33,7 @@ use crate::producer::sender;
 use crate::producer::sender::SenderGuard;
 use crate::topology::Topology;
 
-/// The most partitions of a topic.
+/// The maximum number of partitions of a topic.
 const PARTITIONS_MAX: usize = 1_024;
 /// After this many bytes `send` yields, so that the tasks that send batches can run.
 const YIELD_AFTER_BYTES: usize = 64 << 10;
@@ -56,7 +56,7 @@ pub(crate) struct Shared {
     pub(super) message_limit: MessageLimit,
     pub(super) bytes_since_yield: AtomicUsize,
     pub(super) closed: AtomicBool,
-    /// The client's handle: a client lives as long as the producers that a program holds.
+    /// The client's handle: a client lives as long as the producers that an application holds.
     pub(super) _client: Option<Arc<dyn ProducerOwner>>,
 }
 
@@ -92,7 +92,7 @@ impl Shared {
         }
     }
 
-    /// Puts a message into the batch of its partition, with what it expects.
+    /// Puts a message into the batch of its partition, with its precondition.
     #[inline]
     pub(super) fn accept_message(
         &self,
@@ -238,7 +238,7 @@ impl Shared {
         self.lanes.iter().chain(later).filter_map(OnceLock::get)
     }
 
-    /// Whether the program closed the producer.
+    /// Whether the application closed the producer.
     pub(super) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }

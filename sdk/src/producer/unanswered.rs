@@ -53,7 +53,7 @@ impl Unanswered {
         let _received = executor.timeout(RECEIVED_WITHIN, receiving).await.is_ok();
     }
 
-    /// What became of the messages since the producers were closed.
+    /// The results of the messages since the producers were closed.
     pub(crate) fn report(&self) -> CloseReport {
         let mut report = CloseReport::default();
         for (lane, before) in &self.lanes {

@@ -47,7 +47,7 @@ pub(super) struct SentBatch {
     pub(super) reserved: usize,
     pub(super) deadline: Duration,
     pub(super) number: u64,
-    /// What its message expects.
+    /// The precondition of its message.
     pub(super) condition: Option<Condition>,
     /// Whether it may be in the log.
     pub(super) maybe_applied: bool,
@@ -244,7 +244,7 @@ impl Window {
         Some(bytes)
     }
 
-    /// What the batch expects that was sent last.
+    /// The precondition of the batch that was sent last.
     pub(super) fn expected_by_last(&self) -> Option<Condition> {
         let last = self.batches.get(self.cursor.checked_sub(1)?)?;
         last.condition
@@ -422,7 +422,7 @@ impl Window {
         open.map(|batch| batch.deadline).min()
     }
 
-    /// Lets all batches expire later.
+    /// Extends the deadlines of all batches.
     pub(super) fn postpone(&mut self, by: Duration) {
         for batch in &mut self.batches {
             batch.deadline = batch.deadline.saturating_add(by);

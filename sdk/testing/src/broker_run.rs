@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::files;
 
-/// How long a broker waits for its clients when it stops in order.
+/// How long a broker waits for its clients when it stops gracefully.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Asks a broker to stop as after SIGTERM.
@@ -26,7 +26,7 @@ struct InOrder;
 /// A broker that starts or runs. Dropping it ends the broker without closing anything, and waits for its thread.
 #[derive(Debug)]
 pub(crate) struct BrokerRun {
-    /// The broker runs until this is dropped, or used to stop it in order.
+    /// The broker runs until this is dropped, or used to stop it gracefully.
     end: Option<oneshot::Sender<InOrder>>,
     started: Option<oneshot::Receiver<Result<(), StartError>>>,
     ended: Option<oneshot::Receiver<()>>,
@@ -81,7 +81,7 @@ impl BrokerRun {
         self.kill().await;
     }
 
-    /// Ends the broker like `kill -9`.
+    /// Kills the broker like `kill -9`.
     pub(crate) async fn kill(mut self) {
         drop(self.end.take());
         if let Some(ended) = self.ended.take() {
@@ -91,7 +91,7 @@ impl BrokerRun {
     }
 }
 
-/// A broker from its start to the end of `kept`, or to its own.
+/// Runs a broker until `kept` ends or the broker exits.
 async fn live(
     config: Config,
     mode: InitMode,

@@ -12,11 +12,11 @@ use crate::broker_run::BrokerRun;
 use crate::error::Error;
 use crate::files::ClusterFiles;
 
-/// The most brokers of a cluster: more would only share the processors of the machine.
+/// The maximum number of brokers of a cluster: more would only share the machine's CPUs.
 const BROKERS_MAX: u16 = 9;
 
-/// Running brokers, with a directory that is removed when this is dropped. Dropping it ends the brokers at once; it waits for their
-/// threads, not for clients.
+/// Running brokers, with a directory that is removed when this is dropped. Dropping it kills the
+/// brokers; it waits for their threads, not for clients.
 #[derive(Debug)]
 pub struct Cluster {
     /// Dropped before the files.
@@ -35,10 +35,10 @@ pub struct ClusterBuilder {
 impl Cluster {
     /// Starts brokers with the ids from 1, and waits until they accept clients.
     ///
-    /// If this future is dropped, the brokers end.
+    /// If this future is dropped, the brokers are killed.
     ///
     /// # Errors
-    /// A broker does not start, or there is no room for its files.
+    /// A broker does not start, or there is no disk space for its files.
     pub async fn start(brokers: u16) -> Result<Self, Error> {
         Self::builder(brokers).await
     }
@@ -53,7 +53,7 @@ impl Cluster {
 
     /// Connects a client with the identity of an administrator.
     ///
-    /// If this future is dropped, the attempt ends.
+    /// If this future is dropped, the attempt is cancelled.
     ///
     /// # Errors
     /// No broker runs, or none answers in time.
@@ -99,9 +99,10 @@ impl Cluster {
         self.files.ids()
     }
 
-    /// Ends a broker like `kill -9`, and waits until it is gone. Has no effect on one that has been killed.
+    /// Kills a broker like `kill -9`, and waits until it is gone. Has no effect on one that has
+    /// been killed.
     ///
-    /// If this future is dropped, the broker ends nevertheless.
+    /// If this future is dropped, the broker is still killed.
     ///
     /// # Errors
     /// There is no broker with this id.
@@ -112,10 +113,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops a broker in order, as SIGTERM does: it gives its leaderships away and tells its clients, for at most 5 s. Has no effect
-    /// on one that does not run.
+    /// Stops a broker gracefully, as SIGTERM does: it transfers its leaderships and notifies its
+    /// clients, for at most 5 s. Has no effect on one that does not run.
     ///
-    /// If this future is dropped, the broker stops nevertheless.
+    /// If this future is dropped, the broker still stops.
     ///
     /// # Errors
     /// There is no broker with this id.
@@ -133,10 +134,10 @@ impl Cluster {
         }
     }
 
-    /// Starts a broker again that has ended, with its data and on its ports, and waits until it accepts clients. A majority of
-    /// the brokers must run for that.
+    /// Restarts a broker that was stopped or killed, with its data and on its ports, and waits
+    /// until it accepts clients. A majority of the brokers must run for that.
     ///
-    /// If this future is dropped, the broker goes on starting.
+    /// If this future is dropped, the broker continues starting.
     ///
     /// # Errors
     /// There is no broker with this id, it runs, or it does not start.
@@ -171,7 +172,8 @@ impl Cluster {
 }
 
 impl ClusterBuilder {
-    /// Sets a setting of all brokers, such as `limits.auto_create_partitions`. docs/reference/quorate.toml lists them.
+    /// Changes a setting of all brokers, such as `limits.auto_create_partitions`.
+    /// docs/reference/quorate.toml lists them.
     pub fn set(mut self, setting: &str, value: &str) -> Self {
         self.settings.retain(|(known, _)| known != setting);
         self.settings.push((setting.to_owned(), value.to_owned()));

@@ -11,7 +11,7 @@ fn list(errors: &[ConfigError]) -> String {
     errors.join("; ")
 }
 
-/// Why a cluster cannot be started, or a broker cannot be ended or started again.
+/// Why a cluster cannot be started, or a broker cannot be stopped or restarted.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -35,7 +35,7 @@ pub enum Error {
         /// The reason.
         reason: Box<StartError>,
     },
-    /// A broker has ended while it started.
+    /// A broker exited during startup.
     #[error("broker {0} has ended while it started")]
     Ended(u16),
     /// There is no broker with this id.

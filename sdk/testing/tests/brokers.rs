@@ -49,7 +49,7 @@ async fn directory_is_removed_with_the_cluster() {
 
 #[test]
 fn cluster_ends_without_waiting_for_a_silent_client() {
-    // Below the 5 s for which a broker that stops in order waits for such a client.
+    // Below the 5 s for which a broker that stops gracefully waits for such a client.
     const END_TIME_MAX: Duration = Duration::from_secs(4);
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().unwrap();

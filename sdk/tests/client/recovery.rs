@@ -1,4 +1,4 @@
-//! Connections that are quiet, refused or impossible for a while: the client goes on.
+//! Connections that are quiet, refused or impossible for a while: the client continues.
 //!
 //! The clock of these tests is paused: it jumps to the next timer when every task waits.
 

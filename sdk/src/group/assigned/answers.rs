@@ -1,4 +1,4 @@
-//! Takes the program's answers for its records, and waits until they are stored.
+//! Applies the application's answers for its records, and waits until they are stored.
 
 use crate::config::Commit;
 use crate::error::Error;
@@ -19,7 +19,7 @@ impl Assigned {
         !is_late && state.owned(delivered, now).is_some()
     }
 
-    /// The program still works on a record. Returns false if another member gets it.
+    /// Restarts a record's handle timeout. Returns false if the record goes to another member.
     pub(in crate::group) fn extend(&self, delivered: &Delivered) -> bool {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
@@ -29,8 +29,9 @@ impl Assigned {
                 .is_some_and(|owned| owned.progress.extend(delivered.record.offset, now))
     }
 
-    /// Takes the answer for a record. `by_program`: it shows whether the program works. Returns false if the answer is too late, or
-    /// the member has lost the partition: then it has no effect.
+    /// Applies the answer for a record. `by_program`: it comes from the application, and counts for
+    /// the circuit breaker. Returns false, without effect, if the answer is too late or the member
+    /// has lost the partition.
     pub(super) fn answer(&self, delivered: &Delivered, answer: Answer, by_program: bool) -> bool {
         let (had, frees) = self.answer_in(&mut self.state.lock(), delivered, answer, by_program);
         if frees {
@@ -39,7 +40,7 @@ impl Assigned {
         had
     }
 
-    /// Returns whether the answer counts, and whether the program may get another record because of it.
+    /// Returns whether the answer counts, and whether it allows another record to be delivered.
     fn answer_in(
         &self,
         state: &mut AssignedState,
@@ -75,7 +76,7 @@ impl Assigned {
         (true, full || failed || has_next || was_open || !by_program)
     }
 
-    /// Counts all records that the program has as done.
+    /// Acknowledges all records in flight.
     pub(in crate::group) fn finish_delivered(&self) {
         let mut state = self.state.lock();
         if state.in_flight == 0 {
@@ -98,7 +99,7 @@ impl Assigned {
         }
     }
 
-    /// The record is done; waits until that is stored.
+    /// Acknowledges the record, and waits until that is stored.
     pub(in crate::group) async fn settle_and_wait(&self, delivered: Delivered) -> Result<()> {
         let confirmed = {
             let mut state = self.state.lock();

@@ -1,6 +1,7 @@
-//! The dead-letter topic of a group: it gets a copy of each record that the group would set aside.
+//! Publishes a copy of each record that would be parked to the group's dead-letter topic.
 //!
-//! The record is done once the copy is stored. Without a receipt, it is parked.
+//! The record counts as done once the copy is stored. If the copy is not acknowledged, the record
+//! is parked.
 
 use std::sync::Arc;
 
@@ -55,12 +56,12 @@ impl DeadLetter {
 }
 
 impl Assigned {
-    /// The dead-letter topic, if it `may_matter`: most records do without this lock.
+    /// The dead-letter topic, only if it `may_matter`, so that most records avoid this lock.
     fn dead_letter(&self, may_matter: bool) -> Option<DeadLetter> {
         may_matter.then(|| self.dead_letter.lock().clone())?
     }
 
-    /// Takes the program's answer for a record. Returns false if it has no effect.
+    /// Applies the application's answer for a record. Returns false if it has no effect.
     pub(crate) fn take_answer(self: &Arc<Self>, delivered: Delivered, answer: Answer) -> bool {
         let dead_letter = self.dead_letter(!matches!(answer, Answer::Done));
         let dead = dead_letter.and_then(|dead_letter| {
@@ -77,7 +78,8 @@ impl Assigned {
         self.publish_dead_letter(delivered, topic, reason)
     }
 
-    /// Publishes a record whose last attempt has failed before this member got it. Otherwise gives it back.
+    /// Dead-letters a record whose last attempt failed before this member received it. Returns any
+    /// other record.
     pub(super) fn keep_from_program(
         self: &Arc<Self>,
         mut delivered: Delivered,
@@ -92,8 +94,8 @@ impl Assigned {
         None
     }
 
-    /// Publishes a record in the background, on the client's runtime. Until then, the program counts as having it. Returns false if
-    /// it has it no longer.
+    /// Publishes a dead letter in the background, on the client's runtime. The record stays in
+    /// flight until then. Returns false if it was no longer in flight.
     fn publish_dead_letter(
         self: &Arc<Self>,
         delivered: Delivered,
@@ -102,7 +104,8 @@ impl Assigned {
     ) -> bool {
         let generation = {
             let mut state = self.state.lock();
-            // In partition order each owner has another generation, and must not publish the letter of the one before again.
+            // In partition order each owner has another generation, and must not duplicate the
+            // previous owner's dead letter.
             let is_queue = state.is_work_queue();
             let Some(owned) = state.holding(&delivered) else {
                 return false;

@@ -1,4 +1,5 @@
-//! Which records the program gets: not those that have expired or are too early, and not those whose last attempt has failed.
+//! Selects the next record to deliver. Skips records that have expired, are not due yet, or have
+//! used up their attempts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +15,10 @@ use crate::group::owned::Wanted;
 use crate::group::progress::Answer;
 use crate::group::state::Ending;
 
-/// By how much this clock may be behind that of a broker that keeps the time of delayed records.
+/// How far this clock may lag behind that of a broker that schedules delayed records.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
-/// How much too early it is for a record.
+/// The time until a delayed record is due.
 fn early(delivered: &Delivered, now_us: u64) -> Option<Duration> {
     let headers = &delivered.record.headers;
     let time = std::str::from_utf8(headers.get(DELIVER_AT_HEADER)?).ok()?;
@@ -26,7 +27,7 @@ fn early(delivered: &Delivered, now_us: u64) -> Option<Duration> {
 }
 
 impl Assigned {
-    /// The next record for the program.
+    /// The next record for the application.
     pub(in crate::group) fn next(self: &Arc<Self>, one_per_partition: bool) -> NextDelivery {
         loop {
             let mut delivered = match self.next_delivery(one_per_partition) {
@@ -55,7 +56,8 @@ impl Assigned {
         }
     }
 
-    /// Whether a work queue has to get a record back whose time is `wait` ahead. A broker of version 0.2 sends such records.
+    /// Whether a record that is due in `wait` must be returned to its work queue. Brokers of
+    /// version 0.2 send records before they are due.
     fn is_too_early(&self, delivered: &Delivered, wait: Duration) -> bool {
         let mut state = self.state.lock();
         let broker = state.kept(delivered).map(|owned| owned.broker);

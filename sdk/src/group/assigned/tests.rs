@@ -123,9 +123,9 @@ fn failures_in_a_row_end_with_one_record_at_a_time() {
     };
     for offset in 1..FAILURES_MAX {
         state.note_outcome(&record(offset), &failure(None), now, "g");
-        // The program has chosen the time: it is able to work.
+        // The application has chosen the time: it is able to work.
         state.note_outcome(&record(offset + 100), &failure(Some(now)), now, "g");
-        // Only the program that had this record may have ended.
+        // Only the application that had this record may have ended.
         state.note_outcome(&record(offset + 200), &Answer::Overdue, now, "g");
     }
     assert!(!state.breaker.is_open());

@@ -1,4 +1,4 @@
-//! Which partition the next record for the program comes from.
+//! Which partition the next record for the application comes from.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::group::state::AssignedState;
 
 /// Records of one partition that are delivered before those of the next one.
 const TURN: u32 = 256;
-/// With fewer records in advance, those of one broker can run out before it has sent more.
+/// With fewer prefetched records, those of one broker can run out before it has sent more.
 const RESERVE_ENOUGH: usize = 64;
 
 pub(super) fn earliest(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
@@ -19,7 +19,7 @@ pub(super) fn earliest(one: Option<Duration>, other: Option<Duration>) -> Option
 }
 
 impl AssignedState {
-    /// The next record, of one partition after the other.
+    /// The next record, taking the partitions round-robin.
     pub(super) fn next_in_turn(&mut self, now: Duration, wanted: Wanted) -> NextDelivery {
         let last = self.turn;
         if let Some((key, taken)) = last
@@ -51,8 +51,8 @@ impl AssignedState {
         NextDelivery::Wait(wake)
     }
 
-    /// The next record, of the topic that the member has named first among those that have one. A work queue lends the member at most
-    /// `lent_max` records.
+    /// The next record of the highest-priority topic that has one. A work queue leases at most
+    /// `leases_max` records to the member.
     pub(super) fn next_by_priority(
         &mut self,
         now: Duration,
@@ -61,7 +61,7 @@ impl AssignedState {
     ) -> NextDelivery {
         let reserve = match self.speed(now) {
             _ if !self.is_work_queue() || self.brokers.len() == 1 => Reserve::Many,
-            // The speed includes the record that the program has just answered.
+            // The speed includes the record that the application has just answered.
             0 | 1 => Reserve::None,
             speed if (speed * 2).min(leases_max) < RESERVE_ENOUGH => Reserve::Few,
             _ => Reserve::Many,

@@ -1,4 +1,4 @@
-//! The notices of assigned and revoked partitions that the program has not read yet.
+//! The notices of assigned and revoked partitions that the application has not read yet.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use crate::group::owned::PartitionKey;
 pub enum PartitionChange {
     /// The member owns the partition. Its records are delivered once the notice is dropped.
     Assigned,
-    /// The program has answered all its records of the partition. Another member gets it once the notice is dropped; until then
-    /// a commit still counts.
+    /// The application has answered all its records of the partition. The partition is reassigned
+    /// once the notice is dropped; until then a commit still takes effect.
     Revoked,
     /// Another member may have the partition already: the session has ended, the group was reset, or the topic was deleted.
     Lost,
 }
 
-/// A notice before the program has read it.
+/// A notice before the application has read it.
 #[derive(Debug)]
 pub(in crate::group) struct QueuedNotice {
     pub(in crate::group) number: u64,
@@ -30,7 +30,7 @@ pub(in crate::group) struct QueuedNotice {
     pub(in crate::group) partition: PartitionKey,
 }
 
-/// Holds at most two notices of each partition: the end of an assignment cancels its unread beginning.
+/// Holds at most two notices per partition: a revocation cancels an unread assignment.
 #[derive(Debug)]
 pub(in crate::group) struct NoticeQueue {
     pub(in crate::group) unread: VecDeque<QueuedNotice>,
@@ -50,13 +50,8 @@ impl NoticeQueue {
         }
     }
 
-    /// Adds a notice if a partition was assigned, or can be given back.
-    pub(in crate::group) fn update(
-        &mut self,
-        key: PartitionKey,
-        owned: &mut OwnedPartition,
-        now: Duration,
-    ) {
+    /// Adds a notice if a partition was assigned, or can be released.
+    pub(crate) fn update(&mut self, key: PartitionKey, owned: &mut OwnedPartition, now: Duration) {
         let change = match (owned.is_noticed, owned.progress.recalled) {
             (false, false) => PartitionChange::Assigned,
             (true, true) if owned.progress.delivered() == 0 => PartitionChange::Revoked,

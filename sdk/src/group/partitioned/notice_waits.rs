@@ -1,4 +1,4 @@
-//! Starts and ends the notices of a member's partitions, and the waits for them.
+//! Starts and stops partition notices, and pauses a partition until its notice is dropped.
 
 use std::task::Context;
 use std::task::Poll;
@@ -50,7 +50,7 @@ impl Assigned {
         Poll::Ready(notices.unread.pop_front())
     }
 
-    /// The program has dropped a notice.
+    /// The application has dropped a notice.
     pub(in crate::group) fn end_notice(&self, key: PartitionKey, number: u64) {
         let mut state = self.state.lock();
         if let Some(owned) = state.partitions.get_mut(&key)

@@ -1,4 +1,4 @@
-//! Tells a program when its member gets and loses partitions.
+//! Notifies the application when partitions are assigned to its member or revoked.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use crate::group::partitioned::notice_queue::PartitionChange;
 
 /// The changes of a member's partitions, in the order in which they happen. A `Stream`; see [`Group::notices`](crate::Group::notices).
 ///
-/// Dropping it ends all waits for notices.
+/// Dropping it resumes all partitions that wait for a notice.
 ///
 /// ```no_run
 /// # async fn work(group: quorate::Group) -> quorate::Result<()> {
@@ -33,7 +33,8 @@ pub struct PartitionNotices {
     assigned: Option<Arc<Assigned>>,
 }
 
-/// A member has got or lost a partition. The partition waits until this is dropped, at most for `group.session_timeout_ms`.
+/// A partition was assigned, revoked or lost. The partition is paused until this is dropped, at
+/// most for `group.session_timeout_ms`.
 #[derive(Debug)]
 pub struct PartitionNotice {
     /// What has happened.

@@ -1,4 +1,4 @@
-//! The records of one partition that a work queue has lent to this member, and which of them the program may begin.
+//! The leases of one partition of a work queue, and which of their records may be delivered.
 
 use std::collections::VecDeque;
 
@@ -13,11 +13,11 @@ use crate::group::progress::PartitionProgress;
 use crate::group::queue::key_order::KeyQueues;
 use crate::record::Record;
 
-/// Pairs of numbers in a claim.
+/// The maximum number of offset ranges in a claim.
 const CLAIM_RUNS_MAX: usize = 8_192;
 
 impl PartitionProgress {
-    /// A work queue lends records to this member.
+    /// A work queue leases records to this member.
     pub(in crate::group) fn add_leases(
         &mut self,
         ranges: &[(Offset, Offset)],
@@ -26,7 +26,7 @@ impl PartitionProgress {
         if let Some(leases) = &mut self.leases {
             for (from, to) in ranges {
                 leases.open.insert(*from, *to);
-                // Counts from before a redrive do not hold any more.
+                // Attempt counts from before a redrive no longer apply.
                 let range = *from..*to;
                 self.attempts.retain(|offset, _| !range.contains(offset));
                 // The broker has taken such a failure. Sent again, it would count for the new attempt.
@@ -38,20 +38,20 @@ impl PartitionProgress {
         }
     }
 
-    /// Whether a record was lent, and the program has not got it yet.
+    /// Whether a record is leased and not yet delivered.
     fn is_prefetched(&self, offset: Offset) -> bool {
         let leases = self.leases.as_ref();
         leases.is_some_and(|leases| leases.open.contains(offset))
             && !self.delivered.contains_key(&offset)
     }
 
-    /// The number of lent records that the program has not begun.
+    /// The number of records that are leased and not yet delivered.
     pub(in crate::group) fn prefetched(&self) -> u64 {
         let open = self.leases.as_ref().map_or(0, |leases| leases.open.len());
         open.saturating_sub(u64::try_from(self.delivered.len()).unwrap_or(u64::MAX))
     }
 
-    /// Gives back the lent records that the program has not begun.
+    /// Returns the prefetched records to the broker.
     pub(in crate::group) fn return_prefetched(&mut self) {
         let Some(leases) = &mut self.leases else {
             return;
@@ -67,18 +67,19 @@ impl PartitionProgress {
         leases.keys.iter_mut().for_each(KeyQueues::drop_waiting);
     }
 
-    /// What the member has, if the broker has to be told. Failures are sent before, and their records are not claimed: an earlier
-    /// leader may have lent them to other members.
+    /// The member's claim on its leases, if one is due. Failures are sent first, and their records
+    /// are not claimed: an earlier leader may have leased them to other members.
     pub(in crate::group) fn take_claim(&mut self) -> Option<Claim> {
         let assignment = self.number.filter(|_| self.failed.is_empty())?;
         let leases = self.leases.as_mut().filter(|leases| leases.claim_due)?;
         leases.claim_due = false;
-        // The broker takes back what the claim does not name, and may lend it to this member again at once.
+        // The broker takes back what the claim does not name, and may lease it to this member again
+        // at once.
         leases.returned = RangeSet::default();
         let mut held = leases.open.clone();
         held.extend(self.settled.clone());
         let from = held.first().unwrap_or(Offset::ZERO);
-        // What is left out is delivered again.
+        // What is left out is redelivered.
         let runs = offset_runs(from, held.iter(), CLAIM_RUNS_MAX);
         Some(Claim {
             assignment,
@@ -87,7 +88,7 @@ impl PartitionProgress {
         })
     }
 
-    /// What the program gets before the records of a work queue that have arrived.
+    /// Items to deliver before the received records of a work queue.
     pub(in crate::group) fn front(&mut self) -> Option<&mut VecDeque<Result<Record>>> {
         self.leases.as_mut().map(|leases| &mut leases.front)
     }
@@ -104,14 +105,15 @@ impl PartitionProgress {
         keys.is_some_and(KeyQueues::has_next)
     }
 
-    /// Returns a lent record if the program may get it now: it was not given back, and the program has no
-    /// other one of its key. Otherwise the record waits, or is dropped.
+    /// Returns a leased record if it may be delivered now: it was not returned to the broker, and
+    /// no other record with its key is in flight. Otherwise the record is queued or dropped.
     pub(in crate::group) fn admit_leased(&mut self, record: Record) -> Option<Record> {
         let is_leased = self.is_prefetched(record.offset);
         let keys = self.leases.as_mut().and_then(|leases| leases.keys.as_mut());
         match keys {
             Some(keys) if is_leased => keys.begin(record),
-            // It was given back, and others of its key may have been lent again since.
+            // It was returned to the broker, and others of its key may have been leased again
+            // since.
             Some(keys) => {
                 if !self.delivered.contains_key(&record.offset) {
                     keys.finish(record.offset);

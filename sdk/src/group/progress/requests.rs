@@ -1,4 +1,4 @@
-//! The requests that store what the program has done with the records of one partition, and the callers that wait for them.
+//! The requests that commit the answers for one partition, and the callers that wait for them.
 
 use quorate_protocol::Bounded;
 use quorate_protocol::ErrorCode;
@@ -15,9 +15,10 @@ use crate::group::progress::Unconfirmed;
 
 /// Failed records in one request.
 const FAILED_MAX: usize = 128;
-/// Pairs of numbers in one request. With the failures, the longest ones fit a frame.
+/// The maximum number of offset ranges in one request. With the failures, the longest ones fit a
+/// frame.
 const RUNS_MAX: usize = 2_048;
-/// Pairs of numbers in one request for records that are given back.
+/// The maximum number of ranges of returned records in one request.
 const RETURNED_MAX: usize = 1_024;
 
 impl PartitionProgress {
@@ -53,7 +54,7 @@ impl PartitionProgress {
         !self.failed.is_empty()
     }
 
-    /// Whether records wait to be given back.
+    /// Whether records wait to be returned to the broker.
     pub(in crate::group) fn has_returned(&self) -> bool {
         self.leases
             .as_ref()
@@ -65,8 +66,9 @@ impl PartitionProgress {
         self.settled.is_empty() && self.failed.is_empty() && self.sent.is_none()
     }
 
-    /// The next request to the broker, if there is something to say and no other one is unanswered.
-    /// `release`: the member gives the partition back as soon as the program has no record of it.
+    /// The next request to the broker, if there is anything to send and no other request is
+    /// outstanding. `release`: the member releases the partition as soon as none of its records is
+    /// in flight.
     pub(in crate::group) fn next_request(&mut self, request: u64, release: bool) -> Option<Settle> {
         let number = self.number?;
         let release = release && self.delivered.is_empty();
@@ -113,7 +115,7 @@ impl PartitionProgress {
             .is_some_and(|sent| sent.request == request)
     }
 
-    /// Takes the broker's answer to a request. Returns whether the partition is given back.
+    /// Takes the broker's answer to a request. Returns whether the partition is released.
     pub(in crate::group) fn answered(&mut self, request: u64, code: ErrorCode) -> bool {
         if self.has_sent(request) && !code.is_ok() {
             self.take_back();
@@ -150,7 +152,8 @@ impl PartitionProgress {
             || self.failed.iter().any(|failed| failed.offset == offset)
     }
 
-    /// The program commits. Returns some records: once their answers are confirmed, all that were given until now are.
+    /// Commits the staged answers. Returns offsets to wait for: once their answers are confirmed,
+    /// so are all answers given until now.
     pub(in crate::group) fn commit(&mut self) -> Vec<Offset> {
         if let Some(staged) = &mut self.staged {
             self.settled.extend(std::mem::take(staged));

@@ -1,4 +1,4 @@
-//! What the members of a group do with records that they could not handle.
+//! The retry policy of a consumer group.
 
 use std::time::Duration;
 

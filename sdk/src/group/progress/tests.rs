@@ -142,7 +142,7 @@ fn claim_gives_back_all_records_that_it_does_not_name() {
     let claim = progress.take_claim().unwrap();
     let held: Vec<_> = offset_ranges(claim.from, &claim.held).collect();
     assert_eq!(held, [(at(0), at(1))]);
-    // The broker may have lent them again when a request that gives them back arrives.
+    // The broker may have leased them again when a request that gives them back arrives.
     assert!(progress.next_request(1, false).is_none());
 }
 
@@ -277,7 +277,8 @@ fn returned_records_of_a_key_come_back_in_order() {
     progress.deliver(at(1), NOW);
     progress.return_prefetched();
     progress.answer(at(1), Answer::Done, RULES, NOW);
-    // The program gets a record of another key after this step, and meanwhile the broker lends both again.
+    // The application gets a record of another key after this step, and meanwhile the broker leases
+    // both again.
     assert_eq!(next_waiting(&mut progress), None);
     progress.add_leases(&[(at(2), at(4))], &[]);
     assert_eq!(next_waiting(&mut progress), None);

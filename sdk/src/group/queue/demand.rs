@@ -1,4 +1,5 @@
-//! How many records of a work queue a member asks each broker for, and when it gives records back that its program does not take.
+//! Flow control of a work queue: how many records a member requests from each broker, and when it
+//! returns prefetched records that its application does not take.
 
 use std::time::Duration;
 
@@ -10,18 +11,21 @@ use crate::group::owned::BrokerSession;
 use crate::group::state::AssignedState;
 use crate::group::state::Ending;
 
-/// A program that has more records than this probably collects them before it answers, as for one insert into a database. By its
-/// answers alone it would count as slow, and get one record per round trip.
+/// An application with more records in flight than this probably batches them, as for one database
+/// insert. Judged by its answers alone it would seem slow, and get one record per round trip.
 const COLLECTING_ABOVE: usize = 64;
-/// How long a record is kept for a program that waited for one and does not take it.
+/// How long a prefetched record is kept for an application that polled for one and then stopped
+/// polling.
 const OFFER_TIME: Duration = Duration::from_millis(250);
-/// After so long, the only record of a program is announced.
+/// A record that is alone in flight for this long is announced to its broker.
 const LONG_RUNNING: Duration = Duration::from_secs(1);
-/// Speed is measured over this many round trips, so that records in advance last until their answers have made way for more.
+/// The rate is measured over this many round trips, so that prefetched records last until more have
+/// arrived.
 const ROUND_TRIPS: u32 = 3;
 
-/// A broker's part of the `ahead` records that a member wants. A quarter is divided among the `leaders` brokers with partitions, the
-/// rest by what each has sent lately: this one `sent`, all together `all`.
+/// A broker's share of the `ahead` records to prefetch. A quarter is divided evenly among the
+/// `leaders` brokers with partitions, the rest by their recent deliveries: `sent` from this one,
+/// `all` in total.
 fn share(ahead: usize, leaders: usize, (sent, all): (usize, usize)) -> usize {
     let even = ahead.div_ceil(leaders.max(1));
     match all {
@@ -31,7 +35,8 @@ fn share(ahead: usize, leaders: usize, (sent, all): (usize, usize)) -> usize {
 }
 
 impl AssignedState {
-    /// The program waits for a record. The brokers have to know that there is capacity for one.
+    /// Notes that the application waits for a record, and lets the brokers know that it has
+    /// capacity.
     pub(in crate::group) fn starve(&mut self, untried: bool) {
         let now = (true, false, untried);
         if self.is_work_queue() && (self.starving, self.is_standby, self.wants_untried) != now {
@@ -40,7 +45,8 @@ impl AssignedState {
         }
     }
 
-    /// The program has begun a record. If it is slow, other members may get the next ones.
+    /// Notes that a record was delivered. If the application is slow, other members may get the
+    /// next ones.
     pub(in crate::group) fn note_delivery(&mut self, now: Duration) {
         if self.is_work_queue() {
             (self.starving, self.is_standby) = (false, false);
@@ -53,12 +59,13 @@ impl AssignedState {
         }
     }
 
-    /// About how many records the program needs in a tenth of a second, or in a few round trips if that is longer.
+    /// About how many records the application needs in a tenth of a second, or in a few round trips
+    /// if that is longer.
     pub(in crate::group) fn speed(&mut self, now: Duration) -> usize {
         self.rate.recent(now).max(self.collecting.recent(now))
     }
 
-    /// A broker's part of the records that the member wants in advance.
+    /// A broker's share of the records to prefetch.
     fn share_of(&mut self, broker: BrokerId, ahead: usize, now: Duration) -> usize {
         let mut leaders = 0;
         let mut sent = None;
@@ -76,7 +83,8 @@ impl AssignedState {
         sent.map_or_else(|| ahead.min(1), |sent| share(ahead, leaders, (sent, all)))
     }
 
-    /// Gives back the records that a program has waited for and does not take. Returns whether it has to be woken to find that out.
+    /// Returns prefetched records to the brokers if the application has stopped polling. Returns
+    /// whether it must be woken to find that out.
     fn withdraw_offer(&mut self, now: Duration) -> bool {
         let has_prefetched = || {
             self.partitions
@@ -102,13 +110,14 @@ impl AssignedState {
 }
 
 impl Assigned {
-    /// How many records a broker may lend: those that the program has, and about as many as it handles in
-    /// the next tenths of a second. Gives back what a slow program has not begun.
+    /// How many records a broker may lease: those in flight, and about as many as the application
+    /// handles in the next few hundred milliseconds. Returns the prefetched records of a slow
+    /// application to the broker.
     pub(in crate::group) fn demand(&self, broker: BrokerId) -> Demand {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
         let state = &mut *state;
-        // What happens from now on is a reason to send again.
+        // Any later change triggers another send.
         if let Some(session) = state.brokers.get_mut(&broker) {
             session.has_work = false;
         }
@@ -117,7 +126,7 @@ impl Assigned {
         }
         let is_open = state.breaker.is_open();
         let ahead = if is_open { 0 } else { state.speed(now) * 2 };
-        // A record that waits for its announcement is one that the program wants.
+        // A record that waits for its announcement is one that the application wants.
         let ahead = ahead.max(usize::from(state.starving || state.guard.waiting.is_some()));
         let free = self.options.leases_max().saturating_sub(state.in_flight);
         let share = state.share_of(broker, ahead.min(free), now);
@@ -128,7 +137,8 @@ impl Assigned {
             .filter(|owned| owned.broker == broker)
         {
             records += owned.progress.delivered();
-            // Records that wait for their keys must not take the place of one that the program could begin.
+            // Records that wait for their keys must not take the place of one that could be
+            // delivered.
             let keys = owned.progress.keys().filter(|_| state.starving);
             let waiting = keys
                 .map_or(0, |keys| keys.waiting())
@@ -146,7 +156,8 @@ impl Assigned {
         }
     }
 
-    /// Looks at what the program does with its records. Returns when to look again, unless it has none from this broker.
+    /// Checks for long-running records and unused prefetched ones. Returns when to check again,
+    /// unless the member has no records from this broker.
     pub(in crate::group) fn watch_program(&self, broker: BrokerId) -> Option<Duration> {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();

@@ -1,4 +1,4 @@
-//! Gives the program one record of each key at a time, in their order.
+//! Delivers one record per key at a time, in offset order.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -12,11 +12,11 @@ use crate::record::Record;
 /// The records of one partition that have keys.
 #[derive(Debug, Default)]
 pub(in crate::group) struct KeyQueues {
-    /// The key of each record whose turn it is, until the program has answered it.
+    /// The key of each record whose turn it is, until the application has answered it.
     current: BTreeMap<Offset, Bytes>,
     /// The later records of these keys.
     later: BTreeMap<Bytes, VecDeque<Record>>,
-    /// What the program gets next: records whose turn has come, and errors.
+    /// The items to deliver next: records whose turn has come, and errors.
     next: VecDeque<Result<Record>>,
 }
 
@@ -26,7 +26,7 @@ impl KeyQueues {
         self.next.pop_front()
     }
 
-    /// Keeps a record whose turn it is, or an error, until the program asks for it.
+    /// Keeps a record whose turn it is, or an error, until the application asks for it.
     pub(in crate::group) fn keep(&mut self, next: Result<Record>) {
         self.next.push_back(next);
     }
@@ -74,7 +74,8 @@ impl KeyQueues {
         }
     }
 
-    /// Forgets the records that wait, because they were given back. Lent again, one of them could get its turn before an earlier one.
+    /// Drops the waiting records, which were returned to the broker. If they were kept and leased
+    /// again, one could overtake an earlier one.
     pub(in crate::group) fn drop_waiting(&mut self) {
         self.later.values_mut().for_each(VecDeque::clear);
     }

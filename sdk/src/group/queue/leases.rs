@@ -1,4 +1,5 @@
-//! What a member of a work queue tells its brokers: which records it has, and which its program has had for too long.
+//! The leases of a work queue's member: receives them, claims them from a new leader, and expires
+//! those that exceed the handle timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +19,9 @@ use crate::group::owned::PartitionSource;
 use crate::group::progress::Answer;
 use crate::group::state::AssignedState;
 
-/// How long answers to records of a work queue wait for others.
+/// How long the answers of a work queue are batched.
 const WAIT_MAX: Duration = Duration::from_millis(5);
-/// Limits for the time between two searches for records that the program has had for too long.
+/// Bounds of the interval at which handle timeouts are checked.
 const CHECK_MIN: Duration = Duration::from_millis(50);
 const CHECK_MAX: Duration = Duration::from_secs(5);
 
@@ -46,7 +47,7 @@ impl Assigned {
         }
     }
 
-    /// Records that the program has had for too long count as failed. Returns when to look again.
+    /// Fails the records whose handle timeout has expired. Returns when to check again.
     pub(in crate::group) fn expire_handlers(&self) -> Option<Duration> {
         let timeout = self.options.handle_timeout?;
         let now = self.core.clock.monotonic();
@@ -77,7 +78,7 @@ impl Assigned {
         Some(now + (timeout / 8).clamp(CHECK_MIN, CHECK_MAX))
     }
 
-    /// What this member has, for the partitions whose broker does not know it yet.
+    /// The member's claims on its leases, for the partitions whose broker does not know them yet.
     pub(in crate::group) fn claims(&self, broker: BrokerId) -> Vec<Claim> {
         let mut state = self.state.lock();
         let owned = state.partitions.values_mut();
@@ -87,7 +88,7 @@ impl Assigned {
             .collect()
     }
 
-    /// Records were removed before any member got them. The program gets a gap.
+    /// Records were removed before any member got them. The application gets a gap.
     pub(in crate::group) fn missed(&self, broker: BrokerId, missed: &Missed) {
         let state = self.state.lock();
         let key = Self::key_of(&state, broker, missed.assignment);
@@ -98,7 +99,7 @@ impl Assigned {
         }
     }
 
-    /// A broker has lent records. `body` holds their batches.
+    /// A broker has leased records. `body` holds their batches.
     pub(in crate::group) fn receive_leases(
         &self,
         broker: BrokerId,

@@ -1,4 +1,4 @@
-//! How fast a program handles records. The time is an argument.
+//! How fast an application handles records. The time is an argument.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ impl RateMeter {
         self.current += records;
     }
 
-    /// About how many records the program handles in a window.
+    /// About how many records the application handles in a window.
     pub(in crate::group) fn recent(&mut self, now: Duration) -> usize {
         self.turn(now);
         self.current.max(self.before)

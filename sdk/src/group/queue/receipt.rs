@@ -1,4 +1,4 @@
-//! Receipts of records that a work queue has lent.
+//! Receipt handles for leased records of a work queue.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,17 +10,18 @@ use quorate_protocol::Offset;
 use quorate_protocol::PartitionId;
 use quorate_protocol::TopicId;
 
-/// The receipt of a record that a member of a work queue has: with it, any program can answer for the record. See
-/// [`GroupRecord::into_receipt`](crate::GroupRecord::into_receipt) and [`Client::settle`](crate::Client::settle).
+/// A handle for a leased record of a work queue, with which any process can answer for the record.
+/// See [`GroupRecord::into_receipt`](crate::GroupRecord::into_receipt) and
+/// [`Client::settle`](crate::Client::settle).
 ///
-/// Its text form can be sent to the program that does the work.
+/// Its text form can be sent to the process that does the work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LoanReceipt {
     pub(in crate::group) member: MemberId,
     pub(in crate::group) topic: TopicId,
     pub(in crate::group) partition: PartitionId,
     pub(in crate::group) record: LentRecord,
-    /// The broker that has lent the record. Another one may lead the partition by now.
+    /// The broker that has leased the record. Another one may lead the partition by now.
     pub(in crate::group) broker: BrokerId,
 }
 

@@ -1,4 +1,5 @@
-//! Receipts for records of a work queue, and what other programs have answered with them.
+//! Creates receipts for leased records, and applies the answers that other processes give with
+//! them.
 
 use quorate_protocol::BrokerId;
 use quorate_protocol::LentRecord;
@@ -9,7 +10,7 @@ use crate::group::owned::Delivered;
 use crate::group::queue::receipt::LoanReceipt;
 
 impl Assigned {
-    /// The receipt of a record that the program has. `None` unless the group is a work queue.
+    /// The receipt of a record in flight. `None` unless the group is a work queue.
     pub(in crate::group) fn receipt_of(&self, delivered: &Delivered) -> Option<LoanReceipt> {
         let state = self.state.lock();
         let owned = state.partitions.get(&delivered.partition);
@@ -26,7 +27,7 @@ impl Assigned {
         })
     }
 
-    /// A broker tells what other programs have answered for records of this member.
+    /// Applies the answers that other processes have given for this member's records.
     pub(in crate::group) fn take_lease_answers(&self, broker: BrokerId, answered: &LoansAnswered) {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
@@ -37,7 +38,7 @@ impl Assigned {
             return;
         };
         for offset in answered.extended.iter() {
-            // If the time was over just before, the broker learns it from this member.
+            // If the timeout has just expired, this member reports that to the broker.
             let _late = !owned.progress.extend(*offset, now);
         }
         if !answered.passed.is_empty() {

@@ -1,4 +1,4 @@
-//! The answers of programs that have receipts of a work queue.
+//! Answers leased records of a work queue by their receipts, from any process.
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
@@ -37,7 +37,7 @@ use crate::timers::Timers;
 const RECORDS_MAX: usize = 128;
 /// Requests, or dead letters of one request, that are on their way at a time.
 const PARALLEL_MAX: usize = 8;
-/// The wait before the brokers are asked again, while none of them knows what the member has.
+/// The wait before the brokers are asked again, while none of them knows the member's leases.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 type Answers = Vec<(LoanReceipt, LeaseAnswer)>;
@@ -57,9 +57,10 @@ enum LeaseAnswer {
 
 /// Answers for records by their receipts when awaited. Created by [`Client::settle`](crate::Client::settle).
 ///
-/// Waits until a majority of brokers has stored the answers, at most `client.request_timeout_ms` for each request. If the group has a
-/// dead-letter topic, this client reads the records that are given up and publishes their copies. If the future is dropped, or after
-/// an error, the answers may be stored or not.
+/// Waits until a majority of brokers has stored the answers, at most `client.request_timeout_ms`
+/// for each request. If the group has a dead-letter topic, this client reads the records whose last
+/// attempt has failed and publishes their copies. If the future is dropped, or after an error, the
+/// answers may or may not be stored.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it is awaited"]
 pub struct SettleRecords {
@@ -68,13 +69,14 @@ pub struct SettleRecords {
     answers: Answers,
 }
 
-/// What became of the answers for records.
+/// The results of the answers for records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SettledRecords {
     /// How many answers were stored.
     pub settled: u64,
-    /// The receipts of records that are answered already, or that another member has: nothing was changed for them.
+    /// The receipts of records that are answered already, or that are leased to another member:
+    /// nothing was changed for them.
     pub lost: Vec<LoanReceipt>,
 }
 
@@ -92,12 +94,13 @@ impl SettleRecords {
         self
     }
 
-    /// The record is done.
+    /// Acknowledges the record.
     pub fn ack(self, receipt: LoanReceipt) -> Self {
         self.add(receipt, LeaseAnswer::Done)
     }
 
-    /// The record could not be handled: it is delivered again after `delay`, or after the group's back-off.
+    /// Reports a failed attempt: the record is redelivered after `delay`, or after the group's
+    /// backoff.
     pub fn nack(self, receipt: LoanReceipt, reason: &str, delay: Option<Duration>) -> Self {
         let reject = false;
         let reason = reason.to_owned();
@@ -111,7 +114,7 @@ impl SettleRecords {
         )
     }
 
-    /// The record can never be handled: it is parked and not delivered again.
+    /// Rejects a record that can never be processed: it is parked and not redelivered.
     pub fn reject(self, receipt: LoanReceipt, reason: &str) -> Self {
         let reject = true;
         let delay = None;
@@ -126,13 +129,15 @@ impl SettleRecords {
         )
     }
 
-    /// The program still works on the record: `group.handle_timeout_ms`, or the time of [`Self::hold`], begins anew.
+    /// Restarts `group.handle_timeout_ms`, or the time of [`Self::hold`], for a record that is
+    /// still being processed.
     pub fn extend(self, receipt: LoanReceipt) -> Self {
         self.add(receipt, LeaseAnswer::Extend)
     }
 
-    /// The brokers keep the record for this receipt for `time`, at most 7 days, whatever becomes of the member. Without an answer by
-    /// then the attempt has failed. Below feature level 3 the record stays with its member.
+    /// Moves the lease to the brokers for `time`, at most 7 days, so that it outlives the member.
+    /// Without an answer by then, the attempt counts as failed. Below feature level 3 the lease
+    /// stays with the member.
     pub fn hold(self, receipt: LoanReceipt, time: Duration) -> Self {
         self.add(receipt, LeaseAnswer::Hold(time))
     }
@@ -191,7 +196,8 @@ async fn run_concurrently<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     stream::iter(futures).buffered(PARALLEL_MAX).collect().await
 }
 
-/// Stores the answers for records of one partition that one member got. Returns the receipts that do not hold any more.
+/// Stores the answers for records of one partition that one member got. Returns the receipts that
+/// are no longer valid.
 async fn store(
     handle: Arc<ClientHandle>,
     group: Text<128>,
@@ -279,7 +285,8 @@ impl IntoFuture for SettleRecords {
     }
 }
 
-/// The request for records of one partition that one member has. `park`: their dead letters were tried.
+/// The request for records of one partition that are leased to one member. `park`: their dead
+/// letters were tried.
 fn request(group: &Text<128>, answers: &[(LoanReceipt, LeaseAnswer)], park: bool) -> AnswerLeases {
     let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let (mut held, mut hold_ms) = (Vec::new(), 0);
@@ -347,7 +354,7 @@ async fn ask(
                     return Ok(reply);
                 }
             }
-            // The leader has just been elected, and waits for the member to say what it has.
+            // The leader has just been elected, and waits for the member's claim.
             core.executor.sleep(ASK_AGAIN_AFTER).await;
             core.refresh_brokers().await?;
         }
