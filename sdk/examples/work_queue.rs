@@ -11,7 +11,9 @@ use quorate::Record;
 
 async fn resize(job: Record) -> Result<(), String> {
     let size = job.text().unwrap_or_default();
-    let size: u32 = size.parse().map_err(|_| format!("`{size}` is no size"))?;
+    let size: u32 = size
+        .parse()
+        .map_err(|_| format!("`{size}` is not a size"))?;
     println!("{size} px");
     Ok(())
 }

@@ -211,7 +211,7 @@ impl Core {
         let link = self.pool.any().await?;
         if !link.knows_patterns {
             let message = format!(
-                "{} is a broker of an earlier version, which knows no patterns of topics",
+                "{} is a broker of an earlier version, which does not support topic patterns",
                 link.address
             );
             return Err(Error::new(ErrorCode::UNSUPPORTED_VERSION, message)

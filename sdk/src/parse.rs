@@ -12,13 +12,13 @@ pub(crate) const MILLISECOND: Duration = Duration::from_millis(1);
 /// Reads a duration such as `500us`, `5s` or `7d`. A number without a suffix counts `unit`.
 pub(crate) fn duration(text: &str, unit: Duration) -> Result<Duration, String> {
     quantity::duration(text, unit)
-        .ok_or_else(|| format!("`{text}` is no duration; write for example `500ms` or `5s`"))
+        .ok_or_else(|| format!("`{text}` is not a duration; write for example `500ms` or `5s`"))
 }
 
 /// Reads a size in bytes, such as `65536`, `64KiB` or `1MB`.
 pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     quantity::size(text)
-        .ok_or_else(|| format!("`{text}` is no size; write for example `65536` or `64KiB`"))
+        .ok_or_else(|| format!("`{text}` is not a size; write for example `65536` or `64KiB`"))
 }
 
 /// Reads a size from `min` to `max` bytes.
@@ -42,7 +42,7 @@ pub(crate) fn duration_from(text: &str, unit: Duration, min: Duration) -> Result
 /// Reads a whole number.
 pub(crate) fn count<N: std::str::FromStr>(text: &str) -> Result<N, String> {
     text.parse()
-        .map_err(|_| format!("`{text}` is no number in the allowed range"))
+        .map_err(|_| format!("`{text}` is not a number in the allowed range"))
 }
 
 /// Reads one of several words.

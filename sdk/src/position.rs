@@ -93,7 +93,7 @@ impl FromStr for Start {
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || {
             format!(
-                "`{text}` is no start position; write earliest|latest|offset:N|time:T|last:N, or a time ago such as -1h"
+                "`{text}` is not a start position; write earliest|latest|offset:N|time:T|last:N, or a time ago such as -1h"
             )
         };
         match kind_and_value(text) {
@@ -116,7 +116,7 @@ impl FromStr for End {
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || {
             format!(
-                "`{text}` is no end position; write tail|offset:N|time:T, or a time ago such as -1h"
+                "`{text}` is not an end position; write tail|offset:N|time:T, or a time ago such as -1h"
             )
         };
         match kind_and_value(text) {
@@ -163,7 +163,7 @@ fn moment(text: &str) -> Result<Moment, String> {
             Ok(Moment::Ago(ago))
         }
         None => rfc3339::parse(text).map(Moment::At).ok_or_else(|| {
-            format!("`{text}` is no time; write for example 2026-11-20T08:00:00Z or -1h")
+            format!("`{text}` is not a time; write for example 2026-11-20T08:00:00Z or -1h")
         }),
     }
 }

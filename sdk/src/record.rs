@@ -267,7 +267,7 @@ impl std::str::FromStr for Cursor {
                 topic,
             })
         };
-        parse().ok_or_else(|| format!("`{text}` is no cursor; pass back `next` of a page"))
+        parse().ok_or_else(|| format!("`{text}` is not a cursor; pass back `next` of a page"))
     }
 }
 

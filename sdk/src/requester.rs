@@ -245,7 +245,7 @@ pub(crate) fn reply(
     let topic = topic.and_then(|topic| std::str::from_utf8(topic).ok());
     let (Some(topic), Some(id)) = (topic, id_of(request)) else {
         let message =
-            format!("the record is no request: it lacks the headers {REPLY_TO} and {REQUEST}");
+            format!("the record is not a request: it lacks the headers {REPLY_TO} and {REQUEST}");
         return Err(Error::invalid(message).at(place));
     };
     Ok(Publish::new(

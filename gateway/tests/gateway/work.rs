@@ -95,7 +95,7 @@ async fn take_returns_what_is_there_and_refuses_bad_limits() {
         (TAKE, r#"{"topics":["jobs"],"max":0}"#, "max"),
         (TAKE, r#"{"topics":["jobs"],"hold_ms":10}"#, "hold_ms"),
         (TAKE, r#"{"topics":["jobs"],"order":"partition"}"#, "order"),
-        (SETTLE, r#"{"ack":["7"]}"#, "no receipt"),
+        (SETTLE, r#"{"ack":["7"]}"#, "not a receipt"),
         (SETTLE, r#"{"done":["7"]}"#, "done"),
     ] {
         let refused = admin.post(path, body).await;

@@ -428,7 +428,7 @@ impl PeerBody {
         for _ in 0..count {
             let kind = fields.u8()?;
             let batch = RecordBatch::split_first(fields.left());
-            let batch = batch.map_err(|_| fields.malformed("an entry is no valid batch"))?;
+            let batch = batch.map_err(|_| fields.malformed("an entry is not a valid batch"))?;
             entries.push(PeerEntry { kind, batch });
         }
         Ok(Self::Append {

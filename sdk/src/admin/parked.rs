@@ -223,7 +223,7 @@ impl Admin {
         if more && records.is_empty() {
             return Err(earlier_version(
                 link,
-                "lists only the first 1,024 records that were set aside",
+                "lists only the first 1,024 parked records",
             ));
         }
         let records = records.into_iter().map(|(at, offset)| ParkedRecord {

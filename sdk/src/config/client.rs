@@ -80,7 +80,7 @@ impl ClientOptions {
         OptionKey::new(
             "cluster_id",
             "",
-            "brokers of a cluster with another id are refused; by default the id that the context has learnt, or that of the first broker",
+            "brokers of a cluster with another id are refused; by default the id that the context has learned, or that of the first broker",
         ),
         OptionKey::new(
             "client_id",
@@ -199,7 +199,7 @@ fn servers(text: &str) -> Result<Vec<String>, String> {
 fn server(text: &str) -> Result<String, String> {
     let wrong = || {
         let shown = without_secrets(text);
-        format!("`{shown}` is no server address; write `host:4747`")
+        format!("`{shown}` is not a server address; write `host:4747`")
     };
     if text.contains("://") || text.contains(char::is_whitespace) {
         return Err(wrong());

@@ -121,7 +121,7 @@ impl GroupOptions {
         OptionKey::new(
             "retry_attempts_max",
             "16",
-            "failed attempts after which a record is set aside; 0: no end",
+            "failed attempts after which a record is parked; 0: no limit",
         ),
         OptionKey::new(
             "retry_backoff_ms",
@@ -131,7 +131,7 @@ impl GroupOptions {
         OptionKey::new(
             "dead_letter",
             "",
-            "a topic that gets a copy of each record that would be set aside",
+            "a topic that gets a copy of each record that would be parked",
         ),
         OptionKey::new(
             "release",

@@ -191,7 +191,7 @@ impl SubscribeOptions {
             let Some((name, value)) = part.split_once('=').filter(|(name, _)| !name.is_empty())
             else {
                 return Err(format!(
-                    "`{part}` is no header; write name=value, or name=value,name=value for several"
+                    "`{part}` is not a header; write name=value, or name=value,name=value for several"
                 ));
             };
             read.only_header(name, value.to_owned().into())?;
@@ -255,7 +255,7 @@ mod tests {
         let long = "x".repeat(5000);
         for (text, reason) in [
             ("", "write name=value"),
-            ("refund", "`refund` is no header; write name=value"),
+            ("refund", "`refund` is not a header; write name=value"),
             ("=refund", "write name=value"),
             ("a=1,", "write name=value"),
             (&many, "17 items exceed the maximum of 16"),

@@ -138,7 +138,7 @@ impl FromStr for Position {
             })
         };
         parse().ok_or_else(|| {
-            format!("`{text}` is no position; pass back the text of a `quorate::Position`")
+            format!("`{text}` is not a position; pass back the text of a `quorate::Position`")
         })
     }
 }

@@ -106,6 +106,6 @@ pub(super) fn without_dead_letter(
     reason: &str,
     error: &crate::error::Error,
 ) -> String {
-    tracing::warn!(group, topic, %error, "record set aside without a copy in the dead-letter topic");
+    tracing::warn!(group, topic, %error, "record parked without a copy in the dead-letter topic");
     format!("{reason}; no copy in {topic}: {error}")
 }

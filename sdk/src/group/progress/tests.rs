@@ -63,7 +63,7 @@ fn failed_record_holds_back_the_next_until_it_is_due() {
     let due = due + Duration::from_secs(2);
     assert!(matches!(progress.take_retry(due), Some(Ok((_, 3)))));
     progress.answer(at(0), retry(0), RULES, due);
-    assert!(progress.take_retry(due * 2).is_none(), "set aside");
+    assert!(progress.take_retry(due * 2).is_none(), "parked");
     let settle = progress.next_request(1, false).unwrap();
     let told: Vec<_> = settle
         .failed

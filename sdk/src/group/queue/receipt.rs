@@ -72,7 +72,7 @@ impl FromStr for LoanReceipt {
             numbers.next().is_none().then_some(receipt)
         };
         parse().ok_or_else(|| {
-            format!("`{text:.128}` is no receipt: pass back the text that came with the record")
+            format!("`{text:.128}` is not a receipt: pass back the text that came with the record")
         })
     }
 }
