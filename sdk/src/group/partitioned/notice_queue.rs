@@ -23,25 +23,25 @@ pub enum PartitionChange {
 
 /// A notice before the application has read it.
 #[derive(Debug)]
-pub(in crate::group) struct QueuedNotice {
-    pub(in crate::group) number: u64,
-    pub(in crate::group) change: PartitionChange,
-    pub(in crate::group) topic: Arc<str>,
-    pub(in crate::group) partition: PartitionKey,
+pub(crate) struct QueuedNotice {
+    pub(crate) number: u64,
+    pub(crate) change: PartitionChange,
+    pub(crate) topic: Arc<str>,
+    pub(crate) partition: PartitionKey,
 }
 
 /// Holds at most two notices per partition: a revocation cancels an unread assignment.
 #[derive(Debug)]
-pub(in crate::group) struct NoticeQueue {
-    pub(in crate::group) unread: VecDeque<QueuedNotice>,
-    pub(in crate::group) waker: Option<Waker>,
+pub(crate) struct NoticeQueue {
+    pub(crate) unread: VecDeque<QueuedNotice>,
+    pub(crate) waker: Option<Waker>,
     last_number: u64,
     /// How long a partition waits for its notice to be dropped.
     wait: Duration,
 }
 
 impl NoticeQueue {
-    pub(in crate::group) const fn new(wait: Duration) -> Self {
+    pub(crate) const fn new(wait: Duration) -> Self {
         Self {
             unread: VecDeque::new(),
             waker: None,
@@ -50,7 +50,7 @@ impl NoticeQueue {
         }
     }
 
-    /// Adds a notice if a partition was assigned, or can be released.
+    /// Adds a notice if a partition was assigned, or can be given back.
     pub(crate) fn update(&mut self, key: PartitionKey, owned: &mut OwnedPartition, now: Duration) {
         let change = match (owned.is_noticed, owned.progress.recalled) {
             (false, false) => PartitionChange::Assigned,
@@ -64,7 +64,7 @@ impl NoticeQueue {
     }
 
     /// Returns the number of the notice, unless it cancels an unread one.
-    pub(in crate::group) fn push(
+    pub(crate) fn push(
         &mut self,
         partition: PartitionKey,
         topic: &Arc<str>,
@@ -90,7 +90,7 @@ impl NoticeQueue {
         Some(self.last_number)
     }
 
-    pub(in crate::group) fn wake(&mut self) {
+    pub(crate) fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }

@@ -11,7 +11,7 @@ use crate::record::Record;
 
 /// The records of one partition that have keys.
 #[derive(Debug, Default)]
-pub(in crate::group) struct KeyQueues {
+pub(crate) struct KeyQueues {
     /// The key of each record whose turn it is, until the application has answered it.
     current: BTreeMap<Offset, Bytes>,
     /// The later records of these keys.
@@ -22,27 +22,27 @@ pub(in crate::group) struct KeyQueues {
 
 impl KeyQueues {
     /// The next record that has waited for its turn, or an error.
-    pub(in crate::group) fn take(&mut self) -> Option<Result<Record>> {
+    pub(crate) fn take(&mut self) -> Option<Result<Record>> {
         self.next.pop_front()
     }
 
     /// Keeps a record whose turn it is, or an error, until the application asks for it.
-    pub(in crate::group) fn keep(&mut self, next: Result<Record>) {
+    pub(crate) fn keep(&mut self, next: Result<Record>) {
         self.next.push_back(next);
     }
 
     /// Whether a record that has waited may be delivered now.
-    pub(in crate::group) fn has_next(&self) -> bool {
+    pub(crate) fn has_next(&self) -> bool {
         !self.next.is_empty()
     }
 
     /// The number of records that wait for earlier ones of their keys.
-    pub(in crate::group) fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.later.values().map(VecDeque::len).sum()
     }
 
     /// Returns the record if it is its turn, and keeps it otherwise.
-    pub(in crate::group) fn begin(&mut self, record: Record) -> Option<Record> {
+    pub(crate) fn begin(&mut self, record: Record) -> Option<Record> {
         let Some(key) = record.key.clone() else {
             return Some(record);
         };
@@ -59,7 +59,7 @@ impl KeyQueues {
     }
 
     /// A record is done: it is the turn of the next one of its key.
-    pub(in crate::group) fn finish(&mut self, offset: Offset) {
+    pub(crate) fn finish(&mut self, offset: Offset) {
         let Some(key) = self.current.remove(&offset) else {
             return;
         };
@@ -76,12 +76,12 @@ impl KeyQueues {
 
     /// Drops the waiting records, which were returned to the broker. If they were kept and leased
     /// again, one could overtake an earlier one.
-    pub(in crate::group) fn drop_waiting(&mut self) {
+    pub(crate) fn drop_waiting(&mut self) {
         self.later.values_mut().for_each(VecDeque::clear);
     }
 
     /// A record is to be handled again later. Returns the later ones of its key, which are dropped here.
-    pub(in crate::group) fn fail(&mut self, offset: Offset) -> Vec<Offset> {
+    pub(crate) fn fail(&mut self, offset: Offset) -> Vec<Offset> {
         let key = self.current.remove(&offset);
         let later = key
             .and_then(|key| self.later.remove(&key))

@@ -7,28 +7,28 @@ const WINDOW: Duration = Duration::from_millis(100);
 
 /// Counts records in windows of a tenth of a second, or longer ones.
 #[derive(Debug, Default)]
-pub(in crate::group) struct RateMeter {
+pub(crate) struct RateMeter {
     /// When the current window began.
     began: Duration,
     current: usize,
     before: usize,
     /// The length of a window, if it is longer.
-    pub(in crate::group) window: Duration,
+    pub(crate) window: Duration,
 }
 
 impl RateMeter {
     /// Counts a record.
-    pub(in crate::group) fn add(&mut self, now: Duration) {
+    pub(crate) fn add(&mut self, now: Duration) {
         self.add_many(now, 1);
     }
 
-    pub(in crate::group) fn add_many(&mut self, now: Duration, records: usize) {
+    pub(crate) fn add_many(&mut self, now: Duration, records: usize) {
         self.turn(now);
         self.current += records;
     }
 
     /// About how many records the application handles in a window.
-    pub(in crate::group) fn recent(&mut self, now: Duration) -> usize {
+    pub(crate) fn recent(&mut self, now: Duration) -> usize {
         self.turn(now);
         self.current.max(self.before)
     }
