@@ -272,7 +272,7 @@ impl MemberStream {
         }
         let is_watched = schedule.watch_at.unwrap_or(schedule.ping_at) <= now;
         if is_watched {
-            schedule.watch_at = self.assigned.watch_program(self.broker);
+            schedule.watch_at = self.assigned.check_in_flight(self.broker);
         }
         // An application that has become slow returns its prefetched records, and one that keeps a
         // revoked partition for too long loses it.

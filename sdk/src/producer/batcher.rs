@@ -332,7 +332,7 @@ impl BatchQueue {
     }
 
     /// Whether the application closed or dropped the producer.
-    pub(super) fn is_closed_by_program(&self) -> bool {
+    pub(super) fn is_closed_by_application(&self) -> bool {
         let closed = self.closed.as_ref();
         closed.is_some_and(|error| error.code() == ErrorCode::CLOSED)
     }

@@ -422,7 +422,7 @@ impl Lane {
         let messages = u64::from(count);
         self.counts.lock().failed += messages;
         self.failed.lock().get_or_insert_with(|| error.clone());
-        if self.queue.lock().is_closed_by_program() {
+        if self.queue.lock().is_closed_by_application() {
             // The application may have dropped every handle that could report the failure.
             let topic = &*self.destination.topic;
             let partition = self.destination.partition.get();

@@ -29,11 +29,17 @@ impl Assigned {
                 .is_some_and(|owned| owned.progress.extend(delivered.record.offset, now))
     }
 
-    /// Applies the answer for a record. `by_program`: it comes from the application, and counts for
+    /// Applies the answer for a record. `by_application`: it comes from the application, and counts for
     /// the circuit breaker. Returns false, without effect, if the answer is too late or the member
     /// has lost the partition.
-    pub(super) fn answer(&self, delivered: &Delivered, answer: Answer, by_program: bool) -> bool {
-        let (had, frees) = self.answer_in(&mut self.state.lock(), delivered, answer, by_program);
+    pub(super) fn answer(
+        &self,
+        delivered: &Delivered,
+        answer: Answer,
+        by_application: bool,
+    ) -> bool {
+        let (had, frees) =
+            self.answer_in(&mut self.state.lock(), delivered, answer, by_application);
         if frees {
             self.signals.wake();
         }
@@ -46,14 +52,14 @@ impl Assigned {
         state: &mut AssignedState,
         delivered: &Delivered,
         answer: Answer,
-        by_program: bool,
+        by_application: bool,
     ) -> (bool, bool) {
         let now = self.core.clock.monotonic();
         let failed = !matches!(answer, Answer::Done);
         let offset = delivered.record.offset;
         let rules = state.rules;
         let was_open = state.breaker.is_open();
-        if by_program {
+        if by_application {
             state.note_outcome(delivered, &answer, now, &self.name);
         }
         let counts = matches!(answer, Answer::Retry { .. } | Answer::Reject { .. });
@@ -68,12 +74,15 @@ impl Assigned {
         let full = state.in_flight >= self.options.in_flight_max();
         state.in_flight = state.in_flight.saturating_sub(1);
         state.finished(now, delivered.partition, Some(offset), counts);
-        if recalled || !by_program || (failed && !state.is_work_queue()) {
+        if recalled || !by_application || (failed && !state.is_work_queue()) {
             state.hurry(broker);
         } else if self.options.commit != Commit::Manual {
             state.add_work(broker);
         }
-        (true, full || failed || has_next || was_open || !by_program)
+        (
+            true,
+            full || failed || has_next || was_open || !by_application,
+        )
     }
 
     /// Acknowledges all records in flight.

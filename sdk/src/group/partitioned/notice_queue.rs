@@ -50,7 +50,7 @@ impl NoticeQueue {
         }
     }
 
-    /// Adds a notice if a partition was assigned, or can be given back.
+    /// Adds a notice if a partition was assigned, or can be released.
     pub(crate) fn update(&mut self, key: PartitionKey, owned: &mut OwnedPartition, now: Duration) {
         let change = match (owned.is_noticed, owned.progress.recalled) {
             (false, false) => PartitionChange::Assigned,

@@ -158,7 +158,7 @@ impl Assigned {
 
     /// Checks for long-running records and unused prefetched ones. Returns when to check again,
     /// unless the member has no records from this broker.
-    pub(in crate::group) fn watch_program(&self, broker: BrokerId) -> Option<Duration> {
+    pub(in crate::group) fn check_in_flight(&self, broker: BrokerId) -> Option<Duration> {
         let now = self.core.clock.monotonic();
         let mut state = self.state.lock();
         state.guard.expire(now);
@@ -188,7 +188,7 @@ impl Assigned {
         next_check
     }
 
-    /// When to call [`Self::watch_program`] after records have arrived.
+    /// When to call [`Self::check_in_flight`] after records have arrived.
     pub(in crate::group) fn offer_end(&self) -> Duration {
         self.core.clock.monotonic() + OFFER_TIME
     }
