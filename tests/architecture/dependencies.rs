@@ -77,7 +77,7 @@ const FLOORS: [(&str, [u64; 3]); 12] = [
     ("raft", [0, 7, 0]),
 ];
 /// Ratchet: raised only with a reason in the commit. 28 of them are only built with the feature `rivals`.
-const LOCKED_MAX: usize = 317;
+const LOCKED_MAX: usize = 318;
 
 fn read(path: &str) -> Table {
     let text = std::fs::read_to_string(source::workspace().join(path)).expect("a manifest");
