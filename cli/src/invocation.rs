@@ -1,10 +1,10 @@
 //! The global options, which every command receives.
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::failure::Failure;
 use crate::output::Output;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
 
 /// The global options of a command line.
 #[derive(Debug)]

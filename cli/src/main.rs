@@ -1,53 +1,29 @@
 //! The `quorate` command: parses the command line, runs one command and prints errors.
 #![forbid(unsafe_code)]
 
-mod admin_context;
-mod arguments;
-mod audit_log;
-mod clock;
+mod client;
 mod command_line;
 mod commands;
-mod contexts;
-mod diagnostics;
-mod encoding;
 mod failure;
-mod first_start;
-mod gateway;
+mod host;
+mod input;
 mod invocation;
-mod known_cluster;
-mod lines;
 mod local;
-mod local_admin;
-mod log_queue;
 mod logging;
-mod new_broker;
-mod notify;
-mod open_files;
-#[cfg(feature = "otlp")]
-mod otlp;
 mod output;
-mod quota_notes;
-mod random;
-mod recent_log;
-mod record_line;
-mod runtime;
-mod service;
-mod settings;
-mod start_check;
-mod step_reporter;
-mod stop;
-mod traces;
-mod values;
-mod windows_text;
+mod process;
+mod server;
+mod tools;
 
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 
-use crate::arguments::Command;
-use crate::arguments::CommandLine;
+use crate::command_line::arguments::Command;
+use crate::command_line::arguments::CommandLine;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
 
@@ -98,19 +74,17 @@ fn warn_of_milliseconds(output: &Output) {
 
 fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
     match command {
-        Command::Bench(arguments) => commands::bench::run(&arguments, invocation),
-        Command::BenchLoad => commands::bench::run_worker(invocation),
-        Command::BenchSkeleton => commands::bench::run_skeleton_process(),
-        Command::Demo(arguments) => commands::demo::run(&arguments, invocation),
-        Command::DemoStep(arguments) => {
-            commands::demo::processing_step::run(&arguments, invocation)
-        }
+        Command::Bench(arguments) => tools::bench::run(&arguments, invocation),
+        Command::BenchLoad => tools::bench::run_worker(invocation),
+        Command::BenchSkeleton => tools::bench::run_skeleton_process(),
+        Command::Demo(arguments) => tools::demo::run(&arguments, invocation),
+        Command::DemoStep(arguments) => tools::demo::processing_step::run(&arguments, invocation),
         Command::Dev(arguments) => commands::dev::run(arguments, invocation),
-        Command::Torture(arguments) => commands::torture::run(&arguments, invocation),
+        Command::Torture(arguments) => tools::torture::run(&arguments, invocation),
         Command::TortureMember(arguments) => {
-            commands::torture::member_process::run(&arguments, invocation)
+            tools::torture::member_process::run(&arguments, invocation)
         }
-        Command::Serve(arguments) => commands::serve::run(&arguments, invocation),
+        Command::Serve(arguments) => server::serve::run(&arguments, invocation),
         Command::Pub(arguments) => commands::publish::run(arguments, invocation),
         Command::Sub(arguments) => commands::sub::run(arguments, invocation),
         Command::Work(arguments) => commands::work::run(arguments, invocation),
@@ -131,7 +105,9 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         Command::Gateway(command) => commands::gateway::run(command, invocation),
         Command::Explain(arguments) => commands::explain::run(&arguments, invocation),
         Command::Ctx(command) => commands::ctx::run(command, invocation),
-        Command::Manual(arguments) => commands::manual::run(&arguments, invocation),
+        Command::Manual(arguments) => {
+            commands::manual::run(&arguments, &command_line::command(), invocation)
+        }
         Command::Completions(arguments) => {
             commands::completions::run(&arguments, &command_line::command(), invocation)
         }

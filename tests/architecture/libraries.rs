@@ -25,7 +25,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
             "gateway/src/live/message_id.rs",
             "gateway/src/live/upgrade.rs",
             "bench/src/skeleton/",
-            "cli/src/audit_log/",
+            "cli/src/server/audit_log/",
         ],
     ),
     (
@@ -95,16 +95,16 @@ const HOMES: [(&[&str], &[&str]); 16] = [
         &[
             "storage/src/file/",
             "ffi/src/executor.rs",
-            "cli/src/gateway/",
-            "cli/src/logging.rs",
-            "cli/src/audit_log/",
+            "cli/src/server/gateway/",
+            "cli/src/logging/mod.rs",
+            "cli/src/server/audit_log/",
             "bench/src/skeleton/journal.rs",
             "sdk/testing/src/",
         ],
     ),
     (
         &["println!", "eprintln!", "io::stdout", "io::stderr"],
-        &["cli/src/output.rs", "cli/src/logging.rs", "ffi/src/log.rs"],
+        &["cli/src/output/mod.rs", "cli/src/logging/mod.rs", "ffi/src/log.rs"],
     ),
 ];
 

@@ -11,12 +11,12 @@ use std::path::PathBuf;
 use flate2::bufread::MultiGzDecoder;
 use serde::Serialize;
 
-use crate::audit_log::ChainCheck;
-use crate::audit_log::line_number;
-use crate::encoding::counted;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::output::encoding::counted;
+use crate::server::audit_log::ChainCheck;
+use crate::server::audit_log::line_number;
 
 /// The first bytes of a gzip file.
 const GZIP: [u8; 2] = [0x1f, 0x8b];

@@ -1,15 +1,15 @@
 //! `quorate get`: prints the newest record of a key.
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::quota_notes::noting_quotas;
-use crate::record_line;
-use crate::record_line::Details;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
+use crate::output::quota_notes::noting_quotas;
+use crate::output::record_line;
+use crate::output::record_line::Details;
+use crate::process::runtime;
 
 /// Arguments of `get`.
 #[derive(Debug, clap::Args)]

@@ -18,24 +18,24 @@ use quorate_certs::JoinToken;
 use quorate_certs::SigningRequest;
 use serde::Serialize;
 
-use crate::admin_context;
-use crate::admin_context::AdminContext;
-use crate::contexts;
-use crate::contexts::Contexts;
+use crate::client::contexts;
+use crate::client::contexts::Contexts;
+use crate::client::known_cluster::KnownFile;
+use crate::client::settings;
+use crate::client::settings::Settings;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::host::admin_context;
+use crate::host::admin_context::AdminContext;
+use crate::host::new_broker;
+use crate::host::new_broker::KnownBroker;
+use crate::host::new_broker::Machine;
+use crate::host::new_broker::NewBroker;
+use crate::input::windows_text;
 use crate::invocation::Invocation;
-use crate::known_cluster::KnownFile;
 use crate::logging;
-use crate::new_broker;
-use crate::new_broker::KnownBroker;
-use crate::new_broker::Machine;
-use crate::new_broker::NewBroker;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings;
-use crate::settings::Settings;
-use crate::windows_text;
+use crate::process::runtime;
 
 /// The longest text that is read from standard input.
 const TOKEN_BYTES_MAX: u64 = 64 * 1024;

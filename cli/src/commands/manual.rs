@@ -6,7 +6,6 @@ use clap::Arg;
 use clap::Args;
 use clap::Command;
 
-use crate::command_line;
 use crate::commands::completions::visible;
 use crate::failure::Exit;
 use crate::failure::Failure;
@@ -32,20 +31,24 @@ pub(crate) struct Arguments {
 }
 
 /// Prints the reference, or writes the man pages.
-pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+pub(crate) fn run(
+    arguments: &Arguments,
+    command: &Command,
+    invocation: &Invocation,
+) -> Result<Exit, Failure> {
     match &arguments.man {
         Some(directory) => {
-            let command = visible(&command_line::command()).version(env!("CARGO_PKG_VERSION"));
+            let command = visible(command).version(env!("CARGO_PKG_VERSION"));
             clap_mangen::generate_to(command, directory)
                 .map_err(|error| Failure::file("write to", directory, &error))?;
         }
-        None => invocation.output.bytes(markdown().as_bytes())?,
+        None => invocation.output.bytes(markdown(command).as_bytes())?,
     }
     Ok(Exit::Done)
 }
 
-fn markdown() -> String {
-    let root = visible(&command_line::command());
+fn markdown(command: &Command) -> String {
+    let root = visible(command);
     let mut text = INTRODUCTION.to_owned();
     add_section(&mut text, &root, "quorate", &[]);
     text
@@ -111,22 +114,23 @@ fn add_section(text: &mut String, command: &Command, path: &str, described: &[&A
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command_line;
 
     #[test]
     fn command_reference_is_fresh() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
         if std::env::var_os("QUORATE_GENERATE").is_some() {
-            std::fs::write(page, markdown()).unwrap();
+            std::fs::write(page, markdown(&command_line::command())).unwrap();
         }
         assert!(
-            std::fs::read_to_string(page).unwrap() == markdown(),
+            std::fs::read_to_string(page).unwrap() == markdown(&command_line::command()),
             "docs/reference/commands.md is stale: run cargo xtask generate commands"
         );
     }
 
     #[test]
     fn reference_has_nested_commands_and_no_hidden_ones() {
-        let text = markdown();
+        let text = markdown(&command_line::command());
         assert!(text.contains("\n### quorate topic create\n") && text.contains("--if-not-exists"));
         assert!(!text.contains("bench-load") && !text.contains("--found-until"));
         assert_eq!(text.matches("Print only results and errors").count(), 1);

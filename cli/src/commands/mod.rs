@@ -2,13 +2,11 @@
 
 pub(crate) mod acl;
 pub(crate) mod audit;
-pub(crate) mod bench;
 pub(crate) mod cert;
 pub(crate) mod cluster;
 pub(crate) mod completions;
 pub(crate) mod ctx;
 pub(crate) mod debug;
-pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod explain;
@@ -21,8 +19,6 @@ pub(crate) mod manual;
 pub(crate) mod publish;
 pub(crate) mod quota;
 pub(crate) mod read;
-pub(crate) mod serve;
 pub(crate) mod sub;
 pub(crate) mod topic;
-pub(crate) mod torture;
 pub(crate) mod work;

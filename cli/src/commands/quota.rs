@@ -8,15 +8,15 @@ use quorate::QuotaReport;
 use quorate_json::QuotaListView;
 use quorate_json::QuotaView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::quota_notes::rate_text;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
-use crate::values;
+use crate::output::quota_notes::rate_text;
+use crate::process::runtime;
 
 /// Stands for no limit.
 const NONE: &str = "none";

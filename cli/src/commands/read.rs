@@ -3,19 +3,19 @@
 use quorate::Page;
 use quorate_json::PageView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::quota_notes::noting_quotas;
-use crate::record_line;
-use crate::record_line::Details;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
-use crate::values;
+use crate::output::quota_notes::noting_quotas;
+use crate::output::record_line;
+use crate::output::record_line::Details;
+use crate::process::runtime;
 
 /// Arguments of `read`.
 #[derive(Debug, clap::Args)]

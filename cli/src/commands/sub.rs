@@ -9,24 +9,24 @@ use quorate::Record;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::clock;
-use crate::clock::Moment;
-use crate::encoding;
+use crate::client::settings;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::quota_notes::noting_quotas;
-use crate::record_line;
-use crate::record_line::Details;
-use crate::runtime;
-use crate::settings;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
-use crate::stop::Stop;
-use crate::values;
+use crate::output::encoding;
+use crate::output::quota_notes::noting_quotas;
+use crate::output::record_line;
+use crate::output::record_line::Details;
+use crate::process::clock;
+use crate::process::clock::Moment;
+use crate::process::runtime;
+use crate::process::signals::Stop;
 
 /// The most records per call.
 const BATCH_RECORDS_MAX: usize = 1024;

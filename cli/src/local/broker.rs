@@ -70,7 +70,7 @@ struct Ready {
 }
 
 impl BrokerProcess {
-    pub(super) fn new(layout: &Layout, id: u16, overrides: &[(String, String)]) -> Self {
+    pub(crate) fn new(layout: &Layout, id: u16, overrides: &[(String, String)]) -> Self {
         let mut arguments: Vec<OsString> = vec!["serve".into(), "--json".into()];
         arguments.extend(["--config".into(), layout.config(id).into()]);
         for (key, value) in overrides {

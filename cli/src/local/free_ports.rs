@@ -3,6 +3,8 @@
 //! A port that the kernel has chosen could be given to any other program in between. So these lie below the range from which it
 //! chooses, and other local clusters keep away from them because the same number is bound with the other protocol.
 
+use std::hash::BuildHasher;
+use std::hash::RandomState;
 use std::io;
 use std::net::Ipv4Addr;
 use std::net::TcpListener;
@@ -11,28 +13,26 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 
 use crate::failure::Failure;
-use crate::random;
-use crate::random::Random;
 
 /// Linux chooses from 32,768 on, and Kubernetes uses the ports from 30,000 on.
 const PORTS: Range<u16> = 12_000..30_000;
 
 /// The protocol with which a broker binds a port.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum PortUse {
+pub(crate) enum PortUse {
     Udp,
     Tcp,
 }
 
 /// Chooses ports, and reserves them as long as it exists.
 #[derive(Debug, Default)]
-pub(super) struct FreePorts {
+pub(crate) struct FreePorts {
     reservations: Vec<OwnedFd>,
 }
 
 impl FreePorts {
-    pub(super) fn take(&mut self, used: PortUse) -> Result<u16, Failure> {
-        let skipped = Random::new(random::fresh_seed()).below(PORTS.len() as u64);
+    pub(crate) fn take(&mut self, used: PortUse) -> Result<u16, Failure> {
+        let skipped = RandomState::new().hash_one(()) % PORTS.len() as u64;
         let ports = PORTS.cycle().skip(usize::try_from(skipped).unwrap_or(0));
         let taken = self.take_first(used, ports.take(PORTS.len()));
         taken.map_err(|error| Failure::system("cannot find a free port", &error))

@@ -21,11 +21,11 @@ use quorate_certs::Role;
 use toml::Table;
 use toml::Value;
 
-use crate::clock;
 use crate::failure::Failure;
 use crate::local::ports;
 use crate::local::ports::ClusterOptions;
 use crate::local::ports::ClusterPorts;
+use crate::process::clock;
 
 /// The name of every development cluster.
 pub(crate) const CLUSTER: &str = "dev";

@@ -1,10 +1,9 @@
 //! A cluster on this machine: its files, its brokers as child processes, and the network between them.
 
 mod broker;
-mod free_ports;
+pub(crate) mod free_ports;
 mod layout;
-mod network;
-mod ports;
+pub(crate) mod ports;
 
 pub(crate) use crate::local::broker::BrokerProcess;
 pub(crate) use crate::local::broker::signal;
@@ -13,8 +12,6 @@ pub(crate) use crate::local::layout::CLUSTER;
 pub(crate) use crate::local::layout::Layout;
 pub(crate) use crate::local::layout::Renewal;
 pub(crate) use crate::local::layout::name;
-pub(crate) use crate::local::network::Network;
-pub(crate) use crate::local::network::PacketFaults;
 pub(crate) use crate::local::ports::ClusterOptions;
 
 use rustix::process::Signal;
@@ -26,20 +23,6 @@ pub(crate) fn brokers(layout: &Layout, overrides: &[(String, String)]) -> Vec<Br
     let ids = layout.ports().ids();
     ids.map(|id| BrokerProcess::new(layout, id, overrides))
         .collect()
-}
-
-/// All brokers of a layout, not started, with connections through `network`.
-pub(crate) fn brokers_behind(
-    network: &Network,
-    layout: &Layout,
-    overrides: &[(String, String)],
-) -> Vec<BrokerProcess> {
-    let ids = layout.ports().ids();
-    let broker = |id| {
-        let settings = [&network.settings(id), overrides].concat();
-        BrokerProcess::new(layout, id, &settings)
-    };
-    ids.map(broker).collect()
 }
 
 /// Starts all brokers at the same time, because none becomes ready without a majority, and waits until they are ready.

@@ -9,10 +9,10 @@ use std::path::Path;
 use serde::Deserialize;
 use serde::Serialize;
 
-use crate::encoding::counted;
 use crate::failure::Failure;
 use crate::local::free_ports::FreePorts;
 use crate::local::free_ports::PortUse;
+use crate::output::encoding::counted;
 
 /// The file beside the data.
 pub(super) const FILE: &str = "dev.toml";
@@ -50,7 +50,7 @@ pub(crate) struct ClusterPorts {
 
 impl ClusterPorts {
     /// Chooses the ports of a new cluster.
-    pub(super) fn new(options: ClusterOptions) -> Result<Self, Failure> {
+    pub(crate) fn new(options: ClusterOptions) -> Result<Self, Failure> {
         let nodes = options.nodes.unwrap_or(COUNT_DEFAULT);
         if !COUNTS.contains(&nodes) {
             return Err(Failure::usage(format!("--nodes {nodes} is not 1, 3 or 5"))

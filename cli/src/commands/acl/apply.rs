@@ -7,6 +7,8 @@ use quorate_broker::auth::Actions;
 use quorate_json::RuleView;
 use serde::Serialize;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::commands::acl::change;
 use crate::commands::acl::change::ChangeMode;
 use crate::commands::acl::rule::FileRule;
@@ -15,12 +17,10 @@ use crate::commands::acl::rule::RulesFile;
 use crate::commands::acl::scope;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::windows_text;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
-use crate::windows_text;
+use crate::process::runtime;
 
 /// Arguments of `acl apply`.
 #[derive(Debug, clap::Args)]

@@ -6,18 +6,18 @@ use quorate::AccessRule;
 use quorate::ChangeAccess;
 use quorate_json::RuleView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::commands::acl::open_cluster::OpenCluster;
 use crate::commands::acl::rule::RuleLine;
 use crate::commands::acl::rule::RulesOutput;
 use crate::commands::acl::scope;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
-use crate::values;
+use crate::process::runtime;
 
 /// How a change of the rules is made.
 #[derive(Debug, Clone, Copy, clap::Args)]

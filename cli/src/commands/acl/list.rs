@@ -2,15 +2,15 @@
 
 use quorate::AccessRule;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::commands::acl::change;
 use crate::commands::acl::rule::FileRule;
 use crate::commands::acl::rule::RulesFile;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `acl list`.
 #[derive(Debug, clap::Args)]

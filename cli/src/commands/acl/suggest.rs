@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 
 use quorate::UsedAccess;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::commands::acl::rule::FileRule;
 use crate::commands::acl::rule::RulesFile;
 use crate::commands::acl::rule::topics_and_groups;
@@ -12,9 +14,7 @@ use crate::commands::acl::scope::group_in;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `acl suggest`.
 #[derive(Debug, clap::Args)]

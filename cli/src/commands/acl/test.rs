@@ -2,13 +2,13 @@
 
 use serde::Serialize;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::commands::acl::scope;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `acl test`.
 #[derive(Debug, clap::Args)]

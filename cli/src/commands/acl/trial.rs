@@ -1,11 +1,11 @@
 //! `quorate acl keep` and `acl undo`: end the trial of access rules.
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `acl keep` and `acl undo`.
 #[derive(Debug, clap::Args)]

@@ -6,12 +6,12 @@ use quorate_certs::BrokerRequest;
 use quorate_certs::InitRequest;
 use serde::Serialize;
 
-use crate::clock;
 use crate::commands::cert::issued;
 use crate::commands::cert::issued::IssuedOutput;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
-use crate::values;
+use crate::process::clock;
 
 /// Arguments of `cert init`.
 #[derive(Debug, clap::Args)]

@@ -7,13 +7,13 @@ use quorate_certs::Authority;
 use quorate_certs::IssueRequest;
 use quorate_certs::Role;
 
-use crate::clock;
 use crate::commands::cert::issued;
 use crate::commands::cert::issued::IssuedOutput;
 use crate::failure::Failure;
+use crate::input::values;
+use crate::input::windows_text;
 use crate::invocation::Invocation;
-use crate::values;
-use crate::windows_text;
+use crate::process::clock;
 
 /// Arguments of `cert issue`.
 #[derive(Debug, clap::Args)]

@@ -8,18 +8,18 @@ use std::time::SystemTime;
 use quorate_certs::Authority;
 use serde::Serialize;
 
-use crate::clock;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::commands::cert::issued;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
-use crate::stop::Stop;
-use crate::values;
+use crate::process::clock;
+use crate::process::runtime;
+use crate::process::signals::Stop;
 
 /// After a failure, the next attempt comes after this part of the interval.
 const RETRY_PART: u32 = 10;

@@ -5,15 +5,15 @@ use quorate::Revocation;
 use quorate::RevocationReport;
 use serde::Serialize;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::commands::cert::token;
 use crate::commands::cert::token::ListedToken;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `cert revoke`.
 #[derive(Debug, clap::Args)]

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use quorate_certs::CertificateReport;
 use serde::Serialize;
 
-use crate::clock;
-use crate::encoding;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::output::encoding;
+use crate::process::clock;
 
 /// Arguments of `cert show`.
 #[derive(Debug, clap::Args)]

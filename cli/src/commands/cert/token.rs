@@ -13,16 +13,16 @@ use quorate_certs::Role;
 use quorate_certs::SigningRequest;
 use serde::Serialize;
 
-use crate::clock;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::commands::acl::OpenCluster;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
-use crate::values;
+use crate::process::clock;
+use crate::process::runtime;
 
 /// Brokers whose addresses a token has.
 const SERVERS_MAX: usize = 3;

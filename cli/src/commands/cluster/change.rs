@@ -6,14 +6,14 @@ use quorate::Client;
 use quorate::PartitionId;
 use serde::Serialize;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Options of all changes.
 #[derive(Clone, Debug, clap::Args)]

@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use quorate_certs::InitRequest;
 use serde::Serialize;
 
-use crate::admin_context::AdminContext;
-use crate::admin_context::SudoUser;
-use crate::clock;
-use crate::contexts::Contexts;
+use crate::client::contexts::Contexts;
+use crate::client::settings;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::host::admin_context::AdminContext;
+use crate::host::admin_context::SudoUser;
+use crate::host::new_broker;
+use crate::host::new_broker::Machine;
+use crate::host::new_broker::NewBroker;
 use crate::invocation::Invocation;
-use crate::new_broker;
-use crate::new_broker::Machine;
-use crate::new_broker::NewBroker;
-use crate::settings;
+use crate::process::clock;
 
 /// Arguments of `cluster create`.
 #[derive(Debug, clap::Args)]

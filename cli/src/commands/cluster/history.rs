@@ -3,12 +3,12 @@
 use quorate_json::ChangeView;
 use quorate_json::HistoryView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `cluster history`.
 #[derive(Debug, clap::Args)]

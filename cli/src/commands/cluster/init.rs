@@ -5,10 +5,12 @@ use std::path::PathBuf;
 use quorate_broker::Environment;
 use serde::Serialize;
 
-use crate::commands::serve;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::server::certificate::check_files;
+use crate::server::config;
+use crate::server::failures::start_failed;
 
 /// Arguments of `cluster init`.
 #[derive(Debug, clap::Args)]
@@ -29,10 +31,10 @@ struct Initialised<'a> {
 
 /// Creates the data directory without starting the broker.
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    let config = serve::load(Some(&arguments.config), invocation)?;
-    serve::check_files(&config)?;
+    let config = config::load(Some(&arguments.config), invocation)?;
+    check_files(&config)?;
     quorate_broker::format(&config, &Environment::machine())
-        .map_err(|error| serve::start_failed(&error))?;
+        .map_err(|error| start_failed(&error))?;
     let (node, output) = (&config.node, &invocation.output);
     let peers = config.peers.iter().map(|peer| peer.id.get());
     let brokers = match config.peers.is_empty() {

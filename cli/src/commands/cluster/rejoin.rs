@@ -10,18 +10,20 @@ use quorate_broker::InitMode;
 use quorate_broker::config::Config;
 use serde::Serialize;
 
-use crate::commands::serve;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
-use crate::first_start;
+use crate::host::new_broker;
+use crate::host::new_broker::KnownBroker;
+use crate::host::service::InstalledService;
 use crate::invocation::Invocation;
-use crate::new_broker;
-use crate::new_broker::KnownBroker;
-use crate::runtime;
-use crate::service::InstalledService;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
+use crate::process::runtime;
+use crate::server::config;
+use crate::server::config::DEFAULT_FILE;
+use crate::server::failures::start_failed;
+use crate::server::first_start;
 
 /// Arguments of `cluster rejoin`.
 #[derive(Debug, clap::Args)]
@@ -53,8 +55,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let file = arguments
         .config
         .clone()
-        .unwrap_or_else(new_broker::service_config);
-    let config = serve::load(Some(&file), invocation)?;
+        .unwrap_or_else(|| DEFAULT_FILE.into());
+    let config = config::load(Some(&file), invocation)?;
     let (id, name, data) = (config.node.id, &config.node.name, &config.node.data_dir);
     // A broker writes this file when its cluster has admitted it.
     if quorate_broker::metadata::ClusterOrigin::path(data).exists() {
@@ -67,14 +69,14 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         ));
     }
     if !quorate_broker::knows_peers(&config, &Environment::machine())
-        .map_err(|error| serve::start_failed(&error))?
+        .map_err(|error| start_failed(&error))?
     {
         let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
         runtime::run(add_peers(&settings, &config, &file))?;
     }
     new_broker::private_folder(data).map_err(|error| Failure::file("create", data, &error))?;
     first_start::mark(data, InitMode::Replace)?;
-    let service = InstalledService::find().filter(|_| file == new_broker::service_config());
+    let service = InstalledService::find().filter(|_| file == Path::new(DEFAULT_FILE));
     if let Some(service) = &service {
         service.start()?;
     }

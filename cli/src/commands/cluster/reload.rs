@@ -5,14 +5,14 @@ use quorate::Client;
 use quorate::ErrorCode;
 use serde::Serialize;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::commands::cluster::change::find;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `cluster reload`.
 #[derive(Debug, clap::Args)]

@@ -7,19 +7,19 @@ use quorate::Client;
 use quorate::ClusterStatus;
 use serde::Serialize;
 
-use crate::clock;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
 use crate::commands::cluster::change::find;
 use crate::commands::cluster::sync_wait::SyncWait;
 use crate::commands::cluster::sync_wait::obstacles;
-use crate::encoding::counted;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Target;
-use crate::values;
+use crate::output::encoding::counted;
+use crate::process::clock;
+use crate::process::runtime;
 
 /// Brokers report once a second, and uptimes in whole seconds. So until a broker has run this long, the status of its replicas may
 /// be that of its previous process, and its uptime does not tell it from its next one.

@@ -6,19 +6,19 @@ use quorate::Client;
 use quorate_json::ClusterView;
 use quorate_protocol::FEATURE_LEVELS;
 
+use crate::client::settings;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::commands::acl::OpenCluster;
 use crate::commands::cluster::status_report::StatusReport;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
-use crate::stop::Stop;
-use crate::values;
+use crate::process::runtime;
+use crate::process::signals::Stop;
 
 /// Arguments of `cluster status`.
 #[derive(Debug, clap::Args)]

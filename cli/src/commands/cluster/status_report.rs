@@ -7,9 +7,9 @@ use quorate_json::PartitionCountsView;
 use quorate_protocol::quantity::rounded_size;
 
 use crate::commands::acl::OpenCluster;
-use crate::encoding;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::output::encoding;
 
 /// The status of a cluster.
 #[derive(Debug)]

@@ -7,12 +7,12 @@ use quorate::BrokerStatus;
 use quorate::Client;
 use quorate::ClusterStatus;
 
-use crate::clock;
-use crate::clock::Moment;
-use crate::encoding::counted;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::output::encoding::counted;
+use crate::process::clock;
+use crate::process::clock::Moment;
 
 /// Time between two looks at the cluster.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,15 +7,15 @@ use std::path::absolute;
 use quorate::Client;
 use serde::Serialize;
 
-use crate::contexts::Contexts;
+use crate::client::contexts::Contexts;
+use crate::client::settings;
+use crate::client::settings::Settings;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings;
-use crate::settings::Settings;
+use crate::process::runtime;
 
 /// Arguments of `ctx add`.
 #[derive(Debug, clap::Args)]

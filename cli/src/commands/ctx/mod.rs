@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::contexts::Contexts;
+use crate::client::contexts::Contexts;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;

@@ -11,19 +11,19 @@ use std::path::PathBuf;
 use quorate::Client;
 use serde_json::json;
 
-use crate::clock;
+use crate::client::settings;
 use crate::commands::debug::archive;
 use crate::commands::debug::collect;
 use crate::commands::debug::collect::BundleContent;
-use crate::encoding;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::host::local_admin::AdminOptions;
 use crate::invocation::Invocation;
-use crate::local_admin::AdminOptions;
 use crate::logging;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings;
+use crate::output::encoding;
+use crate::process::clock;
+use crate::process::runtime;
 
 /// Arguments of `debug bundle`.
 #[derive(Debug, clap::Args)]

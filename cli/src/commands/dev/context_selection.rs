@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::contexts::Contexts;
-use crate::contexts::Replaced;
+use crate::client::contexts::Contexts;
+use crate::client::contexts::Replaced;
 use crate::failure::Failure;
 use crate::local::Layout;
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::clock;
 use crate::commands::dev::leaders::LeaderChange;
 use crate::commands::gateway;
 use crate::failure::Failure;
@@ -19,6 +18,7 @@ use crate::local::BrokerProcess;
 use crate::local::CLUSTER;
 use crate::local::Layout;
 use crate::output::Output;
+use crate::process::clock;
 
 /// The login link of the dashboard expires after this time.
 const LINK_TIME: Duration = Duration::from_secs(24 * 3600);

@@ -10,8 +10,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::clock;
-use crate::clock::Moment;
+use crate::client::contexts;
 use crate::commands::dev::context_selection::ContextSelection;
 use crate::commands::dev::event::DevEvent;
 use crate::commands::dev::event::EventPrinter;
@@ -19,17 +18,18 @@ use crate::commands::dev::leaders::LeaderWatcher;
 use crate::commands::dev::supervisor::Supervisor;
 use crate::commands::dev::supervisor::SupervisorEvent;
 use crate::commands::dev::workload::Workload;
-use crate::contexts;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::local;
 use crate::local::BrokerProcess;
 use crate::local::ClusterOptions;
 use crate::local::Layout;
-use crate::runtime;
-use crate::stop::Stop;
-use crate::values;
+use crate::process::clock;
+use crate::process::clock::Moment;
+use crate::process::runtime;
+use crate::process::signals::Stop;
 
 const CONTEXT_DEFAULT: &str = "dev";
 

@@ -11,13 +11,13 @@ use quorate::ClusterStatus;
 use quorate::ErrorCode;
 use quorate_certs::Identity;
 
+use crate::client::settings::Settings;
+use crate::client::settings::addresses;
 use crate::commands::acl::OpenCluster;
-use crate::commands::doctor::check::Check;
-use crate::commands::doctor::check::Status;
-use crate::encoding;
 use crate::failure::Failure;
-use crate::settings::Settings;
-use crate::settings::addresses;
+use crate::output::check::Check;
+use crate::output::check::Status;
+use crate::output::encoding;
 
 /// The connect timeout per server.
 const CONNECT_TIMEOUT: &str = "3s";

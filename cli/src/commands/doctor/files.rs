@@ -8,10 +8,10 @@ use quorate_certs::Identity;
 use quorate_certs::KeyFileError;
 use quorate_certs::Role;
 
-use crate::clock;
-use crate::commands::doctor::check::Check;
-use crate::encoding;
-use crate::settings::Settings;
+use crate::client::settings::Settings;
+use crate::output::check::Check;
+use crate::output::encoding;
+use crate::process::clock;
 
 /// A certificate that expires within this time gives a warning.
 const RENEW_BEFORE: Duration = Duration::from_secs(24 * 3600);
@@ -157,7 +157,7 @@ mod tests {
     use quorate_certs::Initialised;
 
     use super::*;
-    use crate::commands::doctor::check::Status;
+    use crate::output::check::Status;
 
     fn cluster(dir: &Path, name: &str) -> Initialised {
         quorate_certs::init(&InitRequest {

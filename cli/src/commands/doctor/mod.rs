@@ -1,28 +1,27 @@
 //! `quorate doctor`: checks a broker's machine, then settings, certificates and connections of a client, in the order in which
 //! to repair them.
 
-pub(crate) mod check;
 mod connection;
 mod files;
-pub(crate) mod host;
 
 use std::path::PathBuf;
 
 use serde::Serialize;
 
-use crate::commands::doctor::check::Check;
-use crate::commands::doctor::check::Status;
+use crate::client::settings;
+use crate::client::settings::NO_SERVERS_HELP;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings;
-use crate::settings::NO_SERVERS_HELP;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
+use crate::output::check::Check;
+use crate::output::check::Status;
+use crate::process::runtime;
+use crate::server::host_checks;
 
 /// Arguments of `doctor`.
 #[derive(Debug, clap::Args)]
@@ -47,7 +46,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     logging::start_client(invocation.verbose);
     let settings = invocation.settings(arguments.target, Some(arguments.private_key));
     runtime::run(async {
-        let mut checks = host::examine(arguments.config.as_deref(), invocation);
+        let mut checks = host_checks::examine(arguments.config.as_deref(), invocation);
         match settings {
             Ok(settings) if !checks.is_empty() && settings.pairs().is_empty() => {
                 let detail =

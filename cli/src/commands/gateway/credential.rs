@@ -8,7 +8,7 @@ use quorate_broker::auth::Principal;
 use quorate_broker::auth::Role;
 use quorate_broker::auth::TrustDomain;
 
-use crate::clock;
+use crate::process::clock;
 
 /// Reads `ROLE/NAME`, or `NAME` for a client.
 pub(super) fn principal(text: &str) -> Result<String, String> {

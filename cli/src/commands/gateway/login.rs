@@ -12,10 +12,10 @@ use crate::commands::gateway::credential;
 use crate::commands::gateway::settings;
 use crate::commands::gateway::stored;
 use crate::failure::Failure;
+use crate::host::local_admin::AdminOptions;
+use crate::input::values;
 use crate::invocation::Invocation;
-use crate::local_admin::AdminOptions;
 use crate::output::Output;
-use crate::values;
 
 /// Arguments of `gateway login`.
 #[derive(Debug, clap::Args)]

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::contexts::Contexts;
+use crate::client::contexts::Contexts;
 use crate::failure::Failure;
+use crate::host::local_admin::AdminOptions;
+use crate::host::local_admin::has_context_directory;
 use crate::invocation::Invocation;
-use crate::local_admin::AdminOptions;
-use crate::local_admin::has_context_directory;
 
 /// The settings of the chosen context, by key; empty without a context.
 pub(super) fn of_context(

@@ -8,13 +8,13 @@ use quorate::ErrorCode;
 use quorate::GatewayTokenKind;
 use quorate::NewGatewayToken;
 
+use crate::client::settings;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::host::local_admin::AdminOptions;
 use crate::invocation::Invocation;
-use crate::local_admin::AdminOptions;
 use crate::logging;
-use crate::runtime;
-use crate::settings;
+use crate::process::runtime;
 
 /// Connects as an administrator and runs `work`.
 pub(super) fn with_admin(

@@ -7,16 +7,16 @@ use quorate::AsideRecords;
 use quorate::RecordAddress;
 use quorate_json::AsideView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::commands::group::incomplete::report;
-use crate::encoding;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
+use crate::output::encoding;
+use crate::process::runtime;
 
 /// Arguments of `group aside`.
 #[derive(Debug, clap::Args)]

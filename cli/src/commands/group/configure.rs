@@ -5,14 +5,14 @@ use quorate::Client;
 use quorate::ConfigureGroup;
 use quorate_json::ConfiguredGroupView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `group create` and `group set`.
 #[derive(Debug, clap::Args)]

@@ -2,14 +2,14 @@
 
 use serde::Serialize;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `group delete`.
 #[derive(Debug, clap::Args)]

@@ -3,15 +3,15 @@
 use quorate_json::GroupDescriptionView;
 use quorate_json::GroupPartitionView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::commands::group::incomplete::report;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
+use crate::process::runtime;
 
 /// Arguments of `group describe`.
 #[derive(Debug, clap::Args)]

@@ -4,15 +4,15 @@ use quorate::Client;
 use quorate::ErrorKind;
 use quorate_json::RedriveView;
 
-use crate::encoding;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
+use crate::output::encoding;
+use crate::process::runtime;
 
 /// Arguments of `group redrive`.
 #[derive(Debug, clap::Args)]

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use quorate_broker::config::Config;
 
-use crate::commands::serve;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::server::config;
 
 const TEMPLATE: &str = include_str!("kubernetes.yaml");
 /// How much longer than `limits.shutdown_ms_max` the kubelet waits before it kills a broker.
@@ -119,7 +119,7 @@ fn check(settings: &Settings, invocation: &Invocation) -> Result<Config, Failure
     let flags: Vec<_> = settings.clone().into_iter().chain(of_pod).collect();
     Config::load(None, [], &flags).map_err(|errors| {
         for error in &errors {
-            invocation.output.failure(&serve::refused(error));
+            invocation.output.failure(&config::refused(error));
         }
         Failure::silent(Exit::Usage)
     })

@@ -1,5 +1,6 @@
 //! `quorate pub`: publishes one message, or the lines of a file or of standard input.
 
+mod lines;
 mod pipeline;
 mod source;
 mod template;
@@ -11,25 +12,25 @@ use quorate::Event;
 use quorate::Events;
 use quorate::MessageId;
 
-use crate::clock;
+use crate::client::settings;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::commands::publish::pipeline::Outcomes;
 use crate::commands::publish::pipeline::Pipeline;
 use crate::commands::publish::source::ValueSource;
 use crate::commands::publish::template::Template;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
+use crate::input::values::Rate;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::quota_notes::noting_quotas;
-use crate::runtime;
-use crate::settings;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
-use crate::stop::Stop;
-use crate::values;
-use crate::values::Rate;
+use crate::output::quota_notes::noting_quotas;
+use crate::process::clock;
+use crate::process::runtime;
+use crate::process::signals::Stop;
 
 /// Arguments of `pub`.
 #[derive(Debug, clap::Args)]

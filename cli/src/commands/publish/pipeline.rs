@@ -12,16 +12,16 @@ use quorate_json::ReceiptView;
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 
-use crate::clock;
-use crate::clock::Moment;
 use crate::commands::publish::source::ValueSource;
 use crate::commands::publish::template::Template;
-use crate::encoding;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values::Rate;
 use crate::output::Output;
-use crate::stop::Stop;
-use crate::values::Rate;
+use crate::output::encoding;
+use crate::process::clock;
+use crate::process::clock::Moment;
+use crate::process::signals::Stop;
 
 /// The most messages without a printed receipt. The client limits their bytes.
 const UNREPORTED_MAX: usize = 65_536;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use crate::commands::publish::lines::Lines;
 use crate::failure::Failure;
-use crate::lines::Lines;
-use crate::windows_text::Sign;
+use crate::input::windows_text::Sign;
 
 /// Returns the values in order.
 #[derive(Debug)]

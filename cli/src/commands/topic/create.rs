@@ -8,17 +8,17 @@ use quorate::Client;
 use quorate_certs::Role;
 use quorate_json::CreatedView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::commands::topic::options::ChangeOptions;
-use crate::encoding;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
-use crate::values;
+use crate::output::encoding;
+use crate::process::runtime;
 
 /// Arguments of `topic create`.
 #[derive(Debug, clap::Args)]

@@ -5,16 +5,16 @@ use quorate::DeletedRecords;
 use quorate::Start;
 use quorate_json::DeletedRecordsView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::commands::topic::options::ChangeOptions;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
-use crate::values;
+use crate::process::runtime;
 
 /// Arguments of `topic delete-records`.
 #[derive(Debug, clap::Args)]

@@ -6,17 +6,17 @@ use quorate::AlteredTopic;
 use quorate::Client;
 use quorate_json::AlteredView;
 
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::commands::topic::options::ChangeOptions;
-use crate::encoding::counted;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::runtime;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
-use crate::values;
+use crate::output::encoding::counted;
+use crate::process::runtime;
 
 /// Arguments of `topic set`.
 #[derive(Debug, clap::Args)]

@@ -19,22 +19,22 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc;
 use tokio::sync::watch;
 
+use crate::client::settings;
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
 use crate::commands::work::runner::Runner;
 use crate::commands::work::runner::Verdict;
 use crate::commands::work::watchdog::Watchdog;
 use crate::failure::Exit;
 use crate::failure::Failure;
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::quota_notes::noting_quotas;
-use crate::runtime;
-use crate::settings;
-use crate::settings::PrivateKey;
-use crate::settings::Settings;
-use crate::settings::Target;
-use crate::stop::Stop;
-use crate::values;
+use crate::output::quota_notes::noting_quotas;
+use crate::process::runtime;
+use crate::process::signals::Stop;
 
 /// The `result` of a message whose command has succeeded.
 const DONE: &str = "done";

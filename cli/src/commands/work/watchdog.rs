@@ -19,8 +19,8 @@ use tokio::process::Command;
 
 use crate::failure::Exit;
 use crate::failure::Failure;
-use crate::runtime;
-use crate::stop::Stop;
+use crate::process::runtime;
+use crate::process::signals::Stop;
 
 /// The pipe to the watchdog process.
 #[derive(Debug)]

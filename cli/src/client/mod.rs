@@ -1,0 +1,5 @@
+//! How commands connect to a cluster: contexts, client settings and cached cluster metadata.
+
+pub(crate) mod contexts;
+pub(crate) mod known_cluster;
+pub(crate) mod settings;

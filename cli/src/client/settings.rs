@@ -1,0 +1,453 @@
+//! The client settings of a command: options override environment variables, which override the context.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate::Client;
+use quorate::ClientBuilder;
+use quorate::ErrorCode;
+
+use crate::client::known_cluster::KnownFile;
+use crate::failure::Exit;
+use crate::failure::Failure;
+use crate::process::signals::Stop;
+
+/// The sections of client settings.
+const SECTIONS: [&str; 5] = ["client", "producer", "subscribe", "read", "topic"];
+/// How to choose a cluster.
+pub(crate) const NO_SERVERS_HELP: &str =
+    "start a cluster with `quorate dev`, select one with `quorate ctx use NAME`, or use --servers";
+/// Enough to send the close message; its answer is not awaited.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// The connection options.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct Target {
+    /// Use this context instead of the selected one
+    #[arg(long, value_name = "NAME")]
+    pub(crate) context: Option<String>,
+    /// Addresses of brokers, such as b1.example.com:4747,b2.example.com:4747; the client finds the others
+    #[arg(long, value_name = "A:P,B:P")]
+    pub(crate) servers: Option<String>,
+    /// CA certificate (PEM) that verifies the brokers
+    #[arg(long = "ca-file", alias = "ca", value_name = "FILE")]
+    pub(crate) ca: Option<PathBuf>,
+    /// Certificate (PEM) of this client
+    #[arg(long = "cert-file", alias = "cert", value_name = "FILE")]
+    pub(crate) cert: Option<PathBuf>,
+}
+
+impl Target {
+    /// These options, with missing ones from `outer`.
+    pub(crate) fn or(self, outer: &Self) -> Self {
+        Self {
+            context: self.context.or_else(|| outer.context.clone()),
+            servers: self.servers.or_else(|| outer.servers.clone()),
+            ca: self.ca.or_else(|| outer.ca.clone()),
+            cert: self.cert.or_else(|| outer.cert.clone()),
+        }
+    }
+}
+
+/// The option for the private key file. `pub` has it without the alias, because its `--key` is the key of the message.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct PrivateKey {
+    /// Private key (PEM) of this client
+    #[arg(long = "key-file", alias = "key", value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+}
+
+/// The source of a setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Context(String),
+    /// The directory with the certificate of a program.
+    Directory,
+    Variable(String),
+    Flag,
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Context(name) => write!(f, "from context `{name}`"),
+            Self::Variable(name) => write!(f, "from the environment: {name}"),
+            Self::Directory => f.write_str("from the directory of the certificate"),
+            Self::Flag => f.write_str("from the command line"),
+        }
+    }
+}
+
+/// Settings with their sources, by key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Settings {
+    values: BTreeMap<String, (String, Source)>,
+    context: Option<String>,
+    /// What was learnt about the cluster of the context or the directory.
+    known: Option<KnownFile>,
+}
+
+impl Settings {
+    /// Merges the context, the environment, `--set` and the options of `target`; later ones override earlier ones.
+    pub(crate) fn resolve(
+        target: &Target,
+        key: Option<&PathBuf>,
+        overrides: &[(String, String)],
+    ) -> Result<Self, Failure> {
+        let mut settings = Self::default();
+        if let Some((name, values, known)) = chosen_context(target)? {
+            settings.add_context(&name, values);
+            settings.known = Some(known);
+        }
+        for set in quorate::environment_options(target.context.as_deref())? {
+            settings.add_variable(set.name, set.option, set.value);
+        }
+        for (name, value) in overrides {
+            settings.flag(name, value.clone());
+        }
+        if let Some(servers) = &target.servers {
+            settings.flag("client.servers", servers.clone());
+        }
+        let files = [
+            ("ca_file", target.ca.as_ref()),
+            ("cert_file", target.cert.as_ref()),
+        ];
+        for (name, path) in files.into_iter().chain([("key_file", key)]) {
+            if let Some(path) = path {
+                settings.flag(&format!("client.{name}"), path.display().to_string());
+            }
+        }
+        settings.check_identity_files()?;
+        Ok(settings)
+    }
+
+    /// Checks the paths of certificate files before any message contains them: a value may be the text of the private
+    /// key.
+    fn check_identity_files(&self) -> Result<(), Failure> {
+        for key in ["client.ca_file", "client.cert_file", "client.key_file"] {
+            if let Some((value, source)) = self.values.get(key) {
+                if value.is_empty() {
+                    let message = format!("`{key}` is empty, not the path of a file");
+                    return Err(Failure::usage(message).with_cause(source.to_string()));
+                }
+                let checked = Client::builder().try_set(key, value);
+                checked.map_err(|error| self.with_source(error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets a value as if it were an option.
+    pub(crate) fn flag(&mut self, key: &str, value: impl Into<String>) {
+        self.values
+            .insert(key.to_owned(), (value.into(), Source::Flag));
+    }
+
+    /// Uses the certificate in a directory. If `quorate join` wrote it, its cluster takes the place of the context's.
+    pub(crate) fn use_directory(&mut self, directory: &Path) {
+        let known = KnownFile::in_directory(directory);
+        let servers = known.content.brokers.join(",");
+        self.known = (!servers.is_empty()).then_some(known);
+        if self.known.is_some()
+            && (self.get("client.servers").is_none() || self.is_stored("client.servers"))
+        {
+            self.values
+                .insert("client.servers".to_owned(), (servers, Source::Directory));
+        }
+        for (key, file) in identity_files(directory) {
+            self.values
+                .insert(key.to_owned(), (file, Source::Directory));
+        }
+    }
+
+    /// Whether a setting is that of the context or the directory.
+    fn is_stored(&self, key: &str) -> bool {
+        matches!(
+            self.values.get(key),
+            Some((_, Source::Context(_) | Source::Directory))
+        )
+    }
+
+    /// What was learnt about the cluster, unless the settings name the CA of another one.
+    fn known(&self) -> Option<&KnownFile> {
+        self.known
+            .as_ref()
+            .filter(|_| self.is_stored("client.ca_file"))
+    }
+
+    /// The same settings, with the id and the brokers that were learnt.
+    pub(crate) fn with_known(&self) -> Self {
+        let mut all = self.clone();
+        let Some(KnownFile { content, .. }) = self.known() else {
+            return all;
+        };
+        if let Some(id) = content
+            .id
+            .filter(|_| self.get("client.cluster_id").is_none())
+        {
+            all.flag("client.cluster_id", id.to_string());
+        }
+        if let Some((servers, _)) = all
+            .values
+            .get_mut("client.servers")
+            .filter(|_| self.is_stored("client.servers"))
+        {
+            let mut list = addresses(servers).map(str::to_owned).collect();
+            content.extend(&mut list);
+            *servers = list.join(",");
+        }
+        all
+    }
+
+    /// Sets a value if it is present.
+    pub(crate) fn flag_if(&mut self, key: &str, value: Option<impl Into<String>>) {
+        if let Some(value) = value {
+            self.flag(key, value);
+        }
+    }
+
+    /// All settings as pairs of key and value.
+    pub(crate) fn pairs(&self) -> Vec<(String, String)> {
+        let values = self.values.iter();
+        values
+            .map(|(key, (value, _))| (key.clone(), value.clone()))
+            .collect()
+    }
+
+    /// The value of a setting.
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.values.get(key).map(|(value, _)| value.as_str())
+    }
+
+    /// The used context.
+    pub(crate) fn context(&self) -> Option<&str> {
+        self.context.as_deref()
+    }
+
+    /// Connects with these settings; returns when a broker has accepted the client.
+    pub(crate) async fn connect(&self) -> Result<Client, Failure> {
+        self.connect_with(Client::builder()).await
+    }
+
+    /// The same with a builder that has what is no setting.
+    pub(crate) async fn connect_with(&self, mut builder: ClientBuilder) -> Result<Client, Failure> {
+        self.check_target()?;
+        for (key, (value, _)) in &self.with_known().values {
+            builder = builder.set(key, value);
+        }
+        let client = builder.await.map_err(|error| self.with_source(error))?;
+        if let Some(known) = self.known()
+            // It needs no request, and would wait only if the connection has ended already.
+            && let Ok(Ok(cluster)) = tokio::time::timeout(Duration::ZERO, client.admin().cluster()).await
+            && let Err(error) = known.learn(&cluster)
+        {
+            tracing::debug!(file = %known.path.display(), %error, "cannot record the brokers of the cluster");
+        }
+        Ok(client)
+    }
+
+    /// Connects, runs `work` and closes the connection, so that no broker waits for this client.
+    pub(crate) async fn with_client<T>(
+        &self,
+        work: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut stop = Stop::listen()?;
+        let interrupted = || Failure::silent(Exit::Interrupted);
+        let client = tokio::select! {
+            client = self.connect() => client?,
+            () = stop.requested() => return Err(interrupted()),
+        };
+        let result = tokio::select! {
+            result = work(&client) => result,
+            () = stop.requested() => Err(interrupted()),
+        };
+        disconnect(&client).await;
+        result
+    }
+
+    /// Adds the source of the setting that an error is about.
+    fn with_source(&self, error: quorate::Error) -> Failure {
+        let text = error.to_string();
+        let named = |key: &str| text.contains(&format!("`{key}`"));
+        // The certificates of a context may belong to another cluster than the brokers.
+        let refusals = [
+            ErrorCode::TLS,
+            ErrorCode::IDENTITY_REJECTED,
+            ErrorCode::WRONG_CLUSTER,
+        ];
+        if refusals.contains(&error.code())
+            && let Some((_, Source::Context(name))) = self.values.get("client.cert_file")
+        {
+            let cause = format!("the certificates are from context `{name}`");
+            return Failure::from(error).with_cause(cause);
+        }
+        let source = self
+            .values
+            .iter()
+            .find(|(key, _)| named(key))
+            .map(|(_, set)| set);
+        match source {
+            Some((value, source)) if error.code() == ErrorCode::INVALID_ARGUMENT => {
+                let is_empty = if value.is_empty() {
+                    ", where it is empty"
+                } else {
+                    ""
+                };
+                Failure::from(error).with_cause(format!("{source}{is_empty}"))
+            }
+            _ => Failure::from(error),
+        }
+    }
+
+    fn check_target(&self) -> Result<(), Failure> {
+        if self.get("client.servers").is_some() {
+            return Ok(());
+        }
+        let failure = match &self.context {
+            Some(name) => Failure::usage(format!("context `{name}` has no servers")),
+            None => Failure::usage("no broker to connect to, because no context is selected"),
+        };
+        Err(failure.with_help(NO_SERVERS_HELP))
+    }
+
+    fn add_context(&mut self, name: &str, settings: Vec<(String, String)>) {
+        self.context = Some(name.to_owned());
+        for (key, value) in settings {
+            self.values
+                .insert(key, (value, Source::Context(name.to_owned())));
+        }
+    }
+
+    fn add_variable(&mut self, name: String, option: String, value: String) {
+        self.values.insert(option, (value, Source::Variable(name)));
+    }
+}
+
+/// Closes the connection, so that the broker frees its resources immediately.
+pub(crate) async fn disconnect(client: &Client) {
+    let _answered = tokio::time::timeout(CLOSE_TIMEOUT, client.close(CLOSE_TIMEOUT)).await;
+}
+
+/// The addresses in the setting `client.servers`.
+pub(crate) fn addresses(servers: &str) -> impl Iterator<Item = &str> {
+    let list = servers
+        .trim_start_matches("quorate://")
+        .trim_end_matches('/');
+    list.split(',')
+        .map(str::trim)
+        .filter(|server| !server.is_empty())
+}
+
+/// The settings for the files `ca.pem`, `cert.pem` and `key.pem` in a directory.
+pub(crate) fn identity_files(folder: &Path) -> [(&'static str, String); 3] {
+    [
+        ("client.ca_file", "ca.pem"),
+        ("client.cert_file", "cert.pem"),
+        ("client.key_file", "key.pem"),
+    ]
+    .map(|(key, file)| (key, folder.join(file).display().to_string()))
+}
+
+/// The settings of a context with these servers and the files in a directory.
+pub(crate) fn of_context(servers: &str, folder: &Path) -> Vec<(String, String)> {
+    let servers = ("client.servers", servers.to_owned());
+    let all = [servers].into_iter().chain(identity_files(folder));
+    all.map(|(key, value)| (key.to_owned(), value)).collect()
+}
+
+/// Whether a setting belongs to clients and not to brokers.
+pub(crate) fn is_of_clients(key: &str) -> bool {
+    SECTIONS.iter().any(|section| in_section(key, section))
+}
+
+fn in_section(key: &str, section: &str) -> bool {
+    key.strip_prefix(section)
+        .is_some_and(|rest| rest.starts_with('.'))
+}
+
+/// The name of a context, its settings, and what was learnt about its cluster.
+type Chosen = (String, Vec<(String, String)>, KnownFile);
+
+/// The selected context and its client settings.
+fn chosen_context(target: &Target) -> Result<Option<Chosen>, Failure> {
+    let named = target.context.as_deref();
+    let contexts = match quorate::Contexts::load() {
+        Ok(contexts) => contexts,
+        // With --servers the context file is not needed, unless the user also names a context.
+        Err(_) if target.servers.is_some() && !is_context_named(named) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    let Some(name) = contexts.chosen(named) else {
+        return Ok(None);
+    };
+    let settings = contexts.options(&name)?;
+    let known = KnownFile::of_context(&contexts, &name);
+    Ok(Some((name, settings, known)))
+}
+
+fn is_context_named(flag: Option<&str>) -> bool {
+    flag.is_some() || std::env::var_os("QUORATE_CONTEXT").is_some_and(|name| !name.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_override_environment_and_context() {
+        let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
+        let mut settings = Settings::default();
+        let context = ["client.servers", "client.ca_file", "client.client_id"];
+        settings.add_context("prod", context.map(|key| pair(key, "context")).to_vec());
+        for key in ["ca_file", "client_id"] {
+            let name = format!("QUORATE_CLIENT__{}", key.to_uppercase());
+            settings.add_variable(name, format!("client.{key}"), "env".to_owned());
+        }
+        settings.flag("client.client_id", "flag");
+        let found: Vec<_> = context
+            .map(|key| settings.get(key).unwrap().to_owned())
+            .into();
+        assert_eq!(found, ["context", "env", "flag"]);
+        assert_eq!(settings.values.len(), 3);
+        assert_eq!(settings.context(), Some("prod"));
+    }
+
+    #[test]
+    fn text_of_a_key_is_refused_and_not_shown() {
+        let mut settings = Settings::default();
+        let key = "-----BEGIN PRIVATE KEY-----\nMIGH\n-----END PRIVATE KEY-----";
+        settings.flag("client.key_file", key);
+        let failure = settings.check_identity_files().unwrap_err().to_string();
+        assert!(failure.contains("from the command line"), "{failure}");
+        assert!(!failure.contains("MIGH"), "{failure}");
+    }
+
+    #[test]
+    fn empty_variable_is_named() {
+        let mut settings = Settings::default();
+        let (name, key) = ("QUORATE_CLIENT__KEY_FILE", "client.key_file");
+        settings.add_variable(name.to_owned(), key.to_owned(), String::new());
+        let failure = settings.check_identity_files().unwrap_err().to_string();
+        assert!(
+            failure.contains("is empty") && failure.contains(name),
+            "{failure}"
+        );
+    }
+
+    #[test]
+    fn option_after_the_command_overrides_the_global_one() {
+        let outer = Target {
+            servers: Some("a".to_owned()),
+            ..Target::default()
+        };
+        let inner = Target {
+            servers: Some("b".to_owned()),
+            ..Target::default()
+        };
+        assert_eq!(inner.or(&outer).servers.as_deref(), Some("b"));
+        assert_eq!(Target::default().or(&outer).servers.as_deref(), Some("a"));
+    }
+}

@@ -1,0 +1,157 @@
+//! The command line: global options and the list of commands.
+
+use clap::ArgAction;
+use clap::Args;
+use clap::Parser;
+use clap::Subcommand;
+
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Target;
+use crate::commands::acl;
+use crate::commands::audit;
+use crate::commands::cert;
+use crate::commands::cluster;
+use crate::commands::completions;
+use crate::commands::ctx;
+use crate::commands::debug;
+use crate::commands::dev;
+use crate::commands::doctor;
+use crate::commands::explain;
+use crate::commands::gateway;
+use crate::commands::get;
+use crate::commands::group;
+use crate::commands::join;
+use crate::commands::manifests;
+use crate::commands::manual;
+use crate::commands::publish;
+use crate::commands::quota;
+use crate::commands::read;
+use crate::commands::sub;
+use crate::commands::topic;
+use crate::commands::work;
+use crate::input::values;
+use crate::server::serve;
+use crate::tools::bench;
+use crate::tools::demo;
+use crate::tools::torture;
+
+/// Quorate, a replicated message broker: an acknowledged message is on the disks of a majority of brokers
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate",
+    version,
+    arg_required_else_help = true,
+    max_term_width = 100
+)]
+pub(crate) struct CommandLine {
+    #[command(flatten)]
+    pub(crate) common: Common,
+    #[command(flatten)]
+    pub(crate) target: Target,
+    #[command(flatten)]
+    pub(crate) private_key: PrivateKey,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// Options of every command. Those that may be repeated are not global for clap: `command_line` adds them up.
+#[derive(Debug, Args)]
+pub(crate) struct Common {
+    /// Print results as JSON, one object per line; errors as JSON on standard error
+    #[arg(long, global = true, help_heading = "Global options")]
+    pub(crate) json: bool,
+    /// Print only results and errors
+    #[arg(short, long, global = true, help_heading = "Global options")]
+    pub(crate) quiet: bool,
+    /// Log to standard error: -v info, -vv debug, -vvv trace
+    #[arg(short, long, action = ArgAction::Count, help_heading = "Global options")]
+    pub(crate) verbose: u8,
+    /// Override a setting, such as `producer.linger_us=500`; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = values::pair)]
+    #[arg(help_heading = "Global options")]
+    pub(crate) set: Vec<(String, String)>,
+}
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Measure throughput and latency of a cluster
+    Bench(bench::Arguments),
+    /// Generate load for `bench`
+    #[command(hide = true)]
+    BenchLoad,
+    /// Run a process of the bare path for `bench --skeleton`
+    #[command(hide = true)]
+    BenchSkeleton,
+    /// Show a failover: kill the leader of three brokers under load, and count lost messages
+    Demo(demo::Arguments),
+    /// Run the processing step of `demo --work`
+    #[command(hide = true)]
+    DemoStep(demo::processing_step::Arguments),
+    /// Test the guarantees: kill, pause and isolate brokers under load, and check every message
+    Torture(torture::Arguments),
+    /// Run a member of the consumer group of `torture`
+    #[command(hide = true)]
+    TortureMember(torture::member_process::Arguments),
+    /// Start a development cluster on this machine, with certificates and a context
+    Dev(dev::Arguments),
+    /// Run a broker
+    #[command(visible_alias = "server")]
+    Serve(serve::Arguments),
+    /// Publish messages
+    Pub(publish::Arguments),
+    /// Print new or stored messages of topics
+    Sub(sub::Arguments),
+    /// Run a command for each message of a work queue
+    Work(work::Arguments),
+    /// Kill the commands of `work` when it ends
+    #[command(hide = true)]
+    WorkWatchdog,
+    /// Print one page of a partition's stored messages
+    Read(read::Arguments),
+    /// Print the newest message of a key in a compacted topic; exit status 1 if there is none
+    Get(get::Arguments),
+    /// Create, list, describe and delete topics
+    #[command(subcommand)]
+    Topic(topic::Command),
+    /// List, describe, move and delete consumer groups
+    #[command(subcommand)]
+    Group(group::Command),
+    /// Allow and deny clients the use of topics
+    #[command(subcommand)]
+    Acl(acl::Command),
+    /// Limit the rates and connections of clients
+    #[command(subcommand)]
+    Quota(quota::Command),
+    /// Get a certificate and a context from a token that an administrator has created
+    Join(join::Arguments),
+    /// Create and show certificates
+    #[command(subcommand)]
+    Cert(cert::Command),
+    /// Initialize, show and change a cluster
+    #[command(subcommand)]
+    Cluster(cluster::Command),
+    /// Print what a cluster on Kubernetes needs
+    #[command(subcommand)]
+    Manifests(manifests::Command),
+    /// Check that no line of an audit log is missing or was changed
+    Audit(audit::Arguments),
+    /// Check settings, certificates and connections, and say how to repair them
+    Doctor(doctor::Arguments),
+    /// Collect what is needed to find the cause of a problem
+    #[command(subcommand)]
+    Debug(debug::Command),
+    /// Create credentials for the HTTP gateway and the dashboard
+    #[command(subcommand)]
+    Gateway(gateway::Command),
+    /// Explain an error code
+    Explain(explain::Arguments),
+    /// Select the cluster that commands use
+    #[command(subcommand)]
+    Ctx(ctx::Command),
+    /// Print a completion script for a shell
+    Completions(completions::Arguments),
+    /// Print the command reference, or write the man pages
+    #[command(hide = true)]
+    Manual(manual::Arguments),
+}

@@ -1,0 +1,95 @@
+//! Parses the command line. Options that may be repeated add up before and after the command; of a global option clap
+//! keeps only those after it.
+
+pub(crate) mod arguments;
+
+use std::ffi::OsString;
+
+use clap::Arg;
+use clap::ArgMatches;
+use clap::Command;
+use clap::CommandFactory;
+use clap::FromArgMatches;
+
+use crate::command_line::arguments::CommandLine;
+use crate::command_line::arguments::Common;
+
+/// The ids of these options, which are the names of their fields in [`Common`].
+const SET: &str = "set";
+const VERBOSE: &str = "verbose";
+
+/// Parses the arguments of this process.
+pub(crate) fn parse() -> Result<CommandLine, clap::Error> {
+    parse_from(std::env::args_os())
+}
+
+/// The whole command, with all options that each subcommand accepts.
+pub(crate) fn command() -> Command {
+    let command = CommandLine::command();
+    let repeated = command.get_arguments();
+    let repeated = repeated.filter(|arg| [SET, VERBOSE].contains(&arg.get_id().as_str()));
+    let repeated: Vec<_> = repeated.cloned().collect();
+    command.mut_subcommands(|inner| with(&repeated, inner))
+}
+
+fn with(repeated: &[Arg], command: Command) -> Command {
+    let command = command.args(repeated.iter().cloned());
+    command.mut_subcommands(|inner| with(repeated, inner))
+}
+
+fn parse_from(
+    arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+) -> Result<CommandLine, clap::Error> {
+    let matches = command().try_get_matches_from(arguments)?;
+    let mut line =
+        CommandLine::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))?;
+    let mut inner = matches.subcommand();
+    while let Some((_, matches)) = inner {
+        line.common.add(matches);
+        inner = matches.subcommand();
+    }
+    Ok(line)
+}
+
+impl Common {
+    /// Adds the options after a subcommand. They override earlier ones, because they are later in the list.
+    fn add(&mut self, matches: &ArgMatches) {
+        let set = matches.get_many::<(String, String)>(SET);
+        self.set.extend(set.into_iter().flatten().cloned());
+        self.verbose = self.verbose.saturating_add(matches.get_count(VERBOSE));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_is_consistent() {
+        command().debug_assert();
+    }
+
+    #[test]
+    fn repeated_options_add_up_around_the_command() {
+        let line = "quorate -v --set a.b=1 topic --set c.d=2 list -v --set a.b=3";
+        let common = parse_from(line.split(' ')).unwrap().common;
+        let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
+        let expected = [pair("a.b", "1"), pair("c.d", "2"), pair("a.b", "3")];
+        assert_eq!((common.set, common.verbose), (expected.to_vec(), 2));
+    }
+
+    #[test]
+    fn file_options_keep_their_short_names() {
+        for names in [
+            ["--ca", "--cert", "--key"],
+            ["--ca-file", "--cert-file", "--key-file"],
+        ] {
+            let [ca, cert, key] = names;
+            let files = [ca, "a", cert, "b", key, "c"];
+            let line = [&["quorate"], &files[..], &["topic", "list"], &files].concat();
+            let line = parse_from(line).unwrap();
+            assert_eq!(line.target.ca.unwrap().to_str(), Some("a"));
+            assert_eq!(line.private_key.key.unwrap().to_str(), Some("c"));
+        }
+    }
+}

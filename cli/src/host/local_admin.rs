@@ -1,0 +1,128 @@
+//! Connects as an administrator: with a context, or on a broker's machine with the CAs that the broker uses.
+//!
+//! A container has no context and no writable directory. A user that can read the private keys of the CAs can issue any
+//! certificate, so a short-lived one in memory grants nothing new.
+
+use std::env;
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate::Client;
+use quorate::ClientBuilder;
+use quorate_certs::Authority;
+use quorate_certs::Role;
+use quorate_certs::SigningRequest;
+
+use crate::client::settings::PrivateKey;
+use crate::client::settings::Settings;
+use crate::client::settings::Target;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::process::clock;
+use crate::server::config::DEFAULT_FILE;
+use crate::server::config::read_config;
+
+/// The audit log names the user `admin/local`.
+const NAME: &str = "local";
+const LIFETIME: Duration = Duration::from_secs(600);
+
+/// The connection options of a command that also works on a broker's machine without a context.
+#[derive(Debug, clap::Args)]
+pub(crate) struct AdminOptions {
+    /// Connect to the broker of this configuration, with its `authority.dir` [default without a context: /etc/quorate/quorate.toml]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["context", "servers"])]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    private_key: PrivateKey,
+}
+
+impl AdminOptions {
+    /// The name of the context that the options name; `None`: the selected one.
+    pub(crate) fn context<'a>(&'a self, invocation: &'a Invocation) -> Option<&'a str> {
+        let named = self.target.context.as_ref();
+        named
+            .or(invocation.target.context.as_ref())
+            .map(String::as_str)
+    }
+
+    /// Whether the options name a broker, so that the gateway settings of a context do not apply.
+    pub(crate) const fn names_broker(&self) -> bool {
+        self.config.is_some() || self.target.servers.is_some()
+    }
+
+    /// Connects with a builder that has what is no setting.
+    pub(crate) async fn connect(
+        &self,
+        invocation: &Invocation,
+        builder: ClientBuilder,
+    ) -> Result<Client, Failure> {
+        if let Some(file) = &self.config {
+            return connect_locally(file, builder).await;
+        }
+        let settings = invocation.settings(self.target.clone(), Some(self.private_key.clone()));
+        let has_target = match &settings {
+            Ok(settings) => {
+                settings.context().is_some() || settings.get("client.servers").is_some()
+            }
+            // Without a directory for contexts, the settings cannot be read.
+            Err(_) => {
+                let target = self.target.clone().or(&invocation.target);
+                let is_named = target.context.is_some() || target.servers.is_some();
+                is_named
+                    || has_context_directory()
+                    || is_set("QUORATE_CONTEXT")
+                    || is_set("QUORATE_CLIENT__SERVERS")
+            }
+        };
+        match !has_target && Path::new(DEFAULT_FILE).exists() {
+            true => connect_locally(Path::new(DEFAULT_FILE), builder).await,
+            false => settings?.connect_with(builder).await,
+        }
+    }
+}
+
+/// Whether the user can have contexts. A process in a container may have no home directory.
+pub(crate) fn has_context_directory() -> bool {
+    is_set("XDG_CONFIG_HOME") || is_set("HOME")
+}
+
+fn is_set(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| !value.is_empty())
+}
+
+async fn connect_locally(file: &Path, builder: ClientBuilder) -> Result<Client, Failure> {
+    let refused = |reason: String| {
+        Failure::usage(format!(
+            "cannot act as an administrator of the broker in {}",
+            file.display()
+        ))
+        .with_cause(reason)
+        .with_help("run this as root, or select an administrator's context: quorate ctx use NAME")
+    };
+    let config = read_config(Some(file), &[]).map_err(refused)?;
+    let dir = config.authority_dir.as_deref();
+    let dir = dir.ok_or_else(|| refused("it has no authority.dir".to_owned()))?;
+    let authority = Authority::load(dir).map_err(|error| refused(error.to_string()))?;
+    let request = SigningRequest::create().map_err(|error| refused(error.to_string()))?;
+    let issued = authority.certify_request(
+        (Role::Admin, NAME),
+        &request.request,
+        Some(LIFETIME),
+        clock::wall(),
+    );
+    let issued = issued.map_err(|error| refused(error.to_string()))?;
+    let cas = config.tls.read_authorities();
+    let (peer_cas, _) = cas.map_err(|error| refused(error.to_string()))?;
+    let listeners = &config.listeners;
+    let own = listeners.advertise_client.clone();
+    let mut settings = Settings::default();
+    settings.flag(
+        "client.servers",
+        own.unwrap_or_else(|| listeners.client.to_string()),
+    );
+    let builder = builder.identity_pem(peer_cas, issued.certificate, request.key);
+    settings.connect_with(builder).await
+}

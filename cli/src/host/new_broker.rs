@@ -1,0 +1,381 @@
+//! Writes the configuration of a new broker on this machine, and hands it to the installed service.
+
+use std::fs;
+use std::io;
+use std::io::Write;
+use std::net::Ipv6Addr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::path::absolute;
+
+use quorate_broker::InitMode;
+use serde::Serialize;
+
+use crate::failure::Failure;
+use crate::host::service::InstalledService;
+use crate::server::first_start;
+
+/// Directory of the configuration without `--dir`.
+const CONFIG_DIR: &str = "/etc/quorate";
+/// Directory of the data without `--dir`.
+const DATA_DIR: &str = "/var/lib/quorate";
+/// Directory of the certificate that the installed service issues for its broker.
+const CERTIFICATE_DIR: &str = "/var/lib/quorate-tls";
+/// How far the default port of the gateway is above that for clients.
+const GATEWAY_OFFSET: u16 = 3;
+const SERVICE_IS_USED: &str = "if that broker and its data are not needed any more, stop the service quorate and delete what is in \
+     /etc/quorate, /var/lib/quorate and /var/lib/quorate-tls";
+
+/// Options about the machine of a new broker.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Machine {
+    /// Host name or address at which clients and other brokers reach this machine
+    #[arg(long, value_name = "HOST")]
+    pub(crate) advertise: Option<String>,
+    /// UDP port for clients; the next one is for other brokers
+    #[arg(long, value_name = "PORT", default_value_t = 4747)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..65_535))]
+    port: u16,
+    /// TCP port of the HTTP gateway, with dashboard, metrics and health checks [default: --port plus 3]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    gateway_port: Option<u16>,
+    /// Configure no HTTP gateway
+    #[arg(long, conflicts_with = "gateway_port")]
+    no_gateway: bool,
+    /// Directory for the broker's data [default: /var/lib/quorate, or `data` in the directory of the configuration]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+}
+
+/// A broker of the cluster: number, name, and address for other brokers.
+#[derive(Debug, Serialize)]
+pub(crate) struct KnownBroker {
+    pub(crate) id: u16,
+    pub(crate) name: String,
+    pub(crate) addr: String,
+}
+
+/// The new broker.
+#[derive(Debug)]
+pub(crate) struct NewBroker<'a> {
+    pub(crate) cluster: &'a str,
+    pub(crate) id: u16,
+    pub(crate) name: &'a str,
+    /// All brokers that the configuration names; none for the first one of a cluster.
+    pub(crate) members: Vec<KnownBroker>,
+    /// Whether it founds a cluster without access rules.
+    pub(crate) founds_closed: bool,
+}
+
+#[derive(Serialize)]
+struct ConfigFile<'a> {
+    node: Node<'a>,
+    listeners: Listeners,
+    tls: Tls,
+    authority: AuthorityFolder,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gateway: Option<GatewaySection>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    peers: Vec<KnownBroker>,
+}
+
+#[derive(Serialize)]
+struct Node<'a> {
+    id: u16,
+    name: &'a str,
+    cluster: &'a str,
+    data_dir: PathBuf,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    initial_access: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bootstrap: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct Listeners {
+    client: String,
+    peer: String,
+    advertise_client: String,
+    advertise_peer: String,
+}
+
+#[derive(Serialize)]
+struct Tls {
+    peer_ca_file: PathBuf,
+    client_ca_file: PathBuf,
+    cert_file: PathBuf,
+    key_file: PathBuf,
+}
+
+#[derive(Serialize)]
+struct AuthorityFolder {
+    dir: PathBuf,
+}
+
+#[derive(Serialize)]
+struct GatewaySection {
+    listen: String,
+}
+
+/// The directories of a new broker.
+#[derive(Debug)]
+pub(crate) struct BrokerFolders {
+    /// The directory of `quorate.toml` and of the CAs.
+    pub(crate) config: PathBuf,
+    data: PathBuf,
+    /// The directory of the broker's own certificate and private key.
+    certificate: PathBuf,
+    /// What runs the broker, unless a person starts it.
+    service: Option<InstalledService>,
+}
+
+impl BrokerFolders {
+    /// Starts the broker if a service for it is installed. Returns whether one is.
+    pub(crate) fn start_service(&self) -> Result<bool, Failure> {
+        let Some(service) = &self.service else {
+            return Ok(false);
+        };
+        let authority = authority_folder(&self.config);
+        for path in [&self.config, &config_file(&self.config), &authority] {
+            service.share(path)?;
+        }
+        let failed = |error| Failure::file("read", &authority, &error);
+        for entry in fs::read_dir(&authority).map_err(failed)? {
+            let path = entry.map_err(failed)?.path();
+            // The administrator's certificate is in a directory, and is not for the service.
+            if path.is_file() {
+                service.share(&path)?;
+            }
+        }
+        private_folder(&self.data).map_err(|error| Failure::file("create", &self.data, &error))?;
+        first_start::mark(&self.data, InitMode::Init)?;
+        service.start()?;
+        Ok(true)
+    }
+}
+
+/// What the user of a new broker does next.
+pub(crate) fn next_step(config: &str, runs: bool, gateway: Option<&str>) -> String {
+    let start = match runs {
+        true => "it runs as the service quorate; its log: journalctl -u quorate".to_owned(),
+        false => format!("start it with: quorate serve --config {config} --init"),
+    };
+    match gateway {
+        Some(url) => format!("{start}\ndashboard: {url}; to log in: quorate gateway login"),
+        None => start,
+    }
+}
+
+fn config_file(dir: &Path) -> PathBuf {
+    dir.join("quorate.toml")
+}
+
+/// Creates a directory that only its owner may use.
+pub(crate) fn private_folder(dir: &Path) -> io::Result<()> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(dir)
+}
+
+/// The directory of the CAs that belongs to a configuration.
+pub(crate) fn authority_folder(dir: &Path) -> PathBuf {
+    dir.join("authority")
+}
+
+impl Machine {
+    /// The address of this machine for clients.
+    pub(crate) fn client_address(&self) -> Result<String, Failure> {
+        self.address(self.port)
+    }
+
+    /// The address of this machine for other brokers.
+    pub(crate) fn peer_address(&self) -> Result<String, Failure> {
+        self.address(self.port + 1)
+    }
+
+    /// The URL of this machine's gateway; `None`: it gets none.
+    pub(crate) fn gateway_url(&self) -> Result<Option<String>, Failure> {
+        let url = |port| Ok(format!("https://{}", self.address(port)?));
+        self.gateway_port()?.map(url).transpose()
+    }
+
+    fn gateway_port(&self) -> Result<Option<u16>, Failure> {
+        if self.no_gateway {
+            return Ok(None);
+        }
+        let port = self
+            .gateway_port
+            .or_else(|| self.port.checked_add(GATEWAY_OFFSET));
+        port.map(Some).ok_or_else(|| {
+            Failure::usage(format!(
+                "--port {} leaves no port for the gateway",
+                self.port
+            ))
+            .with_help("add --gateway-port PORT, or --no-gateway")
+        })
+    }
+
+    fn address(&self, port: u16) -> Result<String, Failure> {
+        let missing = || {
+            Failure::usage("--advertise is missing")
+                .with_help("--advertise HOST names this machine as clients and other brokers do")
+        };
+        let host = self.advertise.as_deref().ok_or_else(missing)?;
+        let bare = host.trim_start_matches('[').trim_end_matches(']');
+        if bare.parse::<Ipv6Addr>().is_ok() {
+            return Ok(format!("[{bare}]:{port}"));
+        }
+        if host.contains(':') {
+            let message = "--advertise takes a host name or an address without a port";
+            return Err(Failure::usage(message).with_help("--port PORT names the port"));
+        }
+        if !quorate_certs::is_host(host) {
+            let message = format!(
+                "--advertise `{}` is neither a host name nor an address",
+                host.escape_debug()
+            );
+            return Err(Failure::usage(message)
+                .with_help("a name has letters, digits, `-` and dots, and no dot at its end"));
+        }
+        Ok(format!("{host}:{port}"))
+    }
+
+    /// The directories of a new broker with its configuration in `dir`. Fails if one of them is in use.
+    pub(crate) fn folders(&self, dir: Option<&Path>) -> Result<BrokerFolders, Failure> {
+        // Fails before a file is written or a token is used.
+        self.gateway_port()?;
+        let found = |dir| absolute(dir).map_err(|error| Failure::file("find", dir, &error));
+        let config = found(dir.unwrap_or_else(|| Path::new(CONFIG_DIR)))?;
+        let is_default = config == Path::new(CONFIG_DIR);
+        let data = match &self.data {
+            Some(data) => found(data)?,
+            None if is_default => PathBuf::from(DATA_DIR),
+            None => config.join("data"),
+        };
+        let service = match is_default && data == Path::new(DATA_DIR) {
+            true => InstalledService::find(),
+            false => None,
+        };
+        let mut taken = vec![config_file(&config), authority_folder(&config)];
+        let (certificate, help) = match service {
+            Some(_) => {
+                let certificate = PathBuf::from(CERTIFICATE_DIR);
+                taken.extend([data.join("storage.json"), certificate.join("cert.pem")]);
+                (certificate, SERVICE_IS_USED)
+            }
+            None => (config.clone(), "name another directory for a second one"),
+        };
+        if let Some(path) = taken.iter().find(|path| path.exists()) {
+            let message = format!("this machine has a broker: {} exists", path.display());
+            return Err(Failure::usage(message).with_help(help));
+        }
+        Ok(BrokerFolders {
+            config,
+            data,
+            certificate,
+            service,
+        })
+    }
+
+    /// Writes `quorate.toml`. The broker issues its certificate at its first start. Returns the file.
+    pub(crate) fn write_config(
+        &self,
+        folders: &BrokerFolders,
+        broker: NewBroker<'_>,
+    ) -> Result<PathBuf, Failure> {
+        let (client, peer) = (self.client_address()?, self.peer_address()?);
+        let any = match client.starts_with('[') {
+            true => "[::]",
+            false => "0.0.0.0",
+        };
+        let authority = authority_folder(&folders.config);
+        let config = ConfigFile {
+            node: Node {
+                id: broker.id,
+                name: broker.name,
+                cluster: broker.cluster,
+                data_dir: folders.data.clone(),
+                initial_access: broker.founds_closed.then_some("closed"),
+                // Data and membership file of the service may be on one disk, and its first broker lists no peers.
+                bootstrap: (folders.service.is_some() && broker.members.is_empty())
+                    .then_some(false),
+            },
+            listeners: Listeners {
+                client: format!("{any}:{}", self.port),
+                peer: format!("{any}:{}", self.port + 1),
+                advertise_client: client,
+                advertise_peer: peer,
+            },
+            tls: Tls {
+                peer_ca_file: authority.join("peer-ca.pem"),
+                client_ca_file: authority.join("client-ca.pem"),
+                cert_file: folders.certificate.join("cert.pem"),
+                key_file: folders.certificate.join("key.pem"),
+            },
+            authority: AuthorityFolder { dir: authority },
+            gateway: self.gateway_port()?.map(|port| GatewaySection {
+                listen: format!("{any}:{port}"),
+            }),
+            peers: broker.members,
+        };
+        let text = toml::to_string(&config).map_err(|error| Failure::local(error.to_string()))?;
+        let path = config_file(&folders.config);
+        private_folder(&folders.config)
+            .and_then(|()| fs::File::create_new(&path))
+            .and_then(|mut file| file.write_all(text.as_bytes()))
+            .map_err(|error| Failure::file("write", &path, &error))?;
+        Ok(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_has_the_port_once() {
+        let address = |host: &str| {
+            let machine = Machine {
+                advertise: Some(host.to_owned()),
+                port: 4747,
+                gateway_port: None,
+                no_gateway: false,
+                data: None,
+            };
+            machine.peer_address().ok()
+        };
+        assert_eq!(address("b1.example.com").unwrap(), "b1.example.com:4748");
+        assert_eq!(address("2001:db8::1").unwrap(), "[2001:db8::1]:4748");
+        assert_eq!(address("[2001:db8::1]").unwrap(), "[2001:db8::1]:4748");
+        for wrong in ["b1.example.com:4747", "b1.example.com.", "a b", ""] {
+            assert_eq!(address(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn gateway_port_follows_the_port_unless_it_is_set() {
+        let url = |port, gateway_port, no_gateway| {
+            let machine = Machine {
+                advertise: Some("b1".to_owned()),
+                port,
+                gateway_port,
+                no_gateway,
+                data: None,
+            };
+            machine.gateway_url().ok()
+        };
+        assert_eq!(url(4747, None, false).unwrap().unwrap(), "https://b1:4750");
+        assert_eq!(
+            url(65_532, None, false).unwrap().unwrap(),
+            "https://b1:65535"
+        );
+        assert_eq!(url(65_533, None, false), None);
+        assert_eq!(
+            url(65_533, Some(443), false).unwrap().unwrap(),
+            "https://b1:443"
+        );
+        assert_eq!(url(65_533, None, true), Some(None));
+    }
+}

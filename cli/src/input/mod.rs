@@ -1,0 +1,4 @@
+//! Parses user input: option values and text files.
+
+pub(crate) mod values;
+pub(crate) mod windows_text;

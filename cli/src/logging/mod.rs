@@ -1,0 +1,131 @@
+//! Logging to standard error: for a broker as configured, for members of groups from warnings on, for other commands with `-v`.
+
+mod queue;
+mod recent;
+
+use std::io;
+use std::io::IsTerminal;
+use std::sync::OnceLock;
+use std::thread;
+use std::time::Duration;
+
+use quorate_broker::config::LogFormat;
+use quorate_broker::config::LogLevel;
+use quorate_broker::config::LoggingConfig;
+use tracing_subscriber::Registry;
+use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::reload;
+use tracing_subscriber::util::SubscriberInitExt;
+
+use crate::logging::queue::LogQueue;
+use crate::logging::recent::RecentLog;
+
+/// How long the end of the process waits until the last lines are written.
+const FINISH_TIME_MAX: Duration = Duration::from_secs(1);
+
+static QUEUE: LogQueue = LogQueue::new();
+static RECENT: RecentLog = RecentLog::new();
+/// Changes the level while the process runs.
+static LEVEL: OnceLock<reload::Handle<LevelFilter, Registry>> = OnceLock::new();
+
+/// Waits for the last lines of the log when it is dropped.
+#[derive(Debug)]
+pub(crate) struct LogEnd(());
+
+/// The result must live as long as the command runs, also if that panics.
+pub(crate) const fn finish_when_dropped() -> LogEnd {
+    LogEnd(())
+}
+
+impl Drop for LogEnd {
+    fn drop(&mut self) {
+        QUEUE.finish(FINISH_TIME_MAX);
+    }
+}
+
+/// The newest lines of the log.
+pub(crate) fn recent() -> String {
+    RECENT.text()
+}
+
+/// Changes the level of a broker's log.
+pub(crate) fn set_level(level: LogLevel) {
+    if let Some(handle) = LEVEL.get() {
+        // Fails only without a subscriber, and then nothing is logged.
+        let _no_subscriber = handle.reload(filter(level));
+    }
+}
+
+const fn filter(level: LogLevel) -> LevelFilter {
+    match level {
+        LogLevel::Error => LevelFilter::ERROR,
+        LogLevel::Warn => LevelFilter::WARN,
+        LogLevel::Info => LevelFilter::INFO,
+        LogLevel::Debug => LevelFilter::DEBUG,
+        LogLevel::Trace => LevelFilter::TRACE,
+    }
+}
+
+/// Starts the logging of a broker.
+pub(crate) fn start_broker(logging: LoggingConfig) {
+    let json = match logging.format {
+        LogFormat::Auto => !io::stderr().is_terminal(),
+        LogFormat::Text => false,
+        LogFormat::Json => true,
+    };
+    start(filter(logging.level), json);
+}
+
+/// Starts the logging of a client command; `verbose` is the number of `-v` options.
+pub(crate) fn start_client(verbose: u8) {
+    match verbose {
+        0 => {}
+        1 => start(LevelFilter::INFO, false),
+        2 => start(LevelFilter::DEBUG, false),
+        _ => start(LevelFilter::TRACE, false),
+    }
+}
+
+/// Starts the logging of a member of a consumer group, which runs unattended: warnings are shown without `-v`.
+pub(crate) fn start_member(verbose: u8, json: bool) {
+    match verbose {
+        0 => start(LevelFilter::WARN, json),
+        _ => start_client(verbose),
+    }
+}
+
+fn start(level: LevelFilter, json: bool) {
+    let (filter, handle) = reload::Layer::new(level);
+    let registry = tracing_subscriber::registry().with(filter);
+    let logs = fmt::layer()
+        .with_writer(writer().and(|| &RECENT))
+        // They would be written to standard error, where a failure panics.
+        .log_internal_errors(false)
+        .with_ansi(!json && io::stderr().is_terminal());
+    if json {
+        registry.with(logs.json().flatten_event(true)).init();
+    } else {
+        registry.with(logs).init();
+    }
+    // Logging is started once.
+    let _unset = LEVEL.set(handle);
+}
+
+/// Gives lines to a thread that writes them; without that thread they are written at once.
+fn writer() -> BoxMakeWriter {
+    let report = |lost: u64| {
+        tracing::error!(
+            lost,
+            "log lines were lost: standard error was full, closed or not read"
+        );
+    };
+    let thread = thread::Builder::new().name("log".to_owned());
+    match thread.spawn(move || QUEUE.write_to(io::stderr(), report)) {
+        Ok(_) => BoxMakeWriter::new(|| &QUEUE),
+        Err(_) => BoxMakeWriter::new(io::stderr),
+    }
+}

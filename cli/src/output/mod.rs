@@ -1,0 +1,249 @@
+//! All output of commands: results on standard output, everything else on standard error.
+
+pub(crate) mod check;
+pub(crate) mod encoding;
+pub(crate) mod quota_notes;
+pub(crate) mod record_line;
+
+use std::cell::RefCell;
+use std::fmt;
+use std::io;
+use std::io::BufWriter;
+use std::io::IsTerminal;
+use std::io::StdoutLock;
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::process::Stdio;
+
+use comfy_table::Table;
+use indicatif::ProgressBar;
+use indicatif::ProgressDrawTarget;
+use indicatif::ProgressStyle;
+use serde::Serialize;
+use tokio::io::Interest;
+use tokio::io::Ready;
+use tokio::net::unix::pipe;
+
+use crate::failure::Failure;
+
+/// Large enough for few system calls with many short lines.
+const BUFFER_BYTES: usize = 64 * 1024;
+
+/// The standard output of a command that this one starts: standard error if ours consists of JSON.
+pub(crate) fn stdout_of_child(prints_json: bool) -> Stdio {
+    match prints_json {
+        true => Stdio::from(io::stderr()),
+        false => Stdio::inherit(),
+    }
+}
+
+/// Prints results as text or JSON.
+pub(crate) struct Output {
+    json: bool,
+    quiet: bool,
+    terminal: bool,
+    stdout: RefCell<BufWriter<StdoutLock<'static>>>,
+}
+
+impl fmt::Debug for Output {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Output")
+            .field("json", &self.json)
+            .field("quiet", &self.quiet)
+            .finish()
+    }
+}
+
+impl Output {
+    pub(crate) fn new(json: bool, quiet: bool) -> Self {
+        let stdout = io::stdout().lock();
+        let terminal = stdout.is_terminal();
+        let stdout = RefCell::new(BufWriter::with_capacity(BUFFER_BYTES, stdout));
+        Self {
+            json,
+            quiet,
+            terminal,
+            stdout,
+        }
+    }
+
+    /// Whether results are printed as JSON.
+    pub(crate) const fn is_json(&self) -> bool {
+        self.json
+    }
+
+    /// Whether standard output is a terminal.
+    pub(crate) const fn is_terminal(&self) -> bool {
+        self.terminal
+    }
+
+    /// Whether only results and errors are printed.
+    pub(crate) const fn is_quiet(&self) -> bool {
+        self.quiet
+    }
+
+    /// Prints one JSON object on its own line.
+    pub(crate) fn object(&self, value: &impl Serialize) -> Result<(), Failure> {
+        let mut stdout = self.stdout.borrow_mut();
+        let failed = |error| Failure::output(&io::Error::from(error));
+        serde_json::to_writer(&mut *stdout, value).map_err(failed)?;
+        stdout
+            .write_all(b"\n")
+            .map_err(|error| Failure::output(&error))
+    }
+
+    /// Prints one line of text.
+    pub(crate) fn line(&self, text: impl fmt::Display) -> Result<(), Failure> {
+        let mut stdout = self.stdout.borrow_mut();
+        writeln!(stdout, "{text}").map_err(|error| Failure::output(&error))
+    }
+
+    /// Prints bytes as they are.
+    pub(crate) fn bytes(&self, bytes: &[u8]) -> Result<(), Failure> {
+        self.stdout
+            .borrow_mut()
+            .write_all(bytes)
+            .map_err(|error| Failure::output(&error))
+    }
+
+    /// Prints a table with a head line.
+    pub(crate) fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failure> {
+        let mut table = Table::new();
+        table
+            .load_preset(comfy_table::presets::NOTHING)
+            .set_header(head)
+            .add_rows(rows);
+        self.line(table.trim_fmt())
+    }
+
+    /// Clears the terminal.
+    pub(crate) fn clear(&self) -> Result<(), Failure> {
+        self.bytes(b"\x1b[H\x1b[2J")
+    }
+
+    /// Writes all buffered output.
+    pub(crate) fn flush(&self) -> Result<(), Failure> {
+        self.stdout
+            .borrow_mut()
+            .flush()
+            .map_err(|error| Failure::output(&error))
+    }
+
+    /// Waits until the reader of standard output has gone (`| head`), which a pipe reports before the next write. Has
+    /// no end for other outputs. Must be called within a tokio runtime. Cancel-safe.
+    pub(crate) async fn closed(&self) {
+        let stdout = self.stdout.borrow().get_ref().as_fd().try_clone_to_owned();
+        // Unchecked, because the check would make the pipe non-blocking for all processes that share it. A regular file
+        // cannot be watched.
+        if let Ok(stdout) = stdout.and_then(pipe::Sender::from_owned_fd_unchecked) {
+            let ready = stdout.ready(Interest::ERROR).await;
+            if ready.is_ok_and(Ready::is_error) {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Prints a note to standard error; not with `--quiet` or `--json`.
+    pub(crate) fn note(&self, text: impl fmt::Display) {
+        if !self.quiet && !self.json {
+            self.print_error(format_args!("{text}"));
+        }
+    }
+
+    /// Names the settings that a member has from its group. The client's log has those that are ignored.
+    pub(crate) fn note_inherited(&self, group: &quorate::Group) {
+        let inherited = group.inherited();
+        let applied = inherited
+            .iter()
+            .filter(|setting| setting.ignored_because.is_none());
+        let settings: Vec<_> = applied.map(ToString::to_string).collect();
+        if !settings.is_empty() {
+            self.note(format_args!(
+                "inherited from group {}: {}",
+                group.name(),
+                settings.join(", ")
+            ));
+        }
+    }
+
+    /// Prints a problem that does not stop the command.
+    pub(crate) fn warning(&self, failure: &Failure) {
+        if self.json {
+            self.failure(failure);
+        } else {
+            let text = failure.to_string();
+            self.print_error(format_args!("{}", text.replacen("error[", "warning[", 1)));
+        }
+    }
+
+    /// Prints what a user may not expect of a command that succeeds.
+    pub(crate) fn remark(&self, message: &str, help: &str) {
+        if !self.json {
+            self.print_error(format_args!("warning: {message}\n  help: {help}"));
+            return;
+        }
+        let remark = serde_json::json!({ "warning": { "message": message, "help": help } });
+        self.print_error(format_args!("{remark}"));
+    }
+
+    /// Prints an error.
+    pub(crate) fn failure(&self, failure: &Failure) {
+        if failure.is_silent() {
+            return;
+        }
+        match serde_json::to_string(&failure.to_json()) {
+            Ok(text) if self.json => self.print_error(format_args!("{text}")),
+            _ => self.print_error(format_args!("{failure}")),
+        }
+    }
+
+    /// Prints the help text after an incomplete command.
+    pub(crate) fn help(&self, text: &str) {
+        self.print_error(format_args!("{text}"));
+    }
+
+    /// A progress bar for `total` bytes; hidden if standard error is no terminal.
+    pub(crate) fn progress(&self, total: u64) -> ProgressBar {
+        if self.json || self.quiet || !io::stderr().is_terminal() {
+            return ProgressBar::hidden();
+        }
+        let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr());
+        let template = "{bar:40} {percent:>3}% {bytes}/{total_bytes} {eta}";
+        match ProgressStyle::with_template(template) {
+            Ok(style) => bar.with_style(style),
+            Err(_) => bar,
+        }
+    }
+
+    /// A status line; hidden if standard error is no terminal.
+    pub(crate) fn status(&self) -> ProgressBar {
+        if self.json || self.quiet || !io::stderr().is_terminal() {
+            return ProgressBar::hidden();
+        }
+        let line = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
+        match ProgressStyle::with_template("{spinner} {msg}") {
+            Ok(style) => line.with_style(style),
+            Err(_) => line,
+        }
+    }
+
+    /// Asks for confirmation. Without a terminal the answer is yes.
+    pub(crate) fn confirm(&self, question: &str) -> Result<bool, Failure> {
+        let stdin = io::stdin();
+        if !stdin.is_terminal() || !io::stderr().is_terminal() {
+            return Ok(true);
+        }
+        let failed = |error| Failure::system("cannot ask for confirmation", &error);
+        write!(io::stderr().lock(), "{question} [y/N] ").map_err(failed)?;
+        let mut answer = String::new();
+        stdin.read_line(&mut answer).map_err(failed)?;
+        Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    }
+
+    /// Prints to standard error. If this fails, the error cannot be reported.
+    #[expect(clippy::unused_self, reason = "only an Output prints")]
+    fn print_error(&self, text: fmt::Arguments<'_>) {
+        drop(writeln!(io::stderr().lock(), "{text}"));
+    }
+}

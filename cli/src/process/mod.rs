@@ -1,0 +1,5 @@
+//! The async runtime, signals and clocks of this process.
+
+pub(crate) mod clock;
+pub(crate) mod runtime;
+pub(crate) mod signals;

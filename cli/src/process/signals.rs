@@ -1,0 +1,69 @@
+//! Waits for signals: Ctrl-C and SIGTERM stop a command, SIGHUP makes a broker read its configuration again.
+
+use rustix::process::Pid;
+use tokio::signal::unix::Signal;
+use tokio::signal::unix::SignalKind;
+use tokio::signal::unix::signal;
+
+use crate::failure::Exit;
+use crate::failure::Failure;
+
+/// Receives the signals that arrive after its creation.
+#[derive(Debug)]
+pub(crate) struct Stop {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+/// Receives each SIGHUP that arrives after its creation.
+#[derive(Debug)]
+pub(crate) struct Hangup(Signal);
+
+impl Hangup {
+    pub(crate) fn listen() -> Result<Self, Failure> {
+        listen(SignalKind::hangup()).map(Self)
+    }
+
+    /// Waits for the next signal. Cancel-safe.
+    pub(crate) async fn received(&mut self) {
+        self.0.recv().await;
+    }
+}
+
+fn listen(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|error| Failure::system("cannot listen for signals", &error))
+}
+
+impl Stop {
+    pub(crate) fn listen() -> Result<Self, Failure> {
+        let interrupt = listen(SignalKind::interrupt())?;
+        let terminate = listen(SignalKind::terminate())?;
+        Ok(Self {
+            interrupt,
+            terminate,
+        })
+    }
+
+    /// Waits for the next Ctrl-C. Cancel-safe.
+    pub(crate) async fn interrupted(&mut self) {
+        self.interrupt.recv().await;
+    }
+
+    /// Waits for the next signal. Cancel-safe.
+    pub(crate) async fn requested(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}
+
+/// Makes the kernel send SIGTERM when the parent process ends. Fails if it has already ended.
+pub(crate) fn stop_with_parent(parent: i32) -> Result<(), Failure> {
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
+        .map_err(|error| Failure::system("cannot watch the parent process", &error.into()))?;
+    if rustix::process::getppid().map(Pid::as_raw_pid) == Some(parent) {
+        return Ok(());
+    }
+    Err(Failure::silent(Exit::Interrupted))
+}

@@ -1,0 +1,164 @@
+//! Finds what would keep the gateway from starting, before the broker opens its data directory.
+
+use std::io;
+use std::net::SocketAddr;
+use std::net::TcpListener;
+use std::net::UdpSocket;
+use std::os::unix::fs::MetadataExt;
+
+use quorate_broker::auth::TrustDomain;
+use quorate_broker::config::Config;
+use quorate_broker::config::GatewayConfig;
+use quorate_certs::InspectError;
+use quorate_gateway::GatewayCertificate;
+use rustix::fs::Access;
+
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::server::gateway::broker_host;
+
+const HELP: &str = "correct [gateway] in the configuration";
+const ROOT: u32 = 0;
+
+fn refused(error: impl ToString) -> Failure {
+    Failure::identity(error.to_string()).with_help(HELP)
+}
+
+/// Checks the gateway's certificate, key, token file and address, if a gateway is configured.
+pub(crate) fn check(config: &Config) -> Result<(), Failure> {
+    let Some(gateway) = &config.gateway else {
+        return Ok(());
+    };
+    let is_issued_at_start = config.authority_dir.is_some()
+        && gateway.cert_file == config.tls.cert_file
+        && !gateway.cert_file.exists();
+    if !is_issued_at_start {
+        check_certificate(config, gateway)?;
+    }
+    if let Some(tokens) = &gateway.tokens_file {
+        let cluster = TrustDomain::parse(&config.node.cluster).map_err(refused)?;
+        let named = |name: &str| broker_host::named(&cluster, name);
+        quorate_gateway::check_tokens(tokens, &named).map_err(refused)?;
+    }
+    check_address(gateway.listen, config.listeners.client)
+}
+
+fn check_certificate(config: &Config, gateway: &GatewayConfig) -> Result<(), Failure> {
+    let pem = gateway.read(&config.tls).map_err(refused)?;
+    let (certificate, key) = (&gateway.cert_file, &gateway.key_file);
+    let matches = match quorate_certs::key_matches(certificate, key) {
+        // Only the TLS library knows this kind of key. Public CAs may use such keys.
+        Err(InspectError::NotAKey(_)) => true,
+        matches => matches.map_err(refused)?,
+    };
+    if !matches {
+        let (key, certificate) = (key.display(), certificate.display());
+        return Err(refused(format!(
+            "`gateway.key_file` {key} does not belong to `gateway.cert_file` {certificate}"
+        )));
+    }
+    let checked = quorate_gateway::check_certificate(GatewayCertificate {
+        certificate: &pem.certificate,
+        key: &pem.key,
+        client_ca: &pem.client_ca,
+    });
+    checked.map_err(refused)
+}
+
+/// An address in use is accepted if the broker's address for clients is in use too: then this broker is running.
+fn check_address(gateway: SocketAddr, client: SocketAddr) -> Result<(), Failure> {
+    let in_use = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
+    match TcpListener::bind(gateway) {
+        Ok(_) => Ok(()),
+        Err(error)
+            if in_use(&error) && UdpSocket::bind(client).is_err_and(|error| in_use(&error)) =>
+        {
+            Ok(())
+        }
+        Err(error) => Err(Failure::usage(format!(
+            "the gateway cannot listen on {gateway}: {error}"
+        ))
+        .with_help("set another gateway.listen, or stop the program that uses this address")),
+    }
+}
+
+/// Checks that the owner of the data directory can use the gateway's files. Root can read them all, but the service may not.
+pub(crate) fn check_for_service(config: &Config, output: &Output) -> Result<(), Failure> {
+    let Some(gateway) = &config.gateway else {
+        return Ok(());
+    };
+    let data = config.node.data_dir.metadata().ok();
+    let service = data.filter(|data| rustix::process::geteuid().is_root() && data.uid() != ROOT);
+    let files = [
+        ("gateway.cert_file", Some(&gateway.cert_file)),
+        ("gateway.key_file", Some(&gateway.key_file)),
+        ("gateway.tokens_file", gateway.tokens_file.as_ref()),
+    ];
+    for (key, path) in files {
+        let (Some(service), Some(path)) = (&service, path) else {
+            continue;
+        };
+        let Ok(file) = path.metadata() else { continue };
+        let (user, group) = (service.uid(), service.gid());
+        if !may_read((user, group), (file.uid(), file.gid()), file.mode()) {
+            let path = path.display();
+            let message = format!(
+                "`{key}` {path} cannot be read by user {user}, the owner of the data directory"
+            );
+            return Err(Failure::identity(message)
+                .with_help(format!("chown root:{group} {path} && chmod 640 {path}")));
+        }
+    }
+    if let Some(dir) = &gateway.login_dir {
+        let nearest = dir.ancestors().find(|dir| dir.exists());
+        let is_writable = nearest.is_none_or(|nearest| match (&service, nearest.metadata()) {
+            (Some(service), Ok(found)) => found.uid() == service.uid() || found.mode() & 0o022 != 0,
+            _ => rustix::fs::access(nearest, Access::WRITE_OK).is_ok(),
+        });
+        if !is_writable {
+            output.remark(
+                &format!(
+                    "the broker cannot write to `gateway.login_dir` {}, so links in it do not work",
+                    dir.display()
+                ),
+                "remove the setting: `quorate gateway login` stores links in the cluster",
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Whether a user may be able to read a file. It may be a member of any other group than that of root.
+fn may_read((user, own_group): (u32, u32), (owner, group): (u32, u32), mode: u32) -> bool {
+    let may_be_member = group == own_group || group != ROOT;
+    owner == user || mode & 0o004 != 0 || (may_be_member && mode & 0o040 != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_reads_its_own_files_and_its_groups() {
+        let may_read = |file, mode| may_read((996, 996), file, mode);
+        assert!(
+            may_read((996, 996), 0o600)
+                && may_read((ROOT, 996), 0o440)
+                && may_read((ROOT, ROOT), 0o644)
+        );
+        assert!(!may_read((ROOT, 996), 0o600) && !may_read((ROOT, ROOT), 0o640));
+    }
+
+    #[test]
+    fn address_in_use_is_refused_unless_the_broker_runs() {
+        let any_port: SocketAddr = "127.0.0.1:0".parse().unwrap();
+        let (gateway, broker) = (
+            TcpListener::bind(any_port).unwrap(),
+            UdpSocket::bind(any_port).unwrap(),
+        );
+        let taken = gateway.local_addr().unwrap();
+        assert!(check_address(any_port, any_port).is_ok());
+        assert!(check_address(taken, any_port).is_err());
+        assert!(check_address(taken, broker.local_addr().unwrap()).is_ok());
+    }
+}

@@ -1,0 +1,173 @@
+//! Runs the HTTP gateway in the process of a broker, on its own thread, so that HTTP requests do not delay the broker's
+//! heartbeats.
+
+mod broker_host;
+mod certificate_files;
+mod checks;
+mod settings;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use quorate::Client;
+use quorate::ClientBuilder;
+use quorate_broker::Broker;
+use quorate_broker::auth::TrustDomain;
+use quorate_broker::config::Config;
+use quorate_gateway::Gateway;
+use tokio::runtime::Builder;
+use tokio::sync::Notify;
+use tokio::sync::oneshot;
+
+use crate::failure::Failure;
+use crate::server::gateway::broker_host::BrokerHost;
+use crate::server::gateway::certificate_files::GatewayFiles;
+
+pub(crate) use crate::server::gateway::checks::check;
+pub(crate) use crate::server::gateway::checks::check_for_service;
+
+/// Time between two attempts to connect to the broker of this process.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A running gateway.
+#[derive(Debug)]
+#[must_use = "a gateway ends with `close`"]
+pub(crate) struct BrokerGateway {
+    address: SocketAddr,
+    process: BrokerHost,
+    reload: Arc<Notify>,
+    /// Stops it, within the given time.
+    stop: oneshot::Sender<Duration>,
+    ended: oneshot::Receiver<()>,
+}
+
+impl BrokerGateway {
+    /// Starts the gateway; returns `None` if it is not configured.
+    pub(crate) async fn start(config: &Config, broker: &Broker) -> Result<Option<Self>, Failure> {
+        let (Some(gateway), Some((settings, in_use))) =
+            (&config.gateway, settings::gateway(config)?)
+        else {
+            return Ok(None);
+        };
+        let reload = Arc::new(Notify::new());
+        let files = GatewayFiles {
+            gateway: gateway.clone(),
+            tls: config.tls.clone(),
+            in_use,
+            reload: Arc::clone(&reload),
+        };
+        let cluster = TrustDomain::parse(&config.node.cluster)
+            .map_err(|error| Failure::usage(error.to_string()))?;
+        let process = BrokerHost::new(cluster, broker.monitor());
+        let client = client(config, broker.client_address());
+        let host = process.clone();
+        let token_file_alarm = broker.token_file_alarm();
+        let (stop, stopped) = oneshot::channel();
+        let (ends, ended) = oneshot::channel();
+        let (started, starting) = oneshot::channel();
+        let work = async move {
+            let gateway = match start(settings, client, host).await {
+                Ok(gateway) => gateway,
+                Err(failure) => {
+                    // Sending fails only if the start was cancelled.
+                    let _cancelled = started.send(Err(failure));
+                    return;
+                }
+            };
+            let _cancelled = started.send(Ok(gateway.0.address()));
+            let (gateway, client) = gateway;
+            let within = tokio::select! {
+                // The sender is dropped without a time if the broker has failed.
+                within = stopped => within.unwrap_or_default() / 2,
+                never = files.watch(&gateway) => match never {},
+                never = gateway.report_token_file(token_file_alarm) => match never {},
+            };
+            gateway.close(within).await;
+            if let Err(error) = client.close(within).await {
+                tracing::warn!(%error, "cannot close the gateway's client in time");
+            }
+        };
+        spawn(work, ends).map_err(|error| Failure::system("cannot start the gateway", &error))?;
+        let unexplained = |_| Failure::local("the gateway stopped during its start");
+        let address = starting.await.map_err(unexplained)??;
+        broker.set_gateway_port(address.port());
+        Ok(Some(Self {
+            address,
+            process,
+            reload,
+            stop,
+            ended,
+        }))
+    }
+
+    /// The address at which it listens.
+    pub(crate) const fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Reads the certificate files now.
+    pub(crate) fn reload_certificates(&self) {
+        self.reload.notify_one();
+    }
+
+    /// Answers pending requests and stops, within a time.
+    pub(crate) async fn close(self, within: Duration) {
+        self.process.set_stopping();
+        // Both fail only if the thread has already ended.
+        let _gone = self.stop.send(within);
+        let _gone = self.ended.await;
+    }
+}
+
+/// Runs `work` on a new thread with its own runtime.
+fn spawn(
+    work: impl Future<Output = ()> + Send + 'static,
+    ends: oneshot::Sender<()>,
+) -> io::Result<()> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let thread = thread::Builder::new().name("gateway".to_owned());
+    thread
+        .spawn(move || {
+            runtime.block_on(work);
+            runtime.shutdown_background();
+            drop(ends);
+        })
+        .map(drop)
+}
+
+/// The gateway's client, which uses the certificate of the broker.
+fn client(config: &Config, broker: SocketAddr) -> ClientBuilder {
+    let advertised = config.listeners.advertise_client.clone();
+    let (tls, name) = (&config.tls, &config.node.name);
+    Client::builder()
+        .servers(&advertised.unwrap_or_else(|| broker.to_string()))
+        .ca_file(&tls.peer_ca_file)
+        .cert_file(&tls.cert_file)
+        .key_file(&tls.key_file)
+        .client_id(format!("gateway of {name}"))
+}
+
+async fn start(
+    settings: quorate_gateway::Config,
+    client: ClientBuilder,
+    host: BrokerHost,
+) -> Result<(Gateway, Client), Failure> {
+    let client = loop {
+        match client.clone().await {
+            Ok(client) => break client,
+            Err(error) if error.is_retryable() => {
+                tracing::warn!(%error, "gateway cannot connect to its broker; will retry");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    };
+    let started = Gateway::start(settings, client.clone(), Arc::new(host)).await;
+    let gateway = started.map_err(|error| {
+        Failure::usage(error.to_string()).with_help("correct [gateway] in the configuration")
+    })?;
+    Ok((gateway, client))
+}

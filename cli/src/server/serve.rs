@@ -1,0 +1,332 @@
+//! `quorate serve`: runs a broker until it is stopped or fails.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use std::time::SystemTime;
+
+use quorate_broker::Broker;
+use quorate_broker::InitMode;
+use quorate_broker::audit::AuditLog;
+use quorate_broker::config::Config;
+use quorate_broker::config::ConfigSource;
+use serde::Serialize;
+use tokio::sync::Notify;
+
+use crate::failure::Exit;
+use crate::failure::Failure;
+use crate::input::values;
+use crate::invocation::Invocation;
+use crate::logging;
+use crate::output::Output;
+use crate::process::clock;
+use crate::process::runtime;
+use crate::process::signals::Hangup;
+use crate::process::signals::Stop;
+use crate::process::signals::stop_with_parent;
+use crate::server::audit_log::AuditFile;
+use crate::server::certificate::certificate_is_pending;
+use crate::server::certificate::check_files;
+use crate::server::certificate::prepare_files;
+use crate::server::certificate::unnamed_host;
+use crate::server::config::load;
+use crate::server::config::read_config;
+use crate::server::diagnostics;
+use crate::server::failures::broker_failed;
+use crate::server::failures::start_failed;
+use crate::server::first_start;
+use crate::server::gateway;
+use crate::server::gateway::BrokerGateway;
+use crate::server::notify::SystemdNotifier;
+use crate::server::open_files;
+use crate::server::start_check;
+use crate::server::traces;
+
+/// The share of the time for a shutdown that the gateway may take, and the share that remains for closing the logs.
+const SHUTDOWN_SHARE: u32 = 5;
+/// How long the end of the process waits until the audit log is written.
+const AUDIT_END_MAX: Duration = Duration::from_secs(1);
+
+/// Arguments of `serve`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Configuration file
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Allow an empty data directory: join the cluster of the peers, or bootstrap a new one if all of them are new too
+    #[arg(long)]
+    init: bool,
+    /// Allow an empty data directory, and only join: after `quorate cluster replace`
+    #[arg(long, conflicts_with = "init")]
+    replace: bool,
+    /// As --init until this time, later as --replace. The manifests of version 0.2 have it
+    #[arg(long, hide = true, value_name = "TIME", value_parser = values::time, conflicts_with_all = ["init", "replace"])]
+    found_until: Option<SystemTime>,
+    /// Start on a copy of the data directory that was made before the broker had shut down, if the original is lost and nothing
+    /// was acknowledged after the copy
+    #[arg(long, conflicts_with_all = ["init", "replace"])]
+    accept_copy: bool,
+    /// Check the configuration and its files, then exit
+    #[arg(long)]
+    check: bool,
+    /// Print the effective configuration and the source of each value, then exit
+    #[arg(long, conflicts_with = "check")]
+    print_config: bool,
+    /// Stop when this process ends
+    #[arg(long, value_name = "PID", hide = true)]
+    parent: Option<i32>,
+}
+
+impl Arguments {
+    fn mode(&self) -> InitMode {
+        if let Some(until) = self.found_until {
+            return match clock::wall() < until {
+                true => InitMode::Init,
+                false => InitMode::Replace,
+            };
+        }
+        match (self.init, self.replace, self.accept_copy) {
+            (true, ..) => InitMode::Init,
+            (_, true, _) => InitMode::Replace,
+            (.., true) => InitMode::AcceptCopy,
+            (false, false, false) => InitMode::Open,
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Checked {
+    ok: bool,
+}
+
+#[derive(Serialize)]
+struct Ready<'a> {
+    event: &'static str,
+    id: u16,
+    name: &'a str,
+    client: SocketAddr,
+    peer: SocketAddr,
+    gateway: Option<SocketAddr>,
+    version: &'static str,
+}
+
+/// Runs a broker, or checks or prints its configuration.
+pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    if let Some(parent) = arguments.parent {
+        stop_with_parent(parent)?;
+    }
+    let output = &invocation.output;
+    let config = load(arguments.config.as_deref(), invocation)?;
+    if arguments.print_config {
+        return print(&config, output);
+    }
+    let pending = certificate_is_pending(&config)?;
+    if !arguments.check {
+        prepare_files(&config, pending, output)?;
+    }
+    check_files(&config)?;
+    gateway::check(&config)?;
+    traces::check(&config)?;
+    if let Some((problem, help)) = unnamed_host(&config) {
+        output.note(format_args!("warning: {problem}; {help}"));
+    }
+    if arguments.check {
+        gateway::check_for_service(&config, output)?;
+        return checked(output);
+    }
+    logging::start_broker(config.logging);
+    open_files::raise_limit();
+    let mode = match (arguments.mode(), first_start::marked(&config.node.data_dir)) {
+        (InitMode::Open | InitMode::Init, Some(marked)) => marked,
+        (InitMode::Init, None) if !config.node.bootstrap => InitMode::Replace,
+        (mode, _) => mode,
+    };
+    let source = Arc::new(ServedConfig {
+        file: arguments.config.clone(),
+        flags: invocation.overrides.clone(),
+        at_start: config.clone(),
+        asked: Notify::new(),
+    });
+    runtime::run(serve(config, source, mode, output))
+}
+
+fn print(config: &Config, output: &Output) -> Result<Exit, Failure> {
+    if output.is_json() {
+        output.line(config.print_json())?;
+    } else {
+        output.line(config.print().trim_end())?;
+    }
+    Ok(Exit::Done)
+}
+
+fn checked(output: &Output) -> Result<Exit, Failure> {
+    if output.is_json() {
+        output.object(&Checked { ok: true })?;
+    } else {
+        output.line("configuration and files are valid")?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Waits for the last lines of the audit log when it is dropped.
+struct AuditEnd(Option<Arc<AuditFile>>);
+
+impl Drop for AuditEnd {
+    fn drop(&mut self) {
+        if let Some(log) = &self.0 {
+            log.finish(AUDIT_END_MAX);
+        }
+    }
+}
+
+fn open_audit_log(config: &Config) -> Result<Option<Arc<AuditFile>>, Failure> {
+    let Some(path) = &config.audit.file else {
+        return Ok(None);
+    };
+    let opened = AuditFile::open(path, &config.node.name);
+    let opened =
+        opened.map_err(|error| Failure::file("write to `logging.audit_file`", path, &error))?;
+    Ok(Some(opened))
+}
+
+/// Reads the configuration of this process again.
+struct ServedConfig {
+    file: Option<PathBuf>,
+    flags: Vec<(String, String)>,
+    at_start: Config,
+    /// Notified with each reload. The gateway then reads its certificates, even if the configuration has an error.
+    asked: Notify,
+}
+
+impl ConfigSource for ServedConfig {
+    fn read(&self) -> Result<Config, String> {
+        self.asked.notify_one();
+        read_config(self.file.as_deref(), &self.flags)
+    }
+
+    fn applied(&self, config: &Config) {
+        logging::set_level(config.logging.level);
+    }
+
+    fn check_start(&self) -> std::pin::Pin<Box<dyn Future<Output = Result<(), String>> + Send>> {
+        // After an upgrade, the file may have settings that only the new program knows.
+        let next = read_config(self.file.as_deref(), &self.flags).ok();
+        let compared = next.map_or(Ok(()), |next| start_check::compare(&self.at_start, &next));
+        let checked = start_check::run(self.file.as_deref(), &self.flags);
+        Box::pin(async { checked.await.and(compared) })
+    }
+}
+
+async fn serve(
+    config: Config,
+    source: Arc<ServedConfig>,
+    mode: InitMode,
+    output: &Output,
+) -> Result<Exit, Failure> {
+    let (mut stop, mut hangup) = (Stop::listen()?, Hangup::listen()?);
+    let (id, name) = (config.node.id.get(), config.node.name.clone());
+    let within = config.limits.shutdown_max;
+    let notifier = SystemdNotifier::of_environment();
+    // The start waits for other brokers without a time limit, so a signal must be able to end it.
+    let mut environment = traces::environment(&config);
+    let audit = open_audit_log(&config)?;
+    environment.audit = audit.clone().map(|log| log as Arc<dyn AuditLog>);
+    environment.configuration = Some(Arc::clone(&source) as Arc<dyn ConfigSource>);
+    let _audit = AuditEnd(audit);
+    let started = tokio::select! {
+        started = Broker::start(config.clone(), mode, environment) => started,
+        () = stop.requested() => return Ok(Exit::Done),
+        never = notifier.report_long_start() => match never {},
+    };
+    let broker = started.map_err(|error| start_failed(&error))?;
+    let served = Arc::clone(&source);
+    diagnostics::attach(&broker, move || {
+        read_config(served.file.as_deref(), &served.flags).map(drop)
+    });
+    let gateway = tokio::select! {
+        gateway = BrokerGateway::start(&config, &broker) => gateway?,
+        () = stop.requested() => return stop_all(broker, None, stop, within).await,
+    };
+    let http = gateway.as_ref().map(BrokerGateway::address);
+    first_start::end(&config.node.data_dir);
+    notifier.ready(format_args!("{name} is ready"));
+    announce((&broker, http), id, &name, output)?;
+    let failed = loop {
+        tokio::select! {
+            exit = broker.failed() => break Some(exit),
+            () = stop.requested() => break None,
+            never = notifier.watch(|| broker.monitor().health().live) => match never {},
+            () = hangup.received() => {
+                // The log has the reason if it fails.
+                drop(broker.reload());
+            }
+            () = source.asked.notified() => {
+                gateway.iter().for_each(BrokerGateway::reload_certificates);
+            }
+        }
+    };
+    notifier.stopping();
+    if failed == Some(quorate_broker::Exit::RestartRequested) {
+        stop_all(broker, gateway, stop, within).await?;
+        return Ok(Exit::RestartRequested);
+    }
+    if let Some(failure) = failed {
+        return Err(broker_failed(failure));
+    }
+    stop_all(broker, gateway, stop, within).await
+}
+
+/// Stops the gateway before the broker, because it is a client of the broker. All steps together take at most the time
+/// `within`.
+async fn stop_all(
+    broker: Broker,
+    gateway: Option<BrokerGateway>,
+    mut stop: Stop,
+    within: Duration,
+) -> Result<Exit, Failure> {
+    let began = clock::now();
+    let share = within / SHUTDOWN_SHARE;
+    let stopping = async {
+        if let Some(gateway) = gateway {
+            gateway.close(share).await;
+        }
+        let left = within.saturating_sub(clock::since(began));
+        broker.drain(left.saturating_sub(share)).await;
+    };
+    tokio::select! {
+        () = stopping => Ok(Exit::Done),
+        () = tokio::time::sleep(within) => {
+            tracing::warn!(?within, "the time for the shutdown is over; the next start recovers what was not closed");
+            Ok(Exit::Done)
+        }
+        () = stop.requested() => Ok(Exit::Interrupted),
+    }
+}
+
+fn announce(
+    (broker, gateway): (&Broker, Option<SocketAddr>),
+    id: u16,
+    name: &str,
+    output: &Output,
+) -> Result<(), Failure> {
+    let (client, peer) = (broker.client_address(), broker.peer_address());
+    if output.is_json() {
+        let version = env!("CARGO_PKG_VERSION");
+        output.object(&Ready {
+            event: "ready",
+            id,
+            name,
+            client,
+            peer,
+            gateway,
+            version,
+        })?;
+    } else {
+        let http = gateway.map_or_else(String::new, |at| format!(", HTTP at https://{at}"));
+        output.line(format_args!(
+            "{name} is ready: clients at {client}, other brokers at {peer}{http}"
+        ))?;
+    }
+    output.flush()
+}

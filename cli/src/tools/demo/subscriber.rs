@@ -1,0 +1,101 @@
+//! A subscriber that counts all deliveries.
+
+use std::collections::BTreeMap;
+
+use quorate::Client;
+use quorate::Start;
+use quorate::Subscription;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::failure::Exit;
+use crate::failure::Failure;
+use crate::tools::demo::delivery_counts::DeliveryCounts;
+
+/// The most records per call.
+const BATCH_RECORDS_MAX: usize = 4096;
+
+/// Deliveries by publisher. The first word of a message names its publisher.
+pub(super) type CountsByPublisher = BTreeMap<String, DeliveryCounts>;
+
+/// A running subscriber.
+#[derive(Debug)]
+pub(super) struct Subscriber {
+    counts: watch::Receiver<CountsByPublisher>,
+    tasks: JoinSet<Result<(), Failure>>,
+}
+
+impl Subscriber {
+    /// Subscribes from the beginning.
+    pub(super) async fn start(client: &Client, topic: &str) -> Result<Self, Failure> {
+        let subscription = client.subscribe(topic).from(Start::Earliest).await?;
+        let (report, counts) = watch::channel(CountsByPublisher::new());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(count_records(subscription, report));
+        Ok(Self { counts, tasks })
+    }
+
+    /// Waits until the counts are as `enough` wants, or the subscription fails.
+    pub(super) async fn until(
+        &mut self,
+        enough: impl FnMut(&CountsByPublisher) -> bool,
+    ) -> Result<CountsByPublisher, Failure> {
+        tokio::select! {
+            counts = self.counts.wait_for(enough) => {
+                counts.map(|counts| counts.clone()).map_err(|_| Failure::silent(Exit::Failed))
+            }
+            Some(ended) = self.tasks.join_next() => {
+                ended.unwrap_or(Ok(()))?;
+                Err(Failure::silent(Exit::Failed))
+            }
+        }
+    }
+
+    /// The present counts.
+    pub(super) fn counts(&self) -> CountsByPublisher {
+        self.counts.borrow().clone()
+    }
+}
+
+async fn count_records(
+    mut subscription: Subscription,
+    report: watch::Sender<CountsByPublisher>,
+) -> Result<(), Failure> {
+    loop {
+        let records = subscription.next_batch(BATCH_RECORDS_MAX).await?;
+        if records.is_empty() {
+            return Ok(());
+        }
+        report.send_modify(|counts| {
+            for record in &records {
+                count(counts, record.value_bytes());
+            }
+        });
+    }
+}
+
+/// Counts one delivery. An unknown message gets counts under a name that no publisher has.
+fn count(counts: &mut CountsByPublisher, value: &[u8]) {
+    let text = String::from_utf8_lossy(value);
+    let (name, number) = text.split_once(' ').unwrap_or((&text, ""));
+    let number = number.parse().unwrap_or(0);
+    match counts.get_mut(name) {
+        Some(counts) => counts.record(number),
+        None => counts.entry(name.to_owned()).or_default().record(number),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deliveries_are_counted_per_publisher() {
+        let mut counts = CountsByPublisher::new();
+        for value in ["a 0", "b 0", "a 1", "b 0"] {
+            count(&mut counts, value.as_bytes());
+        }
+        assert_eq!(counts["a"].delivered(), 2);
+        assert_eq!((counts["b"].delivered(), counts["b"].duplicates()), (1, 1));
+    }
+}

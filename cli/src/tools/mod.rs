@@ -1,0 +1,6 @@
+//! Commands that put a cluster under load: `bench`, `demo` and `torture`.
+
+pub(crate) mod bench;
+pub(crate) mod demo;
+mod step_reporter;
+pub(crate) mod torture;

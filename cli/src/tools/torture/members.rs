@@ -1,0 +1,231 @@
+//! Runs the members of a consumer group as processes, and lets them leave, kills them and pauses them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_checker::KeptOffsets;
+use rustix::process::Signal;
+use tokio::io::AsyncBufReadExt;
+use tokio::io::BufReader;
+use tokio::io::Lines;
+use tokio::process::Child;
+use tokio::process::ChildStdout;
+use tokio::process::Command;
+use tokio::sync::watch;
+
+use crate::failure::Exit;
+use crate::failure::Failure;
+use crate::local;
+use crate::local::Layout;
+use crate::process::clock;
+use crate::tools::torture::handlings::HandledCounts;
+use crate::tools::torture::handlings::Handlings;
+use crate::tools::torture::handlings::SESSION;
+use crate::tools::torture::random::Random;
+use crate::tools::torture::topic::FAULT_TIMEOUT;
+use crate::tools::torture::topic::TestTopic;
+use crate::tools::torture::topic::is_temporary;
+
+pub(super) const MEMBERS: u64 = 3;
+/// The time between two faults of a member.
+const CALM_TIME: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
+/// Longer than the session.
+const PAUSE_TIME: Duration = SESSION.saturating_add(Duration::from_secs(2));
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The consumer group of one round. It is named like the topic.
+#[derive(Clone, Debug)]
+pub(super) struct TestGroup {
+    order: &'static str,
+    /// What members need to connect.
+    environment: Vec<(&'static str, String)>,
+    /// The members have no more faults once this is true.
+    calm: watch::Receiver<bool>,
+    history: Arc<Mutex<GroupHistory>>,
+}
+
+#[derive(Debug, Default)]
+struct GroupHistory {
+    handlings: Handlings,
+    started: u32,
+    faults: BTreeMap<&'static str, u64>,
+}
+
+/// A member that runs.
+struct RunningMember {
+    number: u32,
+    process: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl RunningMember {
+    fn signal(&self, signal: Signal) {
+        if let Some(pid) = self.process.id() {
+            local::signal(pid, signal);
+        }
+    }
+}
+
+impl TestGroup {
+    /// The group of a round. Each order has its turn.
+    pub(super) fn new(round: u64, layout: &Layout, calm: watch::Receiver<bool>) -> Self {
+        Self {
+            order: match round % 3 {
+                0 => "partition",
+                1 => "none",
+                _ => "key",
+            },
+            environment: layout.client_environment(),
+            calm,
+            history: Arc::default(),
+        }
+    }
+
+    /// Runs one member after the other, until the topic's clients are stopped.
+    pub(super) async fn work(self, mut topic: TestTopic, seed: u64) -> Result<(), Failure> {
+        let mut random = Random::new(seed);
+        let mut member = self.start(&topic)?;
+        let [shortest, longest] = CALM_TIME;
+        while self
+            .wait(&mut member, random.between(shortest, longest))
+            .await?
+        {
+            let (fault, signal) = match random.below(6) {
+                0 => ("member_pause", Signal::STOP),
+                1 | 2 => ("member_kill", Signal::KILL),
+                _ => ("member_leave", Signal::TERM),
+            };
+            *self.history.lock().faults.entry(fault).or_default() += 1;
+            member.signal(signal);
+            if signal == Signal::STOP {
+                self.wait(&mut member, PAUSE_TIME).await?;
+                let now = clock::since_boot();
+                self.history.lock().handlings.note_pause(member.number, now);
+                member.signal(Signal::CONT);
+            } else {
+                self.end(member, signal).await?;
+                member = self.start(&topic)?;
+            }
+        }
+        tokio::select! {
+            _ = topic.stop.wait_for(|stop| *stop) => {}
+            () = self.read(&mut member) => return Err(failed("ended by itself")),
+        }
+        member.signal(Signal::TERM);
+        self.end(member, Signal::TERM).await
+    }
+
+    fn start(&self, topic: &TestTopic) -> Result<RunningMember, Failure> {
+        let not_started = |error| Failure::system("cannot start a member of the group", &error);
+        let mut process = Command::new(std::env::current_exe().map_err(not_started)?)
+            .args(["torture-member", &topic.name, "--order", self.order])
+            .args(["--parent", &std::process::id().to_string()])
+            .envs(self.environment.iter().cloned())
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(not_started)?;
+        let output = process.stdout.take();
+        let output = output.ok_or_else(|| failed("has no output"))?;
+        let mut history = self.history.lock();
+        history.started += 1;
+        Ok(RunningMember {
+            number: history.started,
+            process,
+            lines: BufReader::new(output).lines(),
+        })
+    }
+
+    /// Records what a member prints, until it ends. Cancel-safe.
+    async fn read(&self, member: &mut RunningMember) {
+        while let Ok(Some(line)) = member.lines.next_line().await {
+            // A record whose line cannot be read is reported as not handled.
+            if let Ok(line) = serde_json::from_str(&line) {
+                self.history.lock().handlings.add(member.number, line);
+            }
+        }
+    }
+
+    /// Lets a member run for this time. Returns false, at once, when the faults are over.
+    async fn wait(&self, member: &mut RunningMember, time: Duration) -> Result<bool, Failure> {
+        let mut calm = self.calm.clone();
+        tokio::select! {
+            _ = calm.wait_for(|calm| *calm) => Ok(false),
+            () = tokio::time::sleep(time) => Ok(true),
+            () = self.read(member) => Err(failed("ended by itself")),
+        }
+    }
+
+    /// Waits for the end of a member that has got this signal.
+    async fn end(&self, mut member: RunningMember, signal: Signal) -> Result<(), Failure> {
+        let ending = async {
+            self.read(&mut member).await;
+            member.process.wait().await
+        };
+        let status = tokio::time::timeout(FAULT_TIMEOUT, ending).await;
+        let status = status.map_err(|_| failed("did not end within 60 s"))?;
+        let status = status.map_err(|error| Failure::system("cannot wait for a member", &error))?;
+        if signal == Signal::KILL {
+            self.history.lock().handlings.note_kill(member.number);
+        }
+        // Without a code, the signal has ended it: SIGTERM does that to a process that has just started.
+        match status.code() {
+            None | Some(0) => Ok(()),
+            Some(code) => Err(failed(&format!("ended with exit code {code}"))),
+        }
+    }
+
+    /// Waits until the group has settled every record, at most [`FAULT_TIMEOUT`].
+    pub(super) async fn wait_until_done(&self, topic: &TestTopic) -> Result<(), Failure> {
+        let begin = clock::now();
+        while clock::since(begin) < FAULT_TIMEOUT {
+            match topic.client.admin().group(&topic.name).await {
+                Ok(group) => {
+                    let done = group.partitions.iter().filter(|at| at.lag == 0).count();
+                    if u32::try_from(done) == Ok(topic.partitions) {
+                        return Ok(());
+                    }
+                }
+                // No member has joined yet.
+                Err(error) if error.code() == quorate::ErrorCode::UNKNOWN_GROUP => {}
+                Err(error) if is_temporary(&error) => {}
+                Err(error) => return Err(error.into()),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let text = format!("group {} did not settle all records in 60 s", topic.name);
+        Err(Failure::new(
+            quorate::ErrorCode::INTERNAL,
+            Exit::Failed,
+            text,
+        ))
+    }
+
+    /// All brokers were down during this time since the machine's start.
+    pub(super) fn note_outage(&self, outage: Range<Duration>) {
+        self.history.lock().handlings.note_outage(outage);
+    }
+
+    /// The faults of the members, by kind.
+    pub(super) fn faults(&self) -> BTreeMap<&'static str, u64> {
+        self.history.lock().faults.clone()
+    }
+
+    /// Adds to the counts, and returns what the group must not have done.
+    pub(super) fn check(&self, kept: &KeptOffsets, counts: &mut HandledCounts) -> Vec<String> {
+        let violations = self.history.lock().handlings.check(kept, counts);
+        let in_group = |text| format!("group with the order {}: record {text}", self.order);
+        violations.into_iter().map(in_group).collect()
+    }
+}
+
+fn failed(what: &str) -> Failure {
+    let text = format!("a member of the consumer group {what}");
+    Failure::new(quorate::ErrorCode::INTERNAL, Exit::Failed, text)
+}

@@ -1,0 +1,166 @@
+//! `quorate torture`: kills, pauses and isolates brokers under load, and checks that no message is lost.
+
+mod arguments;
+mod consumers;
+mod copies;
+mod fault_injector;
+mod fault_plan;
+mod handlings;
+pub(crate) mod member_process;
+mod members;
+mod network;
+mod other_version;
+mod producers;
+mod random;
+mod rollback;
+mod round;
+mod summary;
+mod topic;
+
+use std::fs;
+use std::time::Duration;
+
+pub(crate) use crate::tools::torture::arguments::Arguments;
+
+use crate::failure::Exit;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::local;
+use crate::local::ClusterOptions;
+use crate::local::Layout;
+use crate::local::Renewal;
+use crate::output::encoding;
+use crate::process::runtime;
+use crate::process::signals::Stop;
+use crate::tools::step_reporter::StepReporter;
+use crate::tools::torture::fault_injector::FaultInjector;
+use crate::tools::torture::fault_plan::FaultPlan;
+use crate::tools::torture::network::Network;
+use crate::tools::torture::other_version::OtherVersion;
+use crate::tools::torture::other_version::VersionPart;
+use crate::tools::torture::round::RoundRunner;
+use crate::tools::torture::summary::Summary;
+use crate::tools::torture::topic::retry;
+
+/// The longest round: its history is held in memory.
+const ROUND_MAX: Duration = Duration::from_secs(60);
+/// Small segments, so that every run has many of them. `--set` overrides this.
+const SEGMENT: (&str, &str) = ("storage.segment_bytes", "4MiB");
+/// A topic without records that exists during the whole run.
+const IDLE_TOPIC: &str = "torture-idle";
+/// The file beside the data that lists every violation.
+const FINDINGS: &str = "findings.txt";
+
+/// Runs the test; succeeds only if every guarantee held.
+pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    runtime::run(test(arguments, invocation))
+}
+
+async fn test(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    let mut stop = Stop::listen()?;
+    let seed = arguments.seed.unwrap_or_else(random::fresh_seed);
+    let options = ClusterOptions {
+        nodes: Some(arguments.brokers),
+        base_port: Some(0),
+        gateways: false,
+    };
+    let mut layout = Layout::prepare(None, options)?;
+    let other = arguments.other_version.clone();
+    let other = other.map(|program| OtherVersion::new(program, &layout));
+    if other.is_some() {
+        layout.write_configs(Renewal::Off)?;
+    }
+    let mut summary = Summary::new(arguments.brokers, seed);
+    let result = {
+        let injector = fault_injector(invocation, &layout, seed).await?;
+        let plan = FaultPlan::new(seed, arguments.brokers);
+        let steps = StepReporter::of_progress(&invocation.output);
+        let mut runner = RoundRunner::new(arguments, injector, plan, steps, seed);
+        runner.other = other;
+        let result = tokio::select! {
+            result = run_rounds(&mut runner, &layout, &mut summary) => result,
+            () = stop.requested() => Err(Failure::silent(Exit::Interrupted)),
+            // As text, standard output has only the summary.
+            () = invocation.output.closed(), if invocation.output.is_json() => {
+                Err(Failure::silent(Exit::Done))
+            }
+        };
+        summary.add_faults(&runner.fault_counts, runner.steps.elapsed());
+        local::kill(&mut runner.injector.brokers).await?;
+        result
+    };
+    match result {
+        Err(failure) if failure.is_silent() => {
+            return layout.remove_if_temporary().and(Err(failure));
+        }
+        Err(failure) => summary.fail(&failure),
+        Ok(()) => {}
+    }
+    if arguments.keep || !summary.ok {
+        layout.keep();
+        let findings = layout.root().join(FINDINGS);
+        let written = fs::write(&findings, summary.findings());
+        written.map_err(|error| Failure::file("write", &findings, &error))?;
+        summary.data = Some(layout.root().display().to_string());
+    }
+    layout.remove_if_temporary()?;
+    summary.print(&invocation.output)?;
+    Ok(match summary.ok {
+        true => Exit::Done,
+        false => Exit::Failed,
+    })
+}
+
+/// The brokers, not started yet, and the network between them.
+async fn fault_injector(
+    invocation: &Invocation,
+    layout: &Layout,
+    seed: u64,
+) -> Result<FaultInjector, Failure> {
+    let network = Network::open(layout.ports(), seed).await?;
+    let segment = (SEGMENT.0.to_owned(), SEGMENT.1.to_owned());
+    let settings = [&[segment], &*invocation.overrides].concat();
+    let brokers = network.brokers(layout, &settings);
+    Ok(FaultInjector { brokers, network })
+}
+
+/// Runs rounds until the time is over or a guarantee was broken.
+async fn run_rounds(
+    runner: &mut RoundRunner<'_>,
+    layout: &Layout,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
+    if let Some(other) = &runner.other {
+        let brokers = runner.injector.brokers.iter_mut();
+        brokers.for_each(|broker| broker.set_program(Some(other.program())));
+    }
+    local::start(&mut runner.injector.brokers).await?;
+    let text = format!(
+        "{} started; seed {}",
+        encoding::counted(runner.arguments.brokers, "broker"),
+        runner.seed
+    );
+    runner.steps.step("start", &text)?;
+    let client = layout.connect().await?;
+    if runner.other.is_some() {
+        // Between two rounds a cluster without topics would raise its feature level, and no broker could go back.
+        retry(client.admin().create_topic(IDLE_TOPIC).if_not_exists()).await?;
+    }
+    let total = runner.arguments.time;
+    let longest = match runner.other {
+        Some(_) => ROUND_MAX.min(total / VersionPart::COUNT),
+        None => ROUND_MAX,
+    };
+    let (mut left, mut number) = (total, 0);
+    while !left.is_zero() && summary.ok {
+        number += 1;
+        let time = left.min(longest);
+        let part = VersionPart::at(total - left, total);
+        runner.begin_part(&client, part).await?;
+        left -= time;
+        summary.add(&runner.run(&client, layout, number, time).await?);
+        let violations = std::mem::take(&mut runner.group_violations);
+        summary.add_groups(runner.group_counts, violations);
+    }
+    Ok(())
+}

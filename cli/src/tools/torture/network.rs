@@ -1,0 +1,320 @@
+//! A network between the brokers of a local cluster, relayed by this process so that faults can be injected.
+//!
+//! Every broker advertises a proxy address of this process. Packets to it are relayed to the address at which the
+//! broker listens, through one socket per sender, so that answers take the same way back. Each direction of each link
+//! can drop, duplicate and delay packets. This needs no privileges.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::io;
+use std::net::Ipv4Addr;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::UdpSocket;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::failure::Failure;
+use crate::local::BrokerProcess;
+use crate::local::Layout;
+use crate::local::free_ports::FreePorts;
+use crate::local::free_ports::PortUse;
+use crate::local::ports::ClusterPorts;
+use crate::tools::torture::random::Random;
+
+/// The largest UDP packet.
+const PACKET_BYTES_MAX: usize = 65_536;
+/// The most delayed packets per socket; further ones are dropped.
+const LATE_MAX: usize = 4096;
+/// The longest delay of a packet; many other packets overtake it.
+const LATE_BY: Duration = Duration::from_millis(60);
+/// The largest datagram that brokers use, as on ordinary networks. The relay receives single datagrams.
+const DATAGRAM_BYTES: &str = "1452";
+
+/// Probabilities of packet faults on all links, in percent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PacketFaults {
+    pub(crate) lost: u8,
+    pub(crate) doubled: u8,
+    pub(crate) late: u8,
+}
+
+/// The injected faults.
+#[derive(Clone, Debug, Default)]
+struct NetworkFaults {
+    /// Blocked directions of links: from, to.
+    cut: BTreeSet<(u16, u16)>,
+    packet_faults: PacketFaults,
+}
+
+/// What the relay does with a packet.
+#[derive(Debug, PartialEq, Eq)]
+enum Fate {
+    Lost,
+    Passed,
+    Doubled,
+    Late(Duration),
+}
+
+/// The relayed network. It stops when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Network {
+    /// The address at which each broker listens.
+    listener: BTreeMap<u16, SocketAddr>,
+    _listener_ports: FreePorts,
+    /// The address that each broker advertises.
+    proxies: BTreeMap<u16, SocketAddr>,
+    faults: watch::Sender<NetworkFaults>,
+    relays: JoinSet<io::Error>,
+}
+
+impl Network {
+    /// Opens the proxy addresses that the brokers advertise.
+    pub(crate) async fn open(ports: &ClusterPorts, seed: u64) -> Result<Self, Failure> {
+        let failed = |error| Failure::system("cannot relay packets between brokers", &error);
+        let mut free = FreePorts::default();
+        let listener = |id| Ok((id, (Ipv4Addr::LOCALHOST, free.take(PortUse::Udp)?).into()));
+        let mut network = Self {
+            listener: ports.ids().map(listener).collect::<Result<_, Failure>>()?,
+            _listener_ports: free,
+            proxies: BTreeMap::new(),
+            faults: watch::Sender::new(NetworkFaults::default()),
+            relays: JoinSet::new(),
+        };
+        for (id, listener) in network.listener.clone() {
+            let proxy = ports.peer_address(id);
+            let proxy = UdpSocket::bind(&proxy).await.map_err(failed)?;
+            network
+                .proxies
+                .insert(id, proxy.local_addr().map_err(failed)?);
+            let opened = network.serve(id, listener, Arc::new(proxy), seed).await;
+            opened.map_err(failed)?;
+        }
+        Ok(network)
+    }
+
+    /// All brokers of a layout, not started, that reach each other through this network.
+    pub(crate) fn brokers(
+        &self,
+        layout: &Layout,
+        overrides: &[(String, String)],
+    ) -> Vec<BrokerProcess> {
+        let broker = |id| BrokerProcess::new(layout, id, &[&self.settings(id), overrides].concat());
+        layout.ports().ids().map(broker).collect()
+    }
+
+    /// The settings with which a broker uses this network.
+    fn settings(&self, id: u16) -> Vec<(String, String)> {
+        let text =
+            |address: Option<&SocketAddr>| address.map_or_else(String::new, ToString::to_string);
+        let settings = [
+            ("listeners.peer", text(self.listener.get(&id))),
+            ("listeners.advertise_peer", text(self.proxies.get(&id))),
+            ("limits.datagram_bytes_max", DATAGRAM_BYTES.to_owned()),
+        ];
+        settings
+            .map(|(key, value)| (key.to_owned(), value))
+            .to_vec()
+    }
+
+    /// Drops all packets from one broker to another; the other direction does not change.
+    pub(crate) fn cut(&self, from: u16, to: u16) {
+        self.faults.send_modify(|faults| {
+            faults.cut.insert((from, to));
+        });
+    }
+
+    /// Sets the packet faults on all links.
+    pub(crate) fn packet_faults(&self, packet_faults: PacketFaults) {
+        self.faults
+            .send_modify(|faults| faults.packet_faults = packet_faults);
+    }
+
+    /// Removes all faults.
+    pub(crate) fn heal(&self) {
+        self.faults.send_replace(NetworkFaults::default());
+    }
+
+    /// The error of a relay that has ended. The results of the test are invalid then.
+    pub(crate) fn broken(&mut self) -> Option<Failure> {
+        let ended = self.relays.try_join_next()?;
+        let error = ended.unwrap_or_else(io::Error::other);
+        Some(Failure::system(
+            "cannot relay packets between brokers",
+            &error,
+        ))
+    }
+
+    /// Relays packets from the other brokers to this one, and its answers.
+    async fn serve(
+        &mut self,
+        id: u16,
+        listener: SocketAddr,
+        proxy: Arc<UdpSocket>,
+        seed: u64,
+    ) -> io::Result<()> {
+        let mut routes = BTreeMap::new();
+        for (other, address) in self.listener.clone() {
+            if other == id {
+                continue;
+            }
+            let side = Arc::new(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?);
+            let there = Route::new((other, id), &side, listener);
+            let back = Route::new((id, other), &proxy, address);
+            routes.insert(address, there);
+            self.relay(side, BTreeMap::from([(listener, back)]), seed);
+        }
+        self.relay(proxy, routes, seed);
+        Ok(())
+    }
+
+    fn relay(&mut self, socket: Arc<UdpSocket>, routes: BTreeMap<SocketAddr, Route>, seed: u64) {
+        let number = u64::try_from(self.relays.len()).unwrap_or(u64::MAX);
+        let relay = Relay {
+            socket,
+            routes,
+            faults: self.faults.subscribe(),
+            random: Random::new(seed ^ (number << 48)),
+        };
+        self.relays.spawn(relay.run());
+    }
+}
+
+/// The destination for the packets of one sender.
+#[derive(Clone, Debug)]
+struct Route {
+    link: (u16, u16),
+    through: Arc<UdpSocket>,
+    to: SocketAddr,
+}
+
+impl Route {
+    fn new(link: (u16, u16), through: &Arc<UdpSocket>, to: SocketAddr) -> Self {
+        let through = Arc::clone(through);
+        Self { link, through, to }
+    }
+
+    /// Sends a packet. If this fails, the packet is lost, as on any network.
+    async fn pass(&self, packet: &[u8]) {
+        let _lost = self.through.send_to(packet, self.to).await;
+    }
+}
+
+/// Relays the packets that one socket receives.
+struct Relay {
+    socket: Arc<UdpSocket>,
+    /// Routes by sender. Packets of other senders are ignored.
+    routes: BTreeMap<SocketAddr, Route>,
+    faults: watch::Receiver<NetworkFaults>,
+    random: Random,
+}
+
+impl Relay {
+    async fn run(mut self) -> io::Error {
+        let mut buffer = vec![0; PACKET_BYTES_MAX];
+        let mut late = JoinSet::new();
+        loop {
+            let received = tokio::select! {
+                received = self.socket.recv_from(&mut buffer) => received,
+                Some(_) = late.join_next() => continue,
+            };
+            let (length, sender) = match received {
+                Ok(received) => received,
+                Err(error) => return error,
+            };
+            let (Some(route), Some(packet)) = (self.routes.get(&sender), buffer.get(..length))
+            else {
+                continue;
+            };
+            let fate = self.faults.borrow().fate(route.link, &mut self.random);
+            match fate {
+                Fate::Lost => continue,
+                Fate::Late(_) if late.len() >= LATE_MAX => continue,
+                Fate::Late(by) => {
+                    let (route, packet) = (route.clone(), packet.to_vec());
+                    late.spawn(async move {
+                        tokio::time::sleep(by).await;
+                        route.pass(&packet).await;
+                    });
+                    continue;
+                }
+                Fate::Doubled => route.pass(packet).await,
+                Fate::Passed => {}
+            }
+            route.pass(packet).await;
+        }
+    }
+}
+
+impl NetworkFaults {
+    fn fate(&self, link: (u16, u16), random: &mut Random) -> Fate {
+        let PacketFaults {
+            lost,
+            doubled,
+            late,
+        } = self.packet_faults;
+        if self.cut.contains(&link) || random.percent(lost) {
+            Fate::Lost
+        } else if random.percent(late) {
+            Fate::Late(random.between(Duration::ZERO, LATE_BY))
+        } else if random.percent(doubled) {
+            Fate::Doubled
+        } else {
+            Fate::Passed
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocked_link_has_one_direction_and_faults_hit_all_links() {
+        let mut random = Random::new(1);
+        let mut faults = NetworkFaults::default();
+        assert_eq!(faults.fate((1, 2), &mut random), Fate::Passed);
+        faults.cut.insert((1, 2));
+        assert_eq!(faults.fate((1, 2), &mut random), Fate::Lost);
+        assert_eq!(faults.fate((2, 1), &mut random), Fate::Passed);
+        faults.packet_faults.doubled = 100;
+        assert_eq!(faults.fate((2, 1), &mut random), Fate::Doubled);
+        faults.packet_faults.late = 100;
+        assert!(matches!(faults.fate((2, 1), &mut random), Fate::Late(by) if by <= LATE_BY));
+        faults.packet_faults.lost = 100;
+        assert_eq!(faults.fate((2, 1), &mut random), Fate::Lost);
+    }
+
+    #[tokio::test]
+    async fn proxies_relay_packets_until_the_link_is_blocked() {
+        let options = crate::local::ClusterOptions {
+            nodes: Some(3),
+            base_port: Some(0),
+            gateways: false,
+        };
+        let network = Network::open(&ClusterPorts::new(options).unwrap(), 1)
+            .await
+            .unwrap();
+        let one = UdpSocket::bind(network.listener[&1]).await.unwrap();
+        let two = UdpSocket::bind(network.listener[&2]).await.unwrap();
+        let mut buffer = [0; 16];
+        one.send_to(b"question", network.proxies[&2]).await.unwrap();
+        let (length, from) = two.recv_from(&mut buffer).await.unwrap();
+        assert_eq!(&buffer[..length], b"question");
+        two.send_to(b"answer", from).await.unwrap();
+        let (length, from) = one.recv_from(&mut buffer).await.unwrap();
+        assert_eq!(
+            (&buffer[..length], from),
+            (&b"answer"[..], network.proxies[&2])
+        );
+        // Both packets use the same proxy, so the second proves that the first was dropped.
+        network.cut(1, 2);
+        let three = UdpSocket::bind(network.listener[&3]).await.unwrap();
+        one.send_to(b"lost", network.proxies[&2]).await.unwrap();
+        three.send_to(b"heard", network.proxies[&2]).await.unwrap();
+        let (length, _) = two.recv_from(&mut buffer).await.unwrap();
+        assert_eq!(&buffer[..length], b"heard");
+    }
+}

@@ -1,0 +1,151 @@
+//! Producers that run until they are stopped, and record every outcome in the history.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use quorate::Delivery;
+use quorate::Message;
+use quorate::MessageId;
+use quorate::Outcome;
+use quorate::Producer;
+use quorate_checker::Attempt;
+use quorate_checker::Content;
+
+use crate::failure::Failure;
+use crate::input::values::Rate;
+use crate::process::clock;
+use crate::tools::torture::topic::TestTopic;
+use crate::tools::torture::topic::retry;
+
+/// The number of producers.
+pub(super) const PRODUCERS: u32 = 4;
+/// The most unacknowledged messages per producer.
+const IN_FLIGHT_MAX: usize = 64;
+/// The delivery timeout of one producer is so short that outcomes become unknown; it sends these messages again.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
+/// A publish must end at most this long after its delivery timeout.
+const GRACE: Duration = Duration::from_secs(10);
+const RESENDS_MAX: usize = 200;
+/// One in this many messages is large.
+const LARGE_ONE_IN: u64 = 101;
+const LARGE_BYTES: usize = 200_000;
+
+/// A producer of the test.
+#[derive(Debug)]
+pub(super) struct TestProducer {
+    topic: TestTopic,
+    producer: Producer,
+    number: u32,
+    rate: Rate,
+}
+
+impl TestProducer {
+    /// Connects producer `number`. `rate` applies to all producers together.
+    pub(super) async fn open(topic: TestTopic, number: u32, rate: Rate) -> Result<Self, Failure> {
+        let open = topic.client.producer(&topic.name);
+        let producer = retry(open.delivery_timeout(delivery_timeout(number))).await?;
+        Ok(Self {
+            topic,
+            producer,
+            number,
+            rate,
+        })
+    }
+
+    pub(super) async fn run(self) -> Result<(), Failure> {
+        let begin = clock::now();
+        let mut waiting: VecDeque<(u64, Delivery)> = VecDeque::new();
+        let mut sent = 0;
+        while !self.topic.is_stopped() {
+            let due = self.rate.due(sent * u64::from(PRODUCERS));
+            tokio::time::sleep_until(begin + due).await;
+            self.topic
+                .history
+                .invoke(&self.key(sent), self.attempt(sent));
+            waiting.push_back((sent, self.send(sent).await?));
+            sent += 1;
+            if waiting.len() >= IN_FLIGHT_MAX
+                && let Some((number, delivery)) = waiting.pop_front()
+            {
+                self.settle(number, delivery).await?;
+            }
+        }
+        for (number, delivery) in waiting {
+            self.settle(number, delivery).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, number: u64) -> Result<Delivery, Failure> {
+        let key = self.key(number);
+        let mut message = Message::new(value(&key, number));
+        if has_ids(self.number) {
+            message = message.id(MessageId::hash(&key));
+        }
+        let message = message.key(key).partition(self.partition(number));
+        Ok(self.producer.send(message).await?)
+    }
+
+    /// Waits for the outcome. A message with an id and an unknown outcome is sent again, which cannot duplicate it. A
+    /// publish that never ends stays open in the history, which the check reports.
+    async fn settle(&self, number: u64, delivery: Delivery) -> Result<(), Failure> {
+        let mut delivery = delivery;
+        for _ in 0..RESENDS_MAX {
+            let end = delivery_timeout(self.number) + GRACE;
+            let Ok(answer) = tokio::time::timeout(end, delivery).await else {
+                return Ok(());
+            };
+            self.topic.history.answer(&self.key(number), &answer);
+            let unknown = answer.is_err_and(|error| error.outcome() == Outcome::Unknown);
+            if !unknown || !has_ids(self.number) {
+                return Ok(());
+            }
+            delivery = self.send(number).await?;
+        }
+        Ok(())
+    }
+
+    fn key(&self, number: u64) -> String {
+        format!("{}-{number}", self.number)
+    }
+
+    fn partition(&self, number: u64) -> u32 {
+        // Three consecutive messages go to one partition, so that batches have several messages.
+        let partition = number / 3 % u64::from(self.topic.partitions);
+        u32::try_from(partition).unwrap_or(0)
+    }
+
+    fn attempt(&self, number: u64) -> Attempt {
+        Attempt {
+            producer: self.number,
+            partition: self.partition(number),
+            number,
+            content: Content::of(&value(&self.key(number), number)),
+            answers: Vec::new(),
+        }
+    }
+}
+
+const fn has_ids(producer: u32) -> bool {
+    !producer.is_multiple_of(2)
+}
+
+const fn delivery_timeout(producer: u32) -> Duration {
+    match producer % 4 {
+        3 => SHORT_TIMEOUT,
+        _ => LONG_TIMEOUT,
+    }
+}
+
+/// A value of 0 to 200,000 bytes that differs from every other value of its length.
+fn value(key: &str, number: u64) -> Vec<u8> {
+    let length = match (number % LARGE_ONE_IN, number % 4) {
+        (100, _) => LARGE_BYTES,
+        (_, 0) => 0,
+        (_, 1) => 10,
+        (_, 2) => 100,
+        _ => 1000,
+    };
+    key.bytes().cycle().take(length).collect()
+}

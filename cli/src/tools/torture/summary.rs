@@ -1,0 +1,193 @@
+//! The result of the test, over all rounds.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_checker::Rule;
+use quorate_checker::Verdict;
+use serde::Serialize;
+
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::output::encoding;
+use crate::process::clock;
+use crate::tools::torture::handlings::HandledCounts;
+
+/// Violations that are printed. The file beside the data has more of them.
+const SHOWN_MAX: usize = 20;
+
+/// Counts and violations of all rounds.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Summary {
+    event: &'static str,
+    pub(super) ok: bool,
+    brokers: u16,
+    seed: u64,
+    rounds: u64,
+    duration_ms: u64,
+    faults: BTreeMap<&'static str, u64>,
+    sent: usize,
+    acked: usize,
+    not_applied: usize,
+    unknown: usize,
+    delivered: usize,
+    lost: usize,
+    duplicates: usize,
+    reordered: usize,
+    /// Violations of other guarantees, such as a record that no producer sent.
+    wrong: usize,
+    /// What the consumer groups did.
+    group: HandledCounts,
+    violations: Vec<String>,
+    /// The error that stopped the test, if one did.
+    failure: Option<String>,
+    /// The directory of data and logs, if they were kept.
+    pub(super) data: Option<String>,
+}
+
+impl Summary {
+    pub(super) fn new(brokers: u16, seed: u64) -> Self {
+        Self {
+            event: "result",
+            ok: true,
+            brokers,
+            seed,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn add(&mut self, verdict: &Verdict) {
+        self.ok &= verdict.holds();
+        self.rounds += 1;
+        self.acked += verdict.applied;
+        self.not_applied += verdict.not_applied;
+        self.unknown += verdict.unknown;
+        self.delivered += verdict.delivered;
+        for (rule, count) in &verdict.broken {
+            *self.column(*rule) += count;
+        }
+        let unanswered = verdict.broken.get(&Rule::Unanswered).copied().unwrap_or(0);
+        self.sent += verdict.applied + verdict.not_applied + verdict.unknown + unanswered;
+        self.violations.extend_from_slice(&verdict.violations);
+    }
+
+    /// Takes the counts of all consumer groups so far, and adds what they must not have done.
+    pub(super) fn add_groups(&mut self, counts: HandledCounts, violations: Vec<String>) {
+        self.group = counts;
+        self.ok &= violations.is_empty();
+        self.wrong += violations.len();
+        self.violations.extend(violations);
+    }
+
+    /// Adds the injected faults by kind, and how long the test took.
+    pub(super) fn add_faults(&mut self, counts: &BTreeMap<&'static str, u64>, took: Duration) {
+        self.faults.clone_from(counts);
+        self.duration_ms = clock::millis(took);
+    }
+
+    pub(super) fn fail(&mut self, failure: &Failure) {
+        self.ok = false;
+        self.failure = Some(failure.to_string());
+    }
+
+    /// The content of the file beside the data.
+    pub(super) fn findings(&self) -> String {
+        let failure = self.failure.iter();
+        let lines: Vec<_> = failure
+            .chain(&self.violations)
+            .map(String::as_str)
+            .collect();
+        lines.join("\n") + "\n"
+    }
+
+    const fn column(&mut self, rule: Rule) -> &mut usize {
+        match rule {
+            Rule::Lost | Rule::Vanished | Rule::Undelivered => &mut self.lost,
+            Rule::Duplicate => &mut self.duplicates,
+            Rule::ProducerOrder | Rule::ConsumerOrder => &mut self.reordered,
+            _ => &mut self.wrong,
+        }
+    }
+
+    pub(super) fn print(&self, output: &Output) -> Result<(), Failure> {
+        if output.is_json() {
+            return output.object(self);
+        }
+        let faults = self
+            .faults
+            .iter()
+            .map(|(kind, count)| format!("{kind} {count}"));
+        let faults = faults.collect::<Vec<_>>().join(", ");
+        let brokers = encoding::counted(self.brokers, "broker");
+        let seconds = self.duration_ms / 1000;
+        output.line(format_args!(
+            "{brokers}, {seconds} s, seed {}: {faults}",
+            self.seed
+        ))?;
+        let columns = [
+            ("SENT", self.sent),
+            ("ACKED", self.acked),
+            ("REFUSED", self.not_applied),
+            ("UNKNOWN", self.unknown),
+            ("DELIVERED", self.delivered),
+            ("LOST", self.lost),
+            ("DUPLICATES", self.duplicates),
+            ("OUT OF ORDER", self.reordered),
+            ("OTHERWISE WRONG", self.wrong),
+        ];
+        let row = columns.map(|(_, number)| number.to_string()).to_vec();
+        output.table(&columns.map(|(name, _)| name), vec![row])?;
+        let group = &self.group;
+        output.line(format_args!(
+            "consumer groups handled {} messages; again: {} of killed members, {} of paused ones, {} after all brokers were down, {} of members that reached no leader otherwise",
+            group.handled, group.again_after_kill, group.again_after_pause, group.again_after_outage, group.again_without_leader
+        ))?;
+        for violation in self.violations.iter().take(SHOWN_MAX) {
+            output.line(format_args!("  {violation}"))?;
+        }
+        if let Some(failure) = &self.failure {
+            output.line(failure)?;
+        }
+        if let Some(data) = &self.data {
+            output.line(format_args!("data, logs and findings: {data}"))?;
+        }
+        output.line(match self.ok {
+            true => "no message lost, duplicated or out of order",
+            false => "FAILED: a guarantee was broken",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_violated_rule_fails_the_test_and_is_counted() {
+        let rules = [
+            Rule::Lost,
+            Rule::Changed,
+            Rule::Duplicate,
+            Rule::Phantom,
+            Rule::Vanished,
+            Rule::ProducerOrder,
+            Rule::ConsumerOrder,
+            Rule::Undelivered,
+            Rule::Bounds,
+            Rule::Unanswered,
+        ];
+        for rule in rules {
+            let mut summary = Summary::new(3, 1);
+            summary.add(&Verdict::default());
+            assert!(summary.ok);
+            let verdict = Verdict {
+                broken: BTreeMap::from([(rule, 2)]),
+                ..Verdict::default()
+            };
+            summary.add(&verdict);
+            assert!(!summary.ok, "{rule:?}");
+            let counted = summary.lost + summary.duplicates + summary.reordered + summary.wrong;
+            assert_eq!(counted, 2, "{rule:?}");
+        }
+    }
+}
