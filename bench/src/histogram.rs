@@ -8,7 +8,7 @@ use hdrhistogram::serialization::Serializer;
 use hdrhistogram::serialization::V2DeflateSerializer;
 
 use crate::error::BenchError;
-use crate::report::Latency;
+use crate::schema::Latency;
 
 const LOWEST_US: u64 = 1;
 const HIGHEST_US: u64 = 60_000_000;

@@ -6,9 +6,9 @@ use std::str::FromStr;
 
 use crate::error::BenchError;
 use crate::params::Params;
-use crate::report::Report;
-use crate::report::RivalReport;
 use crate::rival_setup::RivalSetup;
+use crate::schema::Report;
+use crate::schema::RivalReport;
 use crate::workload::RunEnvironment;
 
 /// Another broker. This build supports none, so there are no values.

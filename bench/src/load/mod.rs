@@ -1,13 +1,10 @@
 //! Publishers and consumers of one load generator process. They are generic over the target, so that the path of a
 //! message has no virtual call.
 
-mod acks;
 mod consumer;
 mod publisher;
-mod send_times;
 mod slowest_consumer;
 
-pub(crate) use crate::load::acks::Acks;
 pub(crate) use crate::load::consumer::ConsumerTask;
 pub(crate) use crate::load::publisher::Pace;
 pub(crate) use crate::load::publisher::PublisherTask;

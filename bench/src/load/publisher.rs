@@ -10,13 +10,13 @@ use crate::clock::MonotonicTime;
 use crate::clock::Timer;
 use crate::error::BenchError;
 use crate::ledger::Published;
-use crate::load::Acks;
 use crate::load::SlowestConsumer;
 use crate::meter::Meter;
 use crate::payload::Payload;
 use crate::payload::ProducerTag;
 use crate::payload::Stamp;
 use crate::schedule::Schedule;
+use crate::target::Acks;
 use crate::target::Publisher;
 
 /// After this many bytes the publisher yields, so that the client's network task can run.

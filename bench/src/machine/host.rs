@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::path::PathBuf;
 
-use crate::report::HostInfo;
+use crate::schema::HostInfo;
 
 /// Describes this machine, and the file system that holds the files of process `server`.
 pub(crate) fn describe(server: Option<u32>) -> HostInfo {

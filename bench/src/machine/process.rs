@@ -7,8 +7,8 @@ use rustix::process::Signal;
 
 use crate::clock::MonotonicTime;
 use crate::machine::disk::DiskGauge;
-use crate::report::Sample;
-use crate::report::Usage;
+use crate::schema::Sample;
+use crate::schema::Usage;
 
 /// Takes samples of processes.
 #[derive(Debug, Default)]

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::error::BenchError;
-use crate::report::Comparison;
-use crate::report::MetricChange;
-use crate::report::Report;
-use crate::report::Second;
-use crate::report::Spread;
 use crate::report::metric::METRICS;
 use crate::report::metric::Metric;
 use crate::report::metric::Noise;
+use crate::schema::Comparison;
+use crate::schema::MetricChange;
+use crate::schema::Report;
+use crate::schema::Second;
+use crate::schema::Spread;
 
 /// Parameters that may differ between comparable runs.
 const INCIDENTAL: [&str; 2] = ["command", "topic"];

@@ -9,8 +9,8 @@ use hdrhistogram::serialization::interval_log::Tag;
 
 use crate::error::BenchError;
 use crate::histogram::Latencies;
-use crate::report::Latency;
-use crate::workload::Run;
+use crate::report::Run;
+use crate::schema::Latency;
 
 /// Latencies are recorded in microseconds. The percentile files have milliseconds.
 const US_PER_MS: f64 = 1000.0;

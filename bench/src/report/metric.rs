@@ -1,8 +1,8 @@
 //! The figures by which runs are compared.
 
-use crate::report::Latency;
-use crate::report::Results;
-use crate::report::Second;
+use crate::schema::Latency;
+use crate::schema::Results;
+use crate::schema::Second;
 
 /// One figure of the results.
 pub(crate) struct Metric {

@@ -1,12 +1,12 @@
 //! Combines repeated runs: the median run, and the range of every figure.
 
-use crate::report::BarePath;
-use crate::report::Results;
-use crate::report::SkeletonComparison;
-use crate::report::Spread;
+use crate::report::Run;
 use crate::report::metric::METRICS;
 use crate::report::rivals;
-use crate::workload::Run;
+use crate::schema::BarePath;
+use crate::schema::Results;
+use crate::schema::SkeletonComparison;
+use crate::schema::Spread;
 
 /// Returns the run with the median main figure, with the range of every figure over all runs; `None` if there are no
 /// runs.

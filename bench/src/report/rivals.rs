@@ -1,13 +1,13 @@
 //! Compares Quorate with other brokers, figure by figure, over pairs of alternating runs.
 
-use crate::report::MetricChange;
-use crate::report::Results;
-use crate::report::RivalMetric;
-use crate::report::RivalReport;
-use crate::report::Spread;
+use crate::report::Run;
 use crate::report::metric::METRICS;
 use crate::report::metric::Metric;
-use crate::workload::Run;
+use crate::schema::MetricChange;
+use crate::schema::Results;
+use crate::schema::RivalMetric;
+use crate::schema::RivalReport;
+use crate::schema::Spread;
 
 /// A smaller factor between two brokers counts as no difference.
 const DIFFERENCE: f64 = 1.1;

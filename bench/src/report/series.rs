@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::error::BenchError;
 use crate::histogram::Latencies;
 use crate::meter::Row;
-use crate::report::Second;
+use crate::schema::Second;
 
 /// The counts of all processes per second.
 #[derive(Debug)]

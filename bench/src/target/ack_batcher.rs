@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::load::Acks;
+use crate::target::Acks;
 
 /// Collects consecutive acks until [`flush`](Self::flush).
 pub(crate) struct AckBatcher {

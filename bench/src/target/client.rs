@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::error::BenchError;
-use crate::load::Acks;
+use crate::target::Acks;
 
 /// What a consumer reads, and how fast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@
 
 #[cfg(feature = "rivals")]
 mod ack_batcher;
+mod acks;
 mod client;
 mod group;
 #[cfg(feature = "rivals")]
@@ -16,9 +17,11 @@ mod quorate;
 mod redis;
 #[cfg(feature = "rivals")]
 mod redis_member;
+mod send_times;
 
 #[cfg(feature = "rivals")]
 pub(crate) use crate::target::ack_batcher::AckBatcher;
+pub(crate) use crate::target::acks::Acks;
 pub(crate) use crate::target::client::Consumer;
 pub(crate) use crate::target::client::ConsumerKind;
 pub(crate) use crate::target::client::Publisher;

@@ -18,7 +18,7 @@ use quorate::Start;
 use quorate::Subscription;
 
 use crate::error::BenchError;
-use crate::load::Acks;
+use crate::target::Acks;
 use crate::target::Consumer;
 use crate::target::ConsumerKind;
 use crate::target::GROUP_IDLE;

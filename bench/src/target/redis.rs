@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::error::BenchError;
-use crate::load::Acks;
 use crate::target::AckBatcher;
+use crate::target::Acks;
 use crate::target::Consumer;
 use crate::target::ConsumerKind;
 use crate::target::GroupConfig;

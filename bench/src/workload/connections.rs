@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
-use crate::report::Connections;
+use crate::schema::Connections;
 use crate::workers::Consumers;
 use crate::workers::PaceConfig;
 use crate::workers::Workers;

@@ -8,7 +8,7 @@ use crate::clock;
 use crate::machine::ProcessMonitor;
 use crate::params::Mode;
 use crate::params::Params;
-use crate::report::Second;
+use crate::schema::Second;
 use crate::target::GroupConfig;
 use crate::target::GroupOrder;
 use crate::workers::TargetConfig;

@@ -2,7 +2,7 @@
 
 use crate::error::BenchError;
 use crate::meter::LongestGap;
-use crate::report::Failover;
+use crate::schema::Failover;
 use crate::workers::WorkerTotals;
 use crate::workload::context::RunContext;
 use crate::workload::context::RunProgress;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::error::BenchError;
 use crate::params::Params;
-use crate::report::Interference;
-use crate::report::Results;
+use crate::schema::Interference;
+use crate::schema::Results;
 use crate::workers::Consumers;
 use crate::workers::PaceConfig;
 use crate::workload::context::RunContext;

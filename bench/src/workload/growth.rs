@@ -2,10 +2,10 @@
 //! quarter is ignored because caches, pools and the log fill up then. For the disk the maxima are compared, because its
 //! usage rises until retention removes a whole segment.
 
-use crate::report::Growth;
-use crate::report::Sample;
-use crate::report::Second;
-use crate::report::Usage;
+use crate::schema::Growth;
+use crate::schema::Sample;
+use crate::schema::Second;
+use crate::schema::Usage;
 
 /// The largest difference between two quarters that does not count as growth.
 struct Tolerance {

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::machine::ProcessMonitor;
-use crate::report::Results;
+use crate::schema::Results;
 use crate::workload::catch_up;
 use crate::workload::context::RunContext;
 use crate::workload::context::RunProgress;

@@ -19,48 +19,20 @@ mod topic;
 pub use crate::workload::context::RunEnvironment;
 pub use crate::workload::context::RunProgress;
 
-use std::time::Duration;
-
 use crate::clock;
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::machine;
 use crate::params::Mode;
 use crate::params::Params;
-use crate::report::BarePath;
-use crate::report::Interval;
-use crate::report::Report;
-use crate::report::RivalReport;
-use crate::report::SCHEMA;
-use crate::report::Tool;
+use crate::report::Run;
+use crate::schema::Report;
+use crate::schema::SCHEMA;
+use crate::schema::Tool;
 use crate::workload::context::RunContext;
 use crate::workload::phase::LoadPlan;
 use crate::workload::results::WorkloadResult;
 use crate::workload::topic::Topic;
-
-/// The report of a run, and the latency distributions of its seconds.
-#[derive(Clone, Debug)]
-pub struct Run {
-    /// The report.
-    pub report: Report,
-    pub(crate) intervals: Vec<Interval>,
-    /// The start of the measured time, since the Unix epoch.
-    pub(crate) began: Duration,
-    pub(crate) bare_path: Option<BarePath>,
-    pub(crate) rivals: Vec<RivalReport>,
-}
-
-impl Run {
-    /// Adds a run of the bare path for comparison.
-    pub fn add_bare_path(&mut self, bare_path: BarePath) {
-        self.bare_path = Some(bare_path);
-    }
-
-    /// Adds a run of another broker for comparison.
-    pub fn add_rival(&mut self, rivalry: RivalReport) {
-        self.rivals.push(rivalry);
-    }
-}
 
 /// Runs a workload. A topic that was created for the run is deleted afterwards.
 ///

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::error::BenchError;
 use crate::params::Params;
-use crate::report::QuotaRates;
+use crate::schema::QuotaRates;
 use crate::workload::catch_up;
 use crate::workload::context::RunContext;
 use crate::workload::results::WorkloadResult;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::error::BenchError;
 use crate::machine::Suspended;
-use crate::report::FollowerRecovery;
+use crate::schema::FollowerRecovery;
 use crate::workload::catch_up;
 use crate::workload::context::RunContext;
 use crate::workload::context::RunProgress;

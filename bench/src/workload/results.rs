@@ -4,8 +4,8 @@ use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::params::Params;
 use crate::report::Interval;
-use crate::report::Results;
-use crate::report::Usage;
+use crate::schema::Results;
+use crate::schema::Usage;
 use crate::workload::phase::Measurement;
 
 /// The results of a workload.

@@ -13,7 +13,7 @@ use crate::error::BenchError;
 use crate::machine;
 use crate::params::Mode;
 use crate::params::Params;
-use crate::report::ClusterFacts;
+use crate::schema::ClusterFacts;
 use crate::workers::TargetConfig;
 use crate::workload::context;
 use crate::workload::context::RunContext;

@@ -1,10 +1,6 @@
 //! The charts of a report.
 
 use crate::error::BenchError;
-use crate::report::Report;
-use crate::report::Sample;
-use crate::report::Second;
-use crate::report::Usage;
 use crate::report::html::axes::linear_axis;
 use crate::report::html::axes::log_axis;
 use crate::report::html::axes::time_axis;
@@ -14,6 +10,10 @@ use crate::report::html::format::ValueUnit;
 use crate::report::html::quantiles::by_quantile;
 use crate::report::html::quantiles::distribution;
 use crate::report::html::rivals;
+use crate::schema::Report;
+use crate::schema::Sample;
+use crate::schema::Second;
+use crate::schema::Usage;
 
 /// The kernel counts CPU time in steps of 10 ms, so rates over shorter intervals than this are inaccurate.
 const SHORTEST_S: f64 = 0.3;

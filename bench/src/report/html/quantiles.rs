@@ -2,13 +2,13 @@
 
 use crate::error::BenchError;
 use crate::histogram::Latencies;
-use crate::report::Latency;
 use crate::report::html::axes::log_axis;
 use crate::report::html::chart::Axis;
 use crate::report::html::chart::Chart;
 use crate::report::html::chart::ChartLine;
 use crate::report::html::format::ValueUnit;
 use crate::report::html::scale::Scale;
+use crate::schema::Latency;
 
 const TICKS_PER_HALF_DISTANCE: u32 = 8;
 const NINES_MAX: f64 = 6.0;

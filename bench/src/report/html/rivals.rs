@@ -1,10 +1,6 @@
 //! Charts that compare Quorate with other brokers.
 
 use crate::error::BenchError;
-use crate::report::Latency;
-use crate::report::Report;
-use crate::report::Results;
-use crate::report::Second;
 use crate::report::html::axes::log_axis;
 use crate::report::html::axes::time_axis;
 use crate::report::html::chart::Chart;
@@ -12,6 +8,10 @@ use crate::report::html::chart::ChartLine;
 use crate::report::html::format::ValueUnit;
 use crate::report::html::quantiles::by_quantile;
 use crate::report::html::quantiles::distribution;
+use crate::schema::Latency;
+use crate::schema::Report;
+use crate::schema::Results;
+use crate::schema::Second;
 
 /// Latency by quantile, to the delivery if messages are delivered. Empty for a closed loop, where latency is only the
 /// length of the queue.

@@ -1,11 +1,11 @@
 //! The tables of the page.
 
-use crate::report::MetricChange;
-use crate::report::Report;
-use crate::report::RivalReport;
-use crate::report::Spread;
 use crate::report::html::format::ValueUnit;
 use crate::report::html::format::escape;
+use crate::schema::MetricChange;
+use crate::schema::Report;
+use crate::schema::RivalReport;
+use crate::schema::Spread;
 
 /// All tables for which the report has values.
 pub(super) fn all(report: &Report) -> String {

@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::clock::MonotonicTime;
-use crate::load::send_times::SendTimes;
 use crate::meter::Meter;
 use crate::number_ranges::NumberRanges;
 use crate::number_ranges::NumberSet;
 use crate::schedule::Schedule;
+use crate::target::send_times::SendTimes;
 
 /// Receives the outcomes of one producer's messages, by message number.
 #[derive(Debug)]
