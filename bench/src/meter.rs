@@ -1,8 +1,9 @@
-//! Counts of one load generator process, in rows of one second. The coordinator adds up the rows of all processes.
+//! The counters of one load generator process, in rows of one second. The coordinator adds up the
+//! rows of all processes.
 //!
-//! Only messages with an intended send time within the measured time are counted. They are counted in the row of the
-//! second in which they were answered. Answers after the end are counted in the last row, so that the sum of the rows
-//! is the total.
+//! Only messages whose intended send time is in the measurement window are counted, in the row of
+//! the second in which they were answered. Answers after the window go to the last row, so that the
+//! rows add up to the total.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::histogram::Latencies;
 
-/// The measured time: messages with an intended send time in `[from, until)` are counted.
+/// The measurement window: messages with an intended send time in `[from, until)` are counted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Window {
     pub(crate) from: MonotonicTime,

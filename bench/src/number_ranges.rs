@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::Deserialize;
 use serde::Serialize;
 
-/// Half-open ranges, ascending, without overlap or contact.
+/// Ascending half-open ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct NumberRanges(Vec<(u64, u64)>);

@@ -21,7 +21,7 @@ pub enum Mode {
     Sub,
     /// Fill a topic, then share its messages between the members of a work queue, which acknowledge each one.
     Queue,
-    /// The same with a group that keeps the order of partitions.
+    /// Like `Queue`, with a consumer group that keeps partition order.
     Group,
     /// Publish to a compacted topic with many keys, then look keys up.
     Keys,
@@ -40,7 +40,7 @@ pub enum Mode {
     Members,
     /// Steady publishing while a follower catches up.
     Recovery,
-    /// Latency of a modest publisher beside producers of another identity at full speed.
+    /// Latency of a low-rate publisher while producers of another identity run at full speed.
     Fairness,
     /// The rates that publishers and subscribers at full speed get under a quota.
     Quota,
@@ -112,7 +112,7 @@ pub struct Params {
     pub rate: f64,
     /// Measured time.
     pub duration: Duration,
-    /// Time before the measured time.
+    /// Warm-up time before the measurement.
     pub warmup: Duration,
     /// For workloads that fill the topic: fill it with this many messages, rounded up to a multiple of the producers;
     /// 0 = as many as are published in `duration`.

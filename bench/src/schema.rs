@@ -19,7 +19,7 @@ pub struct Report {
     pub cluster: ClusterFacts,
     /// The parameters of the run.
     pub params: serde_json::Value,
-    /// The measured figures.
+    /// The measured results.
     pub results: Results,
     /// Resources used by each process: brokers on this machine, and load generators.
     #[serde(default)]
@@ -54,13 +54,14 @@ pub struct Tool {
     /// The cargo profile that built it, such as `release` or `dev`.
     #[serde(default)]
     pub cargo_profile: String,
-    /// Its optimization level; figures of level `0` are not worth publishing.
+    /// Its optimization level; results of level `0` are not worth publishing.
     #[serde(default)]
     pub opt_level: String,
 }
 
 impl Tool {
-    /// Whether its figures may be published: reports without an optimization level have only `profile`.
+    /// Whether its results may be published. Reports without an optimization level have only
+    /// `profile`.
     #[must_use]
     pub fn is_optimized(&self) -> bool {
         match self.opt_level.as_str() {
@@ -151,7 +152,7 @@ pub struct Second {
     pub read_back: u64,
 }
 
-/// The measured figures.
+/// The measured results.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Results {
     /// Whether latency is measured from a fixed schedule.
@@ -261,7 +262,7 @@ pub struct Connections {
 pub struct Lookups {
     /// Keys that have a message.
     pub keys: u64,
-    /// Question to message, one at a time.
+    /// Latency of a lookup, one at a time.
     pub latency_us: Option<Latency>,
     /// Bytes that a replica stores, divided by those of the newest messages.
     pub stored_per_newest: f64,
@@ -384,15 +385,15 @@ pub struct RivalReport {
     pub replicas: u32,
     /// Closed loop: the most unacknowledged messages; some brokers take fewer than Quorate.
     pub in_flight: u64,
-    /// Its figures, measured right after the reported run.
+    /// Its results, measured right after the reported run.
     pub results: Results,
     /// Resources used by its processes.
     pub processes: Vec<Usage>,
-    /// Comparison of each figure over all pairs of runs.
+    /// Comparison of each metric over all pairs of runs.
     pub figures: Vec<RivalMetric>,
 }
 
-/// One figure of Quorate and of another broker.
+/// One metric of Quorate and of another broker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RivalMetric {
     /// Its name in `results`.

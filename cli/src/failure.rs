@@ -18,7 +18,7 @@ pub(crate) enum Exit {
     Failed,
     /// Wrong arguments or settings.
     Usage,
-    /// Part of the work was done.
+    /// The command succeeded in part.
     Partly,
     /// The broker was removed from its cluster.
     Removed,
@@ -28,7 +28,7 @@ pub(crate) enum Exit {
     StoragePoisoned,
     /// The broker was asked to restart.
     RestartRequested,
-    /// The timeout passed.
+    /// The command timed out.
     TimedOut,
     /// A signal stopped the command.
     Interrupted,
@@ -67,7 +67,7 @@ pub(crate) struct Failure {
     exit: Exit,
     index: Option<u64>,
     silent: bool,
-    /// Whether the general cause of the code is the cause of this error.
+    /// Whether the generic cause of the error code applies to this error.
     has_general_cause: bool,
 }
 
@@ -98,8 +98,8 @@ impl Failure {
         Self::new(ErrorCode::IDENTITY_FILES, Exit::Usage, message)
     }
 
-    /// A problem of this machine. The texts of the error code describe a defect of this program, so they do not apply,
-    /// and repeating the command does not help.
+    /// A problem of the local machine. It uses the code `INTERNAL`, but neither that code's generic
+    /// cause, a bug in this program, nor its retry advice applies.
     pub(crate) fn local(message: impl Into<String>) -> Self {
         Self {
             retryable: false,
@@ -136,7 +136,7 @@ impl Failure {
         }
     }
 
-    /// The timeout passed.
+    /// The command timed out.
     pub(crate) fn timeout(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::WAIT_TIMEOUT, Exit::TimedOut, message)
     }
@@ -152,7 +152,7 @@ impl Failure {
         }
     }
 
-    /// Ends the process with this status without a message, because everything was printed already.
+    /// Exits with this status and no message, because the error was already printed.
     pub(crate) fn silent(exit: Exit) -> Self {
         Self {
             silent: true,
@@ -172,7 +172,7 @@ impl Failure {
         self
     }
 
-    /// The request may have been applied in spite of the error.
+    /// Marks the outcome as unknown: the request may have been applied despite the error.
     #[must_use]
     pub(crate) fn unsettled(mut self) -> Self {
         self.outcome = Outcome::Unknown;
@@ -196,7 +196,7 @@ impl Failure {
         &self.message
     }
 
-    /// How to repair the problem.
+    /// How to fix the problem.
     pub(crate) fn help(&self) -> Option<&str> {
         self.help.as_deref()
     }
@@ -264,8 +264,8 @@ impl From<quorate::Error> for Failure {
     }
 }
 
-/// Removes PEM keys from a text. An error repeats its arguments, and a user may have passed the text of a key instead
-/// of the path of its file.
+/// Redacts PEM blocks. Errors echo their arguments, and a user may have passed the contents of a
+/// key instead of its path.
 pub(crate) fn without_keys(text: String) -> String {
     let Some((before, key)) = text.split_once("-----BEGIN ") else {
         return text;

@@ -60,7 +60,8 @@ fn execute(line: CommandLine) -> Exit {
     }
 }
 
-/// A time ago without a unit is in milliseconds, as in the settings of clients, while other durations of commands are in seconds.
+/// A relative time without a unit is in milliseconds, as in client settings, while other durations
+/// on the command line are in seconds.
 fn warn_of_milliseconds(output: &Output) {
     let arguments = std::env::args_os().take_while(|argument| argument != "--");
     for millis in arguments.filter_map(|argument| values::time_ago_without_unit(argument.to_str()?))

@@ -9,15 +9,15 @@ use std::path::PathBuf;
 const LOCK: &str = "lock";
 /// The unit of `st_blocks`, independent of the file system's block size.
 const BLOCK_BYTES: u64 = 512;
-/// The files and directories that are looked at per sample, on average. To look at all those of 1,000 partitions each second would take
-/// a part of the processors from the run.
+/// The average number of directory entries visited per sample. Visiting all entries of 1,000
+/// partitions every second would take CPU time from the run.
 const ENTRIES_PER_SAMPLE: u64 = 500;
 
 /// Measures the data directory of one process.
 #[derive(Debug, Default)]
 pub(super) struct DiskGauge {
     bytes: u64,
-    /// So many of the next samples repeat `bytes`.
+    /// How many of the next samples reuse `bytes`.
     repeats: u64,
 }
 

@@ -54,7 +54,7 @@ impl ProcessMonitor {
         }
     }
 
-    /// The present resident memory of all processes together.
+    /// The current resident memory of all processes together.
     pub(crate) fn rss_bytes(&self) -> u64 {
         let readings = self
             .watched

@@ -28,7 +28,7 @@ pub(crate) fn owners(addresses: &[SocketAddr]) -> Vec<Option<u32>> {
     inodes.into_iter().map(holder).collect()
 }
 
-/// Whether an address belongs to this machine: only then a socket can be bound to it.
+/// Whether an address belongs to this machine: only then can a socket be bound to it.
 fn is_here(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }

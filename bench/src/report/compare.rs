@@ -17,14 +17,16 @@ use crate::schema::Spread;
 /// Parameters that may differ between comparable runs.
 const INCIDENTAL: [&str; 2] = ["command", "topic"];
 
-/// With fewer seconds than this, the noise of a figure cannot be estimated.
+/// With fewer seconds than this, the noise of a metric cannot be estimated.
 const SECONDS_MIN: usize = 4;
 
-/// Compares the medians of all figures. A figure is the same if it changed by less than `threshold` percent, or if the
-/// ranges of both reports overlap. The range covers all repetitions, or the seconds of the run if there was only one.
-/// Figures that depend on a few events are compared between repeated runs only.
+/// Compares the medians of all metrics. A metric is the same if it changed by less than `threshold`
+/// percent, or if the ranges of both reports overlap. The range covers all repetitions, or the
+/// seconds of the run if there was only one. Metrics that depend on a few events are compared
+/// between repeated runs only.
 ///
 /// # Errors
+///
 /// The two runs had different parameters.
 pub fn compare(old: &Report, new: &Report, threshold: f64) -> Result<Vec<Comparison>, BenchError> {
     let differing = differing(old, new);
@@ -67,7 +69,7 @@ fn spread(report: &Report, metric: &Metric) -> Option<Spread> {
     }
 }
 
-/// The range of a single run: its seconds without the lowest and the highest quarter stand in for repeated runs.
+/// The range of a single run: the interquartile range of its seconds substitutes for repeated runs.
 fn within(metric: &Metric, value: f64, series: &[Second]) -> Option<Spread> {
     let second = match metric.noise {
         Noise::Seconds(second) => second,

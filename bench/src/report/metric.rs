@@ -1,10 +1,10 @@
-//! The figures by which runs are compared.
+//! The metrics by which runs are compared.
 
 use crate::schema::Latency;
 use crate::schema::Results;
 use crate::schema::Second;
 
-/// One figure of the results.
+/// One metric of the results.
 pub(crate) struct Metric {
     pub(crate) name: &'static str,
     pub(crate) value: fn(&Results) -> Option<f64>,
@@ -14,14 +14,14 @@ pub(crate) struct Metric {
     pub(crate) noise: Noise,
 }
 
-/// How the noise of a figure is estimated from one run.
+/// How the noise of a metric is estimated from one run.
 #[derive(Clone, Copy)]
 pub(crate) enum Noise {
     /// From the value of each second.
     Seconds(fn(&Second) -> u64),
     /// There is hardly any noise.
     Steady,
-    /// Not possible: the figure depends on a few events.
+    /// No estimate: the metric depends on a few events.
     Rare,
 }
 
@@ -51,7 +51,7 @@ impl Metric {
     }
 }
 
-/// The first metric that a run has is its main figure.
+/// The first metric that a run has is its primary metric.
 pub(crate) const METRICS: [Metric; 13] = [
     less("failover.ack_gap_ms", |results| {
         Some(results.failover.as_ref()?.ack_gap_ms)

@@ -1,4 +1,4 @@
-//! Combines repeated runs: the median run, and the range of every figure.
+//! Combines repeated runs: the median run, and the range of every metric.
 
 use crate::report::Run;
 use crate::report::metric::METRICS;
@@ -8,8 +8,8 @@ use crate::schema::Results;
 use crate::schema::SkeletonComparison;
 use crate::schema::Spread;
 
-/// Returns the run with the median main figure, with the range of every figure over all runs; `None` if there are no
-/// runs.
+/// Returns the run with the median primary metric, with the range of every metric over all runs;
+/// `None` if there are no runs.
 #[must_use]
 pub fn middle(mut runs: Vec<Run>) -> Option<Run> {
     let results: Vec<_> = runs.iter().map(|run| &run.report.results).collect();

@@ -1,4 +1,4 @@
-//! Compares Quorate with other brokers, figure by figure, over pairs of alternating runs.
+//! Compares Quorate with other brokers, metric by metric, over pairs of alternating runs.
 
 use crate::report::Run;
 use crate::report::metric::METRICS;
@@ -12,7 +12,7 @@ use crate::schema::Spread;
 /// A smaller factor between two brokers counts as no difference.
 const DIFFERENCE: f64 = 1.1;
 
-/// The compared figures for each rival, in the order of `rivals` in the runs.
+/// The compared metrics for each rival, in the order of `rivals` in the runs.
 pub(super) fn figures(runs: &[Run]) -> Vec<Vec<RivalMetric>> {
     let rivals = runs.iter().map(|run| run.rivals.len()).min();
     let against = |index: usize| {

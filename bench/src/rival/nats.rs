@@ -25,7 +25,7 @@ pub(super) const PROGRAM: &str = "nats-server";
 const IN_FLIGHT_MAX: u64 = 8_000;
 /// The server flushes once per message, so a longer queue only adds latency.
 const IN_FLIGHT_MAX_FLUSHED: u64 = 1_000;
-/// The longest wait for a new cluster; most of it are elections.
+/// The longest wait for a new cluster, most of which is spent on elections.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(100);
 /// A cluster without a leader never answers a request, so each attempt has a timeout.
@@ -161,7 +161,7 @@ fn configuration(
     text
 }
 
-/// Creates the stream; repeats the request until the cluster is ready.
+/// Creates the stream; retries until the cluster is ready.
 async fn make_stream(
     addresses: &[String],
     client: &Path,
@@ -190,7 +190,8 @@ async fn make_stream(
     }
 }
 
-/// Creates the durable consumer of a group and waits for its leader: before, members would find no server that answers.
+/// Creates the durable consumer of a group and waits for its leader; until then no server would
+/// answer the members.
 async fn make_consumer(
     context: &Context,
     topic: &str,

@@ -88,7 +88,7 @@ impl Server {
         }
     }
 
-    /// Fails with the end of the log if the server has ended.
+    /// Fails with the tail of the log if the server has exited.
     pub(super) fn check(&mut self) -> Result<(), BenchError> {
         let status = match self.child.try_wait() {
             Ok(None) => return Ok(()),
@@ -108,7 +108,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // An error means that the server has already ended.
+        // An error means that the server has already exited.
         let _ended = self.child.kill().and_then(|()| self.child.wait()).is_ok();
     }
 }

@@ -1,4 +1,4 @@
-//! What the load generator needs of a broker's client: publishers, consumers and idle connections.
+//! The client interface that the load generator needs: publishers, consumers and idle connections.
 
 use std::sync::Arc;
 

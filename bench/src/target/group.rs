@@ -1,4 +1,4 @@
-//! What the members of a consumer group share, whichever broker they belong to.
+//! The consumer group settings that are common to all targets.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -20,7 +20,7 @@ pub(crate) struct GroupConfig {
     pub(crate) keys: u32,
 }
 
-/// The messages that a group handles one after the other.
+/// Which messages a consumer group handles in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum GroupOrder {
     /// Those of a partition, which belongs to one member at a time.

@@ -21,7 +21,8 @@ use crate::target::nats::MESSAGES_AT_ONCE;
 use crate::target::nats::Nats;
 use crate::target::nats::failed;
 
-/// Messages that all members have without an ack. The server's default of 1,000 makes them wait for each other.
+/// The limit on unacknowledged messages over all members. The server's default of 1,000 makes them
+/// wait for each other.
 const ACK_PENDING_MAX: i64 = 100_000;
 /// Messages that a member requests at once; it requests more when half of them have arrived.
 const PULL_BATCH: usize = 5_000;
@@ -122,8 +123,8 @@ impl NatsMember {
         self.has_more().await
     }
 
-    /// Whether the group has messages to handle. On a busy machine the servers elect another leader now and then, which
-    /// delivers nothing meanwhile and does not know what members had requested.
+    /// Whether the group has messages to handle. On a busy machine the servers occasionally elect a
+    /// new leader, which pauses delivery and loses the members' pending pull requests.
     async fn has_more(&mut self) -> Result<bool, BenchError> {
         let info = self.consumer.get_info().await.map_err(failed)?;
         if info.num_pending == 0 && info.num_ack_pending == 0 {

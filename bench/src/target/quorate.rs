@@ -27,7 +27,7 @@ use crate::target::Publisher;
 use crate::target::Target;
 use crate::target::available;
 
-/// Few enough records at once to stay in the processor's cache.
+/// Small enough for a batch to stay in the CPU cache.
 const RECORDS_AT_ONCE: usize = 256;
 /// Enough to send the close message; its answer is not awaited.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(20);

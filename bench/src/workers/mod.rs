@@ -36,7 +36,8 @@ use crate::workers::wire::WorkerReport;
 
 /// Reports of load generator processes that wait to be processed.
 const REPORTS_MAX: usize = 1024;
-/// Between the start instruction and the start, so that every process receives the instruction in time.
+/// The delay between the start instruction and the start, so that every process receives the
+/// instruction in time.
 const START_DELAY: Duration = Duration::from_millis(50);
 
 /// The command that starts a load generator process. The program must call [`run_worker`] with its standard input.
@@ -144,7 +145,8 @@ impl Workers {
     async fn send_to_all(&mut self, instruction: &Instruction) -> Result<(), BenchError> {
         for process in &mut self.processes {
             match process.writer.send(instruction).await {
-                // The process has ended. Its last report, or the lack of one, says whether it was done.
+                // The process has exited. Its last report, or the lack of one, shows whether it had
+                // finished.
                 Err(BenchError::System { error, .. })
                     if error.kind() == std::io::ErrorKind::BrokenPipe => {}
                 sent => sent?,

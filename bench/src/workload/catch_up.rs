@@ -14,7 +14,7 @@ use crate::workload::phase::Measurement;
 use crate::workload::results;
 use crate::workload::results::WorkloadResult;
 
-/// A topic that is filled with a number of messages takes as long as it needs; no run comes near this time.
+/// The time limit for filling a topic with a fixed number of messages; no run comes near it.
 const FILLING_MAX: Duration = Duration::from_secs(86_400);
 /// The numbers of the phases that fill and read the topic.
 const FILLING: u64 = 0;

@@ -62,7 +62,7 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let started = MonotonicTime::now();
     let mut held = context.server_monitor();
     held.sample();
-    // The clients leave after this time, which is not part of what they cost while they are connected.
+    // The clients disconnect after this time; disconnecting is not part of the measured cost.
     let connected = async {
         tokio::time::sleep(params.warmup + params.duration).await;
         held.sample();

@@ -1,4 +1,5 @@
-//! `fairness`: the latency of a modest publisher on an idle cluster, and beside producers of another identity at full speed.
+//! `fairness`: the latency of a low-rate ("modest") publisher, on an idle cluster and while
+//! producers of another ("heavy") identity run at full speed.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::workload::results;
 use crate::workload::results::WorkloadResult;
 use crate::workload::topic::Topic;
 
-/// The heavy load begins so much earlier than the modest one, whose stream therefore never sees the idle cluster.
+/// The heavy load starts this much earlier, so that the modest publisher never sees an idle
+/// cluster.
 const HEAD_START: Duration = Duration::from_secs(1);
 
 /// `heavy` has the topic of the run. The modest publisher gets another one.

@@ -38,7 +38,8 @@ const LATENCY: Tolerance = Tolerance {
     level: median,
 };
 
-/// Latency is compared in runs of at least this many seconds: in shorter ones a single busy moment decides a quarter.
+/// Latency is compared only in runs of at least this many seconds: in shorter ones a single spike
+/// dominates a quarter.
 const LATENCY_SECONDS_MIN: usize = 60;
 
 /// The largest latency that the histograms distinguish: 60 s.

@@ -20,17 +20,17 @@ use crate::workload::results;
 use crate::workload::results::WorkloadResult;
 use crate::workload::topic::Topic;
 
-/// The longest time for the topic that is not compacted.
+/// The longest run against the uncompacted topic.
 const PLAIN_TIME_MAX: Duration = Duration::from_secs(10);
-/// Compaction has ended if the topic keeps its size for so long.
+/// Compaction counts as finished once the topic's size is stable for this long.
 const SETTLED: Duration = Duration::from_secs(10);
-/// The longest wait for that.
+/// The longest wait for compaction.
 const SETTLING_MAX: Duration = Duration::from_secs(120);
 /// How long keys are looked up, one after the other.
 const LOOKUP_TIME: Duration = Duration::from_secs(5);
-/// Lookups before that: the first one makes an index of the newest messages.
+/// Warm-up lookups: the first one builds the index of the newest messages.
 const WARMUP_LOOKUPS: u64 = 100;
-/// The next key is this much further. It is prime, so that all keys have their turn.
+/// The step between two looked-up keys. It is prime, so that every key is visited.
 const STRIDE: u64 = 1_000_003;
 
 pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, BenchError> {

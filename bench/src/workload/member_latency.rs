@@ -1,5 +1,5 @@
-//! The latency of consumer groups beside that of a subscription. Each has a topic of its own, and they get one message at a time,
-//! in turn, so that all meet the same machine.
+//! The latency of consumer groups compared with a subscription. Each has its own topic, and they
+//! get one message at a time in rotation, so that all see the same machine load.
 
 use std::time::Duration;
 

@@ -24,7 +24,7 @@ use crate::workload::topic::Topic;
 const SETTLING: Duration = Duration::from_secs(2);
 /// The most records of one member: the limit of `group.in_flight_max`.
 const HELD_MAX: usize = 16_384;
-/// The most payload bytes of one member, well below what a broker lends it.
+/// The most payload bytes that one member holds, well below what a broker leases to it.
 const HELD_BYTES_MAX: usize = 2 << 20;
 
 pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, BenchError> {
@@ -79,7 +79,8 @@ async fn measure(
     costs.idle = params.consumers;
     costs.broker_bytes_per_idle = bytes.map(|bytes| bytes as f64 / f64::from(params.consumers));
 
-    // The idle members stay, so that the brokers do not use their memory for the records.
+    // The idle members stay connected, so that the brokers cannot reuse their memory for the
+    // records.
     if params.messages > 0 {
         let filled = catch_up::fill(context).await?;
         costs.in_flight = filled.map_or(0, |filled| filled.total.counts.acked);
@@ -145,7 +146,7 @@ impl BrokerMemory {
         Self(each.collect())
     }
 
-    /// The most bytes by which a broker has grown since then.
+    /// The largest memory growth of any broker since the sample.
     async fn growth(self) -> Option<u64> {
         tokio::time::sleep(SETTLING).await;
         let each = self.0.iter();

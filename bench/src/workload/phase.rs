@@ -62,7 +62,8 @@ pub(super) struct Measurement {
     pub(super) total: Total,
     pub(super) outcome: Outcome,
     pub(super) processes: ProcessMonitor,
-    /// When the last consumer that read the topic once reached its end, or the work beside the load ended.
+    /// When the last catch-up consumer reached the end of the topic, or the concurrent `work`
+    /// finished.
     pub(super) caught_up: Option<MonotonicTime>,
 }
 

@@ -71,7 +71,7 @@ async fn fill_and_read(context: &RunContext<'_>) -> Result<(f64, WorkloadResult)
     Ok((counts.acked as f64 / seconds.max(1e-9), found))
 }
 
-/// The whole number that a rate per second reaches in a time.
+/// The count that a per-second rate reaches in `time`, rounded down.
 fn in_time(per_second: f64, time: Duration) -> u64 {
     let total = Duration::try_from_secs_f64(per_second * time.as_secs_f64());
     total.map_or(u64::MAX, |total| total.as_secs())

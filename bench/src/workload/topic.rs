@@ -130,14 +130,14 @@ impl<'a> Topic<'a> {
         })
     }
 
-    /// Waits until every partition is as `wanted`, and returns the first one.
+    /// Waits until every partition satisfies `wanted`, and returns the first one.
     async fn wait_for(
         &self,
         wanted: impl Fn(&PartitionDescription) -> bool,
     ) -> Result<PartitionDescription, BenchError> {
         let looking = async {
             loop {
-                // The request may fail while a broker restarts; it is repeated.
+                // The request may fail while a broker restarts; it is retried.
                 if let Ok(topic) = self.client.admin().topic(&self.name).await
                     && topic.partitions.iter().all(&wanted)
                     && let Some(first) = topic.partitions.into_iter().next()

@@ -1,6 +1,6 @@
-//! Changes the context file. The SDK reads it, so that every program uses the same contexts.
+//! Edits the contexts file. The SDK reads it, so every program uses the same contexts.
 //!
-//! A change keeps comments, and entries that this version does not know.
+//! An edit preserves comments, and entries that this version does not know.
 
 use std::fs;
 use std::io;
@@ -27,7 +27,8 @@ const LINKS_MAX: u8 = 40;
 pub(crate) struct Contexts {
     /// The content of the file, with all changes.
     known: quorate::Contexts,
-    /// The contexts that were added, replaced or removed. What was learnt about their clusters does not count any more.
+    /// The contexts that were added, replaced or removed. Saving invalidates their cached cluster
+    /// metadata.
     changed: Vec<String>,
 }
 
@@ -56,12 +57,12 @@ impl Contexts {
         Self { known, changed }
     }
 
-    /// What was learnt about the cluster of a context.
+    /// The cached cluster id and brokers of a context.
     pub(crate) fn known_cluster(&self, name: &str) -> KnownFile {
         KnownFile::of_context(&self.known, name)
     }
 
-    /// Deletes what was learnt about the cluster of a context. Returns whether there was something.
+    /// Deletes the cached cluster id and brokers of a context. Returns whether there were any.
     pub(crate) fn forget(&self, name: &str) -> Result<bool, Failure> {
         let file = self.known.known_file(name);
         known_cluster::forget(&file).map_err(|error| Failure::file("remove", &file, &error))
@@ -211,7 +212,7 @@ impl Contexts {
         self.names().contains(&name)
     }
 
-    /// Replaces the file atomically. A symbolic link stays one.
+    /// Replaces the file atomically. A symbolic link is preserved.
     pub(crate) fn save(&self) -> Result<(), Failure> {
         for name in &self.changed {
             self.forget(name)?;
@@ -268,14 +269,14 @@ fn destination(named: &Path) -> PathBuf {
     file
 }
 
-/// Changes only the necessary lines of the text, so that comments stay. A text with an unusual layout, which cannot be
-/// changed like this, is written anew.
+/// Edits only the necessary lines, to preserve comments. A file whose layout does not allow this is
+/// rewritten from scratch.
 fn rewritten(text: &str, before: &Table, after: &Table) -> String {
     let (old, new) = (contexts_of(before), contexts_of(after));
     let is_same = |name: &str| old.get(name) == new.get(name);
     let mut lines: Vec<&str> = Vec::new();
     let mut is_kept = true;
-    // Comments behind the last setting of a removed context: they are about the next one.
+    // Comments after the last setting of a removed context belong to the next context.
     let mut above = Vec::new();
     // The line of `current`, which must be before all tables, and its former text.
     let (mut place, mut former) = (None, None);
@@ -324,7 +325,7 @@ fn rewritten(text: &str, before: &Table, after: &Table) -> String {
     }
 }
 
-/// The line that selects the context, with the comment behind the former selection.
+/// The line that selects the context, with the trailing comment of the previous one.
 fn selection(table: &Table, former: Option<&str>) -> Option<String> {
     let name = table.get(CURRENT)?.as_str()?;
     let comment = former.and_then(|line| line.split_once('#'));

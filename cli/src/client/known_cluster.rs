@@ -1,5 +1,5 @@
-//! Keeps the id and the brokers of a cluster for later commands and programs, so that they need no single host and refuse
-//! another cluster of the same name.
+//! Caches a cluster's id and broker addresses for later commands and programs, so that they do not
+//! depend on a single seed broker and reject another cluster of the same name.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,7 @@ use toml::Value;
 const FILE_IN_DIRECTORY: &str = "cluster.toml";
 const HEADER: &str = "# Written by the quorate command, which learns it again if it is deleted.\n";
 
-/// A file with what is known about a cluster, and its content.
+/// A cache file and its content.
 #[derive(Clone, Debug)]
 pub(crate) struct KnownFile {
     pub(crate) path: PathBuf,
@@ -24,7 +24,7 @@ pub(crate) struct KnownFile {
 }
 
 impl KnownFile {
-    /// That of a context.
+    /// The cache file of a context.
     pub(crate) fn of_context(contexts: &quorate::Contexts, name: &str) -> Self {
         Self {
             path: contexts.known_file(name),
@@ -32,14 +32,14 @@ impl KnownFile {
         }
     }
 
-    /// That of a directory with the certificate of a program.
+    /// The cache file in an application's certificate directory.
     pub(crate) fn in_directory(directory: &Path) -> Self {
         let path = directory.join(FILE_IN_DIRECTORY);
         let content = KnownCluster::read(&path, "");
         Self { path, content }
     }
 
-    /// Records what a broker has said about its cluster, if that is new.
+    /// Stores the cluster's id and brokers if they have changed.
     pub(crate) fn learn(&self, cluster: &Cluster) -> io::Result<()> {
         let addresses = cluster
             .brokers
@@ -50,7 +50,8 @@ impl KnownFile {
             id: cluster.id,
             brokers: addresses.filter(|address| !address.is_empty()).collect(),
         };
-        // Only an explicit client.cluster_id leads to another cluster than the known one.
+        // A different cluster is reached only with an explicit client.cluster_id, and is not
+        // cached.
         let is_other = self.content.id.is_some_and(|id| learnt.id != Some(id));
         if learnt == self.content || is_other {
             return Ok(());
@@ -65,7 +66,7 @@ impl KnownFile {
     }
 }
 
-/// Removes such a file. Returns whether there was one.
+/// Removes a cache file. Returns whether it existed.
 pub(crate) fn forget(path: &Path) -> io::Result<bool> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

@@ -86,7 +86,7 @@ impl fmt::Display for Source {
 pub(crate) struct Settings {
     values: BTreeMap<String, (String, Source)>,
     context: Option<String>,
-    /// What was learnt about the cluster of the context or the directory.
+    /// The cached cluster metadata of the context or the directory.
     known: Option<KnownFile>,
 }
 
@@ -163,7 +163,7 @@ impl Settings {
         }
     }
 
-    /// Whether a setting is that of the context or the directory.
+    /// Whether a setting comes from the context or the directory.
     fn is_stored(&self, key: &str) -> bool {
         matches!(
             self.values.get(key),
@@ -171,14 +171,14 @@ impl Settings {
         )
     }
 
-    /// What was learnt about the cluster, unless the settings name the CA of another one.
+    /// The cached cluster metadata, unless the CA was overridden: that may be another cluster.
     fn known(&self) -> Option<&KnownFile> {
         self.known
             .as_ref()
             .filter(|_| self.is_stored("client.ca_file"))
     }
 
-    /// The same settings, with the id and the brokers that were learnt.
+    /// The same settings, with the cached cluster id and brokers added.
     pub(crate) fn with_known(&self) -> Self {
         let mut all = self.clone();
         let Some(KnownFile { content, .. }) = self.known() else {
@@ -222,7 +222,7 @@ impl Settings {
         self.values.get(key).map(|(value, _)| value.as_str())
     }
 
-    /// The used context.
+    /// The context in use.
     pub(crate) fn context(&self) -> Option<&str> {
         self.context.as_deref()
     }
@@ -232,7 +232,8 @@ impl Settings {
         self.connect_with(Client::builder()).await
     }
 
-    /// The same with a builder that has what is no setting.
+    /// Like [`connect`](Self::connect); `builder` carries the options that cannot be given as
+    /// settings.
     pub(crate) async fn connect_with(&self, mut builder: ClientBuilder) -> Result<Client, Failure> {
         self.check_target()?;
         for (key, (value, _)) in &self.with_known().values {
@@ -240,7 +241,8 @@ impl Settings {
         }
         let client = builder.await.map_err(|error| self.with_source(error))?;
         if let Some(known) = self.known()
-            // It needs no request, and would wait only if the connection has ended already.
+            // The client has the answer cached; the call would wait only if the connection is
+            // already closed.
             && let Ok(Ok(cluster)) = tokio::time::timeout(Duration::ZERO, client.admin().cluster()).await
             && let Err(error) = known.learn(&cluster)
         {
@@ -368,7 +370,7 @@ fn in_section(key: &str, section: &str) -> bool {
         .is_some_and(|rest| rest.starts_with('.'))
 }
 
-/// The name of a context, its settings, and what was learnt about its cluster.
+/// The name of a context, its settings, and its cached cluster metadata.
 type Chosen = (String, Vec<(String, String)>, KnownFile);
 
 /// The selected context and its client settings.

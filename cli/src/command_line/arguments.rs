@@ -35,7 +35,8 @@ use crate::tools::bench;
 use crate::tools::demo;
 use crate::tools::torture;
 
-/// Quorate, a replicated message broker: an acknowledged message is on the disks of a majority of brokers
+/// Quorate, a replicated message broker: an acknowledged message is on the disks of a majority of
+/// brokers
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate",
@@ -54,7 +55,8 @@ pub(crate) struct CommandLine {
     pub(crate) command: Command,
 }
 
-/// Options of every command. Those that may be repeated are not global for clap: `command_line` adds them up.
+/// Options of every command. Repeatable options are not `global` in clap's sense: `command_line`
+/// merges their occurrences.
 #[derive(Debug, Args)]
 pub(crate) struct Common {
     /// Print results as JSON, one object per line; errors as JSON on standard error
@@ -104,7 +106,7 @@ pub(crate) enum Command {
     Sub(sub::Arguments),
     /// Run a command for each message of a work queue
     Work(work::Arguments),
-    /// Kill the commands of `work` when it ends
+    /// Kill the child commands of `work` when it exits
     #[command(hide = true)]
     WorkWatchdog,
     /// Print one page of a partition's stored messages
@@ -114,31 +116,31 @@ pub(crate) enum Command {
     /// Create, list, describe and delete topics
     #[command(subcommand)]
     Topic(topic::Command),
-    /// List, describe, move and delete consumer groups
+    /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
     Group(group::Command),
-    /// Allow and deny clients the use of topics
+    /// Manage the access rules for topics and consumer groups
     #[command(subcommand)]
     Acl(acl::Command),
     /// Limit the rates and connections of clients
     #[command(subcommand)]
     Quota(quota::Command),
-    /// Get a certificate and a context from a token that an administrator has created
+    /// Redeem a join token for a certificate and a context
     Join(join::Arguments),
-    /// Create and show certificates
+    /// Issue, renew, revoke and show certificates
     #[command(subcommand)]
     Cert(cert::Command),
     /// Initialize, show and change a cluster
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Print what a cluster on Kubernetes needs
+    /// Print Kubernetes manifests for a cluster
     #[command(subcommand)]
     Manifests(manifests::Command),
-    /// Check that no line of an audit log is missing or was changed
+    /// Verify that no line of an audit log is missing or was modified
     Audit(audit::Arguments),
-    /// Check settings, certificates and connections, and say how to repair them
+    /// Check settings, certificates and connections, and suggest fixes
     Doctor(doctor::Arguments),
-    /// Collect what is needed to find the cause of a problem
+    /// Collect diagnostics from a cluster
     #[command(subcommand)]
     Debug(debug::Command),
     /// Create credentials for the HTTP gateway and the dashboard

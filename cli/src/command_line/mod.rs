@@ -1,5 +1,5 @@
-//! Parses the command line. Options that may be repeated add up before and after the command; of a global option clap
-//! keeps only those after it.
+//! Parses the command line. Repeatable options accumulate before and after the subcommand, whereas
+//! for a global option clap would keep only the occurrences after it.
 
 pub(crate) mod arguments;
 

@@ -1,4 +1,4 @@
-//! `quorate audit FILE..`: checks that no line of an audit log is missing or was changed.
+//! `quorate audit FILE..`: verifies that no line of an audit log is missing or was modified.
 
 use std::fs::File;
 use std::io;
@@ -22,7 +22,7 @@ use crate::server::audit_log::line_number;
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 /// Far more than a broker writes in one line.
 const LINE_BYTES_MAX: u64 = 1 << 20;
-/// How many lines that are cut off may stand before the one by which a file is ordered.
+/// How many truncated lines may precede the first complete one, by which files are sorted.
 const FIRST_LINES_MAX: usize = 16;
 
 /// Arguments of `audit`.

@@ -12,7 +12,7 @@ use crate::invocation::Invocation;
 const NAME: &str = "quorate";
 /// The first line of the script for zsh: it makes zsh load the script from a directory of completions.
 const ZSH_HEAD: &str = "#compdef quorate\n";
-/// A zsh that reads the script itself may not have started its completion.
+/// The completion system may not be initialized in a zsh that sources the script.
 const ZSH_START: &str = "(( $+functions[compdef] )) || { autoload -U compinit && compinit -i; }\n";
 
 /// Arguments of `completions`.
@@ -44,7 +44,7 @@ pub(crate) fn run(
 
 /// The command without its hidden subcommands and options, which only this program uses.
 pub(super) fn visible(command: &Command) -> Command {
-    // clap takes names that live as long as the process, which ends after this command.
+    // clap needs `'static` names. Leaking is harmless: the process exits after this command.
     let leaked = |name: &str| -> &'static str { name.to_owned().leak() };
     let hidden = command.get_arguments().filter(|arg| arg.is_hide_set());
     let hidden: Vec<_> = hidden.map(Arg::get_id).collect();

@@ -1,5 +1,5 @@
-//! `quorate join TOKEN`: gets the first certificate of a program and makes a context with it, or prepares a new broker on
-//! this machine.
+//! `quorate join TOKEN`: gets an application's first certificate and creates a context for it, or
+//! sets up a new broker on this machine.
 
 use std::fs;
 use std::io;
@@ -279,7 +279,8 @@ fn join_as_broker(
     })
 }
 
-/// Connects with the token and runs `work`. Also returns the cluster. The files of the token exist only meanwhile.
+/// Connects with the token and runs `work`. Also returns the cluster. The token's files are removed
+/// afterwards.
 fn with_token<T>(
     token: &JoinToken,
     dir: &Path,

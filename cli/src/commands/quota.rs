@@ -18,15 +18,15 @@ use crate::output::Output;
 use crate::output::quota_notes::rate_text;
 use crate::process::runtime;
 
-/// Stands for no limit.
+/// The value that means no limit.
 const NONE: &str = "none";
 
 /// Subcommands of `quota`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Create or change a quota; limits that are not named stay as they are
+    /// Create or change a quota; limits that are not given stay unchanged
     Set(SetArguments),
-    /// List the quotas with their present use on each broker
+    /// List the quotas with their current usage on each broker
     List(ClusterArguments),
     /// Remove a quota
     Remove(RemoveArguments),
@@ -36,15 +36,16 @@ pub(crate) enum Command {
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("limits").required(true).multiple(true))]
 pub(crate) struct SetArguments {
-    /// client/NAME, a beginning such as 'client/team-a/*', or '*'. All that match share the quota; the longest pattern wins
+    /// client/NAME, a prefix such as 'client/team-a/*', or '*'. All matching principals share the
+    /// quota; the longest pattern wins
     principals: String,
-    /// Bytes that they may publish to each broker, such as 20MiB/s, or none
+    /// Publish rate limit per broker, such as 20MiB/s, or none
     #[arg(long, value_name = "RATE", group = "limits")]
     publish: Option<RateLimit>,
-    /// Bytes that each broker delivers to them, such as 100MiB/s, or none
+    /// Delivery rate limit per broker, such as 100MiB/s, or none
     #[arg(long, value_name = "RATE", group = "limits")]
     deliver: Option<RateLimit>,
-    /// Connections that they may have with each broker, or none
+    /// Connection limit per broker, or none
     #[arg(long, value_name = "N", group = "limits")]
     connections: Option<CountLimit>,
     #[command(flatten)]

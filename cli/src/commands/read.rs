@@ -29,13 +29,15 @@ pub(crate) struct Arguments {
     /// Number of the partition [default: 0]
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
-    /// First record: earliest, latest, offset:N, time:T, last:N, or a time ago such as -1h [default: earliest]
+    /// First record: earliest, latest, offset:N, time:T, last:N, or a relative time such as -1h
+    /// [default: earliest]
     #[arg(long, value_name = "START", allow_hyphen_values = true, value_parser = values::position)]
     from: Option<String>,
-    /// End of the range (exclusive): tail, offset:N, time:T, or a time ago such as -1h [default: tail]
+    /// End of the range (exclusive): tail, offset:N, time:T, or a relative time such as -1h
+    /// [default: tail]
     #[arg(long, value_name = "END", allow_hyphen_values = true, value_parser = values::position)]
     until: Option<String>,
-    /// Most records on the page [default: 1000]
+    /// Maximum number of records on the page [default: 1000]
     #[arg(long, value_name = "N", value_parser = values::number::<u32>)]
     limit: Option<u32>,
     /// Continue after an earlier page: the value of its `next`

@@ -36,7 +36,8 @@ const BATCHES_MAX: usize = 4;
 /// Arguments of `sub`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Names of the topics; `*` stands for any characters: 'orders.*' also follows topics that are created later
+    /// Names of the topics; `*` matches any characters: 'orders.*' also follows topics that are
+    /// created later
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     #[command(flatten)]
@@ -48,11 +49,12 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "NAME")]
     #[arg(conflicts_with_all = ["until", "partitions", "only_key", "only_headers", "ordered_within"])]
     group: Option<String>,
-    /// First record: earliest, latest, offset:N, time:T, last:N, or a time ago such as -1h. T is a time such as
-    /// 2026-01-31T12:00:00Z [default: latest]
+    /// First record: earliest, latest, offset:N, time:T, last:N, or a relative time such as -1h. T
+    /// is a time such as 2026-01-31T12:00:00Z [default: latest]
     #[arg(long, value_name = "START", allow_hyphen_values = true, value_parser = values::position)]
     from: Option<String>,
-    /// Stop at this position (exclusive): tail, offset:N, time:T, or a time ago such as -1h [default: never]
+    /// Stop at this position (exclusive): tail, offset:N, time:T, or a relative time such as -1h
+    /// [default: never]
     #[arg(long, value_name = "END", allow_hyphen_values = true, value_parser = values::position)]
     until: Option<String>,
     /// Stop after this many records
@@ -94,7 +96,8 @@ impl Arguments {
 /// A batch of records, or the error of a subscription.
 type Arrival = Result<Vec<Record>, quorate::Error>;
 
-/// Prints records until the end, the count, the timeout or a signal, or until the reader has gone.
+/// Prints records until the end position, the count, the timeout or a signal, or until standard
+/// output is closed.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     match arguments.group {
         Some(_) => logging::start_member(invocation.verbose, invocation.output.is_json()),
@@ -184,7 +187,8 @@ async fn subscribe(
     }
 }
 
-/// Waits for a signal, the end of the reader or the deadline; returns whether it was the deadline.
+/// Waits for a signal, a closed standard output or the deadline; returns whether it was the
+/// deadline.
 async fn ending(stop: &mut Stop, deadline: Option<Moment>, output: &Output) -> bool {
     let timeout = async {
         match deadline {

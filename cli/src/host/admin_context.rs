@@ -1,6 +1,6 @@
-//! Makes an administrator's context on a broker's host, for root and for the user behind `sudo`.
+//! Creates an admin context on a broker's host, for root and for the user that invoked `sudo`.
 //!
-//! Root can read the keys of the CAs there, so this gives neither of them more than they have.
+//! Root can already read the CA keys on that host, so neither user gains any privilege.
 
 use std::env;
 use std::fs;
@@ -21,7 +21,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::process::clock;
 
-/// The cluster that a context is made for.
+/// An admin context to create.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AdminContext<'a> {
     /// The name of the context.
@@ -31,7 +31,7 @@ pub(crate) struct AdminContext<'a> {
     pub(crate) servers: &'a str,
 }
 
-/// The user that has run this command with `sudo`.
+/// The user that invoked this command through `sudo`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SudoUser {
     name: String,
@@ -41,7 +41,7 @@ pub(crate) struct SudoUser {
 }
 
 impl SudoUser {
-    /// `None` without `sudo`, and if root has used it.
+    /// `None` without `sudo`, or if the invoking user is root.
     pub(crate) fn find() -> Option<Self> {
         let uid = env::var("SUDO_UID").ok()?.parse::<u32>().ok()?;
         if uid == 0 || !rustix::process::geteuid().is_root() {
@@ -73,7 +73,8 @@ impl SudoUser {
         self.home != Path::new("/") && contexts.folder().starts_with(&self.home)
     }
 
-    /// Runs `work` on a thread with the user's rights, so that links in the home directory lead nowhere that the user cannot go.
+    /// Runs `work` on a thread with the user's privileges, so that a symlink in the home directory
+    /// cannot redirect a write to a path that the user may not access.
     fn run<T: Send>(&self, work: impl FnOnce() -> Result<T, Failure> + Send) -> Result<T, Failure> {
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
         let as_user = || {
@@ -88,14 +89,15 @@ impl SudoUser {
     }
 }
 
-/// The name of the context that `quorate join` makes on a broker's host. That of the cluster stays free for a program.
+/// The name of the context that `quorate join` creates on a broker's host. The plain cluster name
+/// is left for an application's context.
 pub(crate) fn joined_name(cluster: &str) -> String {
     format!("{cluster}-admin")
 }
 
 impl AdminContext<'_> {
-    /// Makes the context of this process's user, for the administrator `admin`. The broker works without it, so a failure is a
-    /// warning.
+    /// Creates the current user's context, for the administrator `admin`. The broker works without
+    /// it, so a failure is only a warning.
     pub(crate) fn add_for_own_user(self, admin: &str, output: &Output) {
         let add = || {
             let mut contexts = Contexts::load()?;
@@ -113,7 +115,8 @@ impl AdminContext<'_> {
         self.report("this user", add(), output);
     }
 
-    /// Makes the context of the user behind `sudo`, if there is one, with a certificate in that user's name.
+    /// Creates the context of the user that invoked `sudo`, if any, with a certificate in that
+    /// user's name.
     pub(crate) fn add_for_sudo_user(self, output: &Output) {
         if let Some(user) = SudoUser::find() {
             self.report(
@@ -151,7 +154,8 @@ impl AdminContext<'_> {
         })
     }
 
-    /// The directory with the certificate of this administrator, which is issued unless it exists.
+    /// Returns the directory with this administrator's certificate; issues the certificate if it is
+    /// missing.
     fn issue(self, admin: &str) -> Result<PathBuf, Failure> {
         let directory = self.authority.join("admins").join(admin);
         if directory.join("cert.pem").exists() {

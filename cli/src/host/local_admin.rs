@@ -1,7 +1,7 @@
-//! Connects as an administrator: with a context, or on a broker's machine with the CAs that the broker uses.
+//! Connects as an administrator: with a context, or on a broker's host with the broker's CAs.
 //!
-//! A container has no context and no writable directory. A user that can read the private keys of the CAs can issue any
-//! certificate, so a short-lived one in memory grants nothing new.
+//! A container has no context and no writable directory. A user that can read the CA keys can issue
+//! any certificate, so a short-lived one in memory grants no additional privilege.
 
 use std::env;
 use std::path::Path;
@@ -53,7 +53,7 @@ impl AdminOptions {
         self.config.is_some() || self.target.servers.is_some()
     }
 
-    /// Connects with a builder that has what is no setting.
+    /// Connects with `builder`, which carries the options that cannot be given as settings.
     pub(crate) async fn connect(
         &self,
         invocation: &Invocation,

@@ -22,12 +22,12 @@ const CONFIG_DIR: &str = "/etc/quorate";
 const DATA_DIR: &str = "/var/lib/quorate";
 /// Directory of the certificate that the installed service issues for its broker.
 const CERTIFICATE_DIR: &str = "/var/lib/quorate-tls";
-/// How far the default port of the gateway is above that for clients.
+/// The default gateway port is the client port plus this offset.
 const GATEWAY_OFFSET: u16 = 3;
 const SERVICE_IS_USED: &str = "if that broker and its data are not needed any more, stop the service quorate and delete what is in \
      /etc/quorate, /var/lib/quorate and /var/lib/quorate-tls";
 
-/// Options about the machine of a new broker.
+/// Options for the host of a new broker.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Machine {
     /// Host name or address at which clients and other brokers reach this machine
@@ -48,7 +48,7 @@ pub(crate) struct Machine {
     data: Option<PathBuf>,
 }
 
-/// A broker of the cluster: number, name, and address for other brokers.
+/// A broker of the cluster: id, name and peer address.
 #[derive(Debug, Serialize)]
 pub(crate) struct KnownBroker {
     pub(crate) id: u16,
@@ -64,7 +64,7 @@ pub(crate) struct NewBroker<'a> {
     pub(crate) name: &'a str,
     /// All brokers that the configuration names; none for the first one of a cluster.
     pub(crate) members: Vec<KnownBroker>,
-    /// Whether it founds a cluster without access rules.
+    /// Whether the broker bootstraps a cluster without access rules.
     pub(crate) founds_closed: bool,
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct BrokerFolders {
     data: PathBuf,
     /// The directory of the broker's own certificate and private key.
     certificate: PathBuf,
-    /// What runs the broker, unless a person starts it.
+    /// The systemd service that runs the broker; `None` if it is started by hand.
     service: Option<InstalledService>,
 }
 
@@ -155,7 +155,7 @@ impl BrokerFolders {
     }
 }
 
-/// What the user of a new broker does next.
+/// The next step for the user after a broker has been set up.
 pub(crate) fn next_step(config: &str, runs: bool, gateway: Option<&str>) -> String {
     let start = match runs {
         true => "it runs as the service quorate; its log: journalctl -u quorate".to_owned(),
@@ -298,7 +298,8 @@ impl Machine {
                 cluster: broker.cluster,
                 data_dir: folders.data.clone(),
                 initial_access: broker.founds_closed.then_some("closed"),
-                // Data and membership file of the service may be on one disk, and its first broker lists no peers.
+                // The service may lose its data and its membership file with one disk, and the
+                // first broker lists no peers, so it must not bootstrap again on its own.
                 bootstrap: (folders.service.is_some() && broker.members.is_empty())
                     .then_some(false),
             },

@@ -34,7 +34,7 @@ impl InstalledService {
         unit.status.success().then_some(Self { group })
     }
 
-    /// Lets the service read a file or list a directory, which stays the property of root.
+    /// Lets the service read a file or list a directory; root remains its owner.
     pub(crate) fn share(&self, path: &Path) -> Result<(), Failure> {
         let mode = match path.is_dir() {
             true => 0o750,
@@ -45,7 +45,7 @@ impl InstalledService {
             .map_err(|error| Failure::file("change the group of", path, &error))
     }
 
-    /// Starts the service, now and whenever the machine starts.
+    /// Starts the service, and enables it at boot.
     pub(crate) fn start(&self) -> Result<(), Failure> {
         let started = systemctl(&["enable", "--now", NAME])
             .map_err(|error| Failure::system("cannot run systemctl", &error))?;
@@ -63,7 +63,7 @@ fn systemctl(arguments: &[&str]) -> io::Result<Output> {
     Command::new("systemctl").args(arguments).output()
 }
 
-/// The number of the service's group in the text of `/etc/group`.
+/// The gid of the service's group in the text of `/etc/group`.
 fn group_id(groups: &str) -> Option<u32> {
     let mut lines = groups.lines().map(|line| line.split(':'));
     let mut fields = lines.find(|fields| fields.clone().next() == Some(NAME))?;

@@ -1,4 +1,5 @@
-//! Reads values of command-line options: durations, sizes, numbers, positions, pairs and rates.
+//! Parses the values of command-line options: durations, sizes, numbers, positions, pairs and
+//! rates.
 
 use std::num::NonZeroU64;
 use std::str::FromStr;
@@ -18,7 +19,7 @@ fn has_unit(text: &str) -> bool {
     text.ends_with(|last: char| last.is_ascii_alphabetic())
 }
 
-/// The text of a duration as settings take it.
+/// Formats a duration as the value of a setting.
 pub(crate) fn setting(duration: Duration) -> String {
     format!("{}us", duration.as_micros())
 }
@@ -55,7 +56,8 @@ pub(crate) fn decimal(text: &str) -> Result<f64, String> {
     number.map_err(|_| "expected a number such as 0.5, 500 or 5_000".to_owned())
 }
 
-/// Reads a start or an end, in the form of the client's settings. A time ago needs no `time:` before it: `-1h`.
+/// Reads a start or end position, in the form of the client's settings. A relative time needs no
+/// `time:` prefix: `-1h`.
 pub(crate) fn position(text: &str) -> Result<String, String> {
     let time = text.strip_prefix("time:");
     let Some(ago) = time.unwrap_or(text).strip_prefix('-') else {
@@ -66,7 +68,7 @@ pub(crate) fn position(text: &str) -> Result<String, String> {
         return Ok(format!("time:-{}", setting(ago)));
     }
     match time {
-        // The client's settings have a unit for it.
+        // The client's settings read it as milliseconds.
         Some(_) => Ok(text.to_owned()),
         None => Err("expected a time ago with its unit, such as -1h, or last:N".to_owned()),
     }

@@ -11,12 +11,12 @@ const UTF_8: &[u8] = b"\xef\xbb\xbf";
 const UTF_16_LITTLE: &[u8] = b"\xff\xfe";
 const UTF_16_BIG: &[u8] = b"\xfe\xff";
 
-/// What a message contains if its line is taken from such a text byte by byte.
+/// An artifact of Windows text that ends up in messages if lines are published unconverted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sign {
-    /// The text is UTF-16, of which a newline character is only a part.
+    /// The text is UTF-16, in which a newline has two bytes.
     Utf16,
-    /// The first line begins with a mark.
+    /// The first line begins with a byte-order mark.
     Mark,
     /// Lines end with a carriage return.
     CarriageReturn,
@@ -39,14 +39,14 @@ impl fmt::Display for Sign {
 /// The encoding of a text, from its first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// UTF-8, or any other in which a newline is one byte.
+    /// UTF-8, or any other encoding in which a newline is one byte.
     Bytes,
     Utf16Little,
     Utf16Big,
 }
 
 impl Encoding {
-    /// Reads the mark at the beginning of a text; returns its length too.
+    /// Detects the encoding from the byte-order mark, and returns the mark's length too.
     pub(crate) fn of(text: &[u8]) -> (Self, usize) {
         match text {
             text if text.starts_with(UTF_8) => (Self::Bytes, UTF_8.len()),

@@ -23,7 +23,7 @@ use crate::failure::Failure;
 use crate::local::layout;
 use crate::local::layout::Layout;
 
-/// The longest time until a started broker is ready.
+/// How long a broker may take to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// A broker stops within 25 s, the default of `limits.shutdown_ms_max`. After this time it is killed.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
@@ -181,7 +181,7 @@ impl BrokerProcess {
         Err(self.failed(&format!("{} {problem}", self.name())))
     }
 
-    /// Waits until the process ends. Never returns if it does not run. Cancel-safe.
+    /// Waits until the process exits. Never returns if it is not running. Cancel-safe.
     pub(crate) async fn ended(&mut self) -> Result<ExitStatus, Failure> {
         let Some(running) = &mut self.running else {
             return std::future::pending().await;
@@ -205,7 +205,7 @@ impl BrokerProcess {
         killed.map_err(|error| Failure::system("cannot kill the broker", &error))
     }
 
-    /// Sends SIGTERM and waits for the end; kills the process after [`STOPPED_WITHIN`].
+    /// Sends SIGTERM and waits for the process to exit; kills it after [`STOPPED_WITHIN`].
     pub(crate) async fn stop(&mut self) -> Result<(), Failure> {
         let Some(mut running) = self.running.take() else {
             return Ok(());
@@ -274,7 +274,7 @@ impl BrokerProcess {
     }
 }
 
-/// Reads events until the broker is ready; returns false if it ended first.
+/// Reads events until the broker is ready; returns false if it exits first.
 async fn wait_until_ready(stdout: &mut BufReader<ChildStdout>) -> bool {
     let mut line = String::new();
     loop {
@@ -294,7 +294,7 @@ async fn wait_until_ready(stdout: &mut BufReader<ChildStdout>) -> bool {
 pub(crate) fn signal(pid: u32, signal: Signal) {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     if let Some(pid) = pid {
-        // Fails only if the process has already ended.
+        // Fails only if the process has already exited.
         let _ended_already = rustix::process::kill_process(pid, signal);
     }
 }

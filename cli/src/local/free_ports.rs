@@ -1,7 +1,8 @@
-//! Ports that stay free until a broker binds them, and again while it restarts.
+//! Reserves ports until a broker binds them, and while it restarts.
 //!
-//! A port that the kernel has chosen could be given to any other program in between. So these lie below the range from which it
-//! chooses, and other local clusters keep away from them because the same number is bound with the other protocol.
+//! The kernel could give an ephemeral port to another program in between, so these ports are below
+//! the ephemeral range. Other local clusters skip them because the same number is bound with the
+//! other protocol.
 
 use std::hash::BuildHasher;
 use std::hash::RandomState;
@@ -14,7 +15,7 @@ use std::os::fd::OwnedFd;
 
 use crate::failure::Failure;
 
-/// Linux chooses from 32,768 on, and Kubernetes uses the ports from 30,000 on.
+/// Linux's ephemeral ports start at 32,768, and Kubernetes' node ports at 30,000.
 const PORTS: Range<u16> = 12_000..30_000;
 
 /// The protocol with which a broker binds a port.
@@ -55,7 +56,7 @@ impl FreePorts {
 
 /// Binds a port with both protocols, and returns the socket of the one that the broker does not use.
 fn reserve(port: u16, used: PortUse) -> io::Result<OwnedFd> {
-    // This order never takes a UDP port, not even for a moment, that another cluster has reserved.
+    // Binding TCP first never takes a UDP port that another cluster has reserved, not even briefly.
     let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
     let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
     Ok(match used {

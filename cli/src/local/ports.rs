@@ -1,6 +1,6 @@
 //! The number of brokers of a local cluster, and their ports.
 //!
-//! Both are stored with the data, because the brokers find each other at their first addresses.
+//! Both are stored with the data, because brokers look for each other at their original addresses.
 
 use std::fs;
 use std::io;

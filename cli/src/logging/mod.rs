@@ -1,4 +1,5 @@
-//! Logging to standard error: for a broker as configured, for members of groups from warnings on, for other commands with `-v`.
+//! Logging to standard error: as configured for a broker, at level `warn` for consumer group
+//! members, and with `-v` for other commands.
 
 mod queue;
 mod recent;
@@ -24,7 +25,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::logging::queue::LogQueue;
 use crate::logging::recent::RecentLog;
 
-/// How long the end of the process waits until the last lines are written.
+/// How long the process waits at exit for the log to be flushed.
 const FINISH_TIME_MAX: Duration = Duration::from_secs(1);
 
 static QUEUE: LogQueue = LogQueue::new();
@@ -32,11 +33,11 @@ static RECENT: RecentLog = RecentLog::new();
 /// Changes the level while the process runs.
 static LEVEL: OnceLock<reload::Handle<LevelFilter, Registry>> = OnceLock::new();
 
-/// Waits for the last lines of the log when it is dropped.
+/// Flushes the log when dropped.
 #[derive(Debug)]
 pub(crate) struct LogEnd(());
 
-/// The result must live as long as the command runs, also if that panics.
+/// Keep the guard for as long as the command runs; it also flushes the log on a panic.
 pub(crate) const fn finish_when_dropped() -> LogEnd {
     LogEnd(())
 }
@@ -103,7 +104,7 @@ fn start(level: LevelFilter, json: bool) {
     let registry = tracing_subscriber::registry().with(filter);
     let logs = fmt::layer()
         .with_writer(writer().and(|| &RECENT))
-        // They would be written to standard error, where a failure panics.
+        // Internal errors would go to standard error, and a failed write there panics.
         .log_internal_errors(false)
         .with_ansi(!json && io::stderr().is_terminal());
     if json {
@@ -115,7 +116,7 @@ fn start(level: LevelFilter, json: bool) {
     let _unset = LEVEL.set(handle);
 }
 
-/// Gives lines to a thread that writes them; without that thread they are written at once.
+/// Queues lines for the writer thread; writes them directly if that thread cannot be started.
 fn writer() -> BoxMakeWriter {
     let report = |lost: u64| {
         tracing::error!(

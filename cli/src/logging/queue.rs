@@ -1,7 +1,8 @@
-//! Writes log lines on a thread of its own, so that a slow or missing reader of the log delays and ends nothing.
+//! Writes log lines on a dedicated thread, so that a slow or closed log reader neither blocks nor
+//! crashes the process.
 //!
-//! Waiting lines take a limited amount of memory. Lines that do not fit or cannot be written are lost; the log then has
-//! their number.
+//! The queue is bounded. Lines that do not fit or cannot be written are dropped, and their count is
+//! logged.
 
 use std::io;
 use std::io::Write;
@@ -11,21 +12,21 @@ use std::time::Duration;
 use parking_lot::Condvar;
 use parking_lot::Mutex;
 
-/// The most bytes that wait.
+/// The capacity of the queue.
 const WAITING_BYTES_MAX: usize = 4 << 20;
 
-/// The lines on their way to the log.
+/// Log lines that wait to be written.
 #[derive(Debug)]
 pub(crate) struct LogQueue {
     waiting: Mutex<WaitingLines>,
-    /// There are new lines, or none is left.
+    /// Signalled when lines are added, and when the queue is drained.
     changed: Condvar,
 }
 
 #[derive(Debug)]
 struct WaitingLines {
     bytes: Vec<u8>,
-    /// The thread has taken lines and is not done with them.
+    /// The writer thread is still writing the lines that it has taken.
     writing: bool,
     /// The number of lost lines since the start.
     lost: u64,
@@ -56,7 +57,7 @@ impl LogQueue {
     pub(crate) fn finish(&self, time_max: Duration) {
         let unfinished = |lines: &mut WaitingLines| lines.writing || !lines.bytes.is_empty();
         let mut waiting = self.waiting.lock();
-        // A reader that takes no lines cannot prevent the end of the process.
+        // A stalled reader must not keep the process from exiting.
         let _late = self
             .changed
             .wait_while_for(&mut waiting, unfinished, time_max)
@@ -72,7 +73,7 @@ impl LogQueue {
             waiting.lost = waiting.lost.saturating_add(lost);
             (waiting.lost, waiting.bytes.len() < WAITING_BYTES_MAX / 2)
         };
-        // The report is a line too, which may be lost like these.
+        // The report is itself a log line, and could be dropped too.
         if lost == 0 && has_space && all_lost > log.reported {
             log.reported = all_lost;
             report(all_lost);
@@ -91,7 +92,7 @@ impl LogQueue {
     }
 }
 
-/// Adds lines; never waits and never fails.
+/// Queues lines; never blocks and never fails.
 impl Write for &LogQueue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut waiting = self.waiting.lock();
@@ -113,7 +114,7 @@ impl Write for &LogQueue {
 #[derive(Debug)]
 struct LogOutput<W> {
     log: W,
-    /// The log ends inside a line.
+    /// The last line was written only in part.
     cut: bool,
     /// The last number of lost lines that was reported.
     reported: u64,

@@ -29,7 +29,8 @@ impl RecentLog {
     }
 }
 
-/// Adds a line and forgets the oldest ones; never fails. A line that is longer than the limit is left out.
+/// Appends a line and evicts the oldest ones; never fails. A line that exceeds the limit is
+/// skipped.
 impl Write for &RecentLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if let Some(room) = KEPT_BYTES_MAX.checked_sub(line.len()) {

@@ -29,7 +29,7 @@ use crate::failure::Failure;
 /// Large enough for few system calls with many short lines.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// The standard output of a command that this one starts: standard error if ours consists of JSON.
+/// Where a child command's standard output goes: to standard error if this command prints JSON.
 pub(crate) fn stdout_of_child(prints_json: bool) -> Stdio {
     match prints_json {
         true => Stdio::from(io::stderr()),
@@ -106,7 +106,7 @@ impl Output {
             .map_err(|error| Failure::output(&error))
     }
 
-    /// Prints a table with a head line.
+    /// Prints a table with a header row.
     pub(crate) fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failure> {
         let mut table = Table::new();
         table
@@ -129,8 +129,9 @@ impl Output {
             .map_err(|error| Failure::output(&error))
     }
 
-    /// Waits until the reader of standard output has gone (`| head`), which a pipe reports before the next write. Has
-    /// no end for other outputs. Must be called within a tokio runtime. Cancel-safe.
+    /// Waits until the reader of standard output has closed the pipe (`| head`), without writing to
+    /// it. Never returns for other kinds of output. Must be called within a tokio runtime.
+    /// Cancel-safe.
     pub(crate) async fn closed(&self) {
         let stdout = self.stdout.borrow().get_ref().as_fd().try_clone_to_owned();
         // Unchecked, because the check would make the pipe non-blocking for all processes that share it. A regular file
@@ -151,7 +152,8 @@ impl Output {
         }
     }
 
-    /// Names the settings that a member has from its group. The client's log has those that are ignored.
+    /// Prints the settings that a consumer inherits from its group. The client logs those that are
+    /// ignored.
     pub(crate) fn note_inherited(&self, group: &quorate::Group) {
         let inherited = group.inherited();
         let applied = inherited
@@ -177,7 +179,7 @@ impl Output {
         }
     }
 
-    /// Prints what a user may not expect of a command that succeeds.
+    /// Prints a warning with a hint, for a command that succeeds.
     pub(crate) fn remark(&self, message: &str, help: &str) {
         if !self.json {
             self.print_error(format_args!("warning: {message}\n  help: {help}"));
@@ -203,7 +205,7 @@ impl Output {
         self.print_error(format_args!("{text}"));
     }
 
-    /// A progress bar for `total` bytes; hidden if standard error is no terminal.
+    /// A progress bar for `total` bytes; hidden if standard error is not a terminal.
     pub(crate) fn progress(&self, total: u64) -> ProgressBar {
         if self.json || self.quiet || !io::stderr().is_terminal() {
             return ProgressBar::hidden();
@@ -216,7 +218,7 @@ impl Output {
         }
     }
 
-    /// A status line; hidden if standard error is no terminal.
+    /// A status line; hidden if standard error is not a terminal.
     pub(crate) fn status(&self) -> ProgressBar {
         if self.json || self.quiet || !io::stderr().is_terminal() {
             return ProgressBar::hidden();

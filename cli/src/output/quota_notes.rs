@@ -1,4 +1,4 @@
-//! Tells the user that a command is slow because of a quota.
+//! Notifies the user when a quota throttles a command.
 
 use std::collections::BTreeSet;
 

@@ -26,8 +26,8 @@ struct WithProducerTime<'a> {
     producer_timestamp: String,
 }
 
-/// Prints a record: as JSON, as a line with its position on a terminal, or only its value otherwise. In the last case,
-/// standard error tells that a record is late.
+/// Prints a record: as JSON, as a line with its position on a terminal, or otherwise only its
+/// value. In the last case, a late record is reported on standard error.
 pub(crate) fn print(output: &Output, record: &Record, details: Details) -> Result<(), Failure> {
     if output.is_json() {
         return match details.clock {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 use std::time::SystemTime;
 
-/// A moment of the monotonic clock.
+/// An instant of the monotonic clock.
 pub(crate) type Moment = tokio::time::Instant;
 
-/// The present time of the wall clock.
+/// The current wall-clock time.
 #[expect(
     clippy::disallowed_methods,
     reason = "this is the clock of the commands"
@@ -15,7 +15,7 @@ pub(crate) fn wall() -> SystemTime {
     SystemTime::now()
 }
 
-/// The present moment of the monotonic clock.
+/// The current instant of the monotonic clock.
 #[expect(
     clippy::disallowed_methods,
     reason = "this is the clock of the commands"
@@ -24,7 +24,7 @@ pub(crate) fn now() -> Moment {
     tokio::time::Instant::now()
 }
 
-/// The present time of the monotonic clock, as a number that is the same in all processes of the machine.
+/// The monotonic clock as a duration that is comparable between all processes of this machine.
 pub(crate) fn since_boot() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     Duration::try_from(time).unwrap_or_default()

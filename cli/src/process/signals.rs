@@ -1,4 +1,4 @@
-//! Waits for signals: Ctrl-C and SIGTERM stop a command, SIGHUP makes a broker read its configuration again.
+//! Signals: Ctrl-C and SIGTERM stop a command, SIGHUP makes a broker reload its configuration.
 
 use rustix::process::Pid;
 use tokio::signal::unix::Signal;
@@ -58,7 +58,7 @@ impl Stop {
     }
 }
 
-/// Makes the kernel send SIGTERM when the parent process ends. Fails if it has already ended.
+/// Makes the kernel send SIGTERM when the parent process exits. Fails if it has already exited.
 pub(crate) fn stop_with_parent(parent: i32) -> Result<(), Failure> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
         .map_err(|error| Failure::system("cannot watch the parent process", &error.into()))?;

@@ -22,8 +22,8 @@ use crate::server::failures::start_failed;
 const GROUP_WRITE: u32 = 0o020;
 const OTHERS: u32 = 0o007;
 
-/// Whether the start issues this broker's certificate with the CAs in `authority.dir`, because there is none or it
-/// has expired. Also checks these CAs.
+/// Whether this start will issue the broker's certificate with the CAs in `authority.dir`, because
+/// it is missing or has expired. Also checks these CAs.
 pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
     let Some(folder) = &config.authority_dir else {
         return Ok(false);
@@ -55,7 +55,7 @@ pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
     Ok(expired || !file.exists())
 }
 
-/// What is wrong if clients would refuse the certificate at this broker's address, and the remedy.
+/// The problem and its fix, if the certificate does not cover this broker's advertised host.
 pub(crate) fn unnamed_host(config: &Config) -> Option<(String, String)> {
     let host = host_without_certificate(config)?;
     let (file, name) = (config.tls.cert_file.display(), &config.node.name);
@@ -71,7 +71,8 @@ pub(crate) fn unnamed_host(config: &Config) -> Option<(String, String)> {
     ))
 }
 
-/// Does what a broker that issues its own certificate does to its files before it starts.
+/// For a broker that issues its own certificate: restores the key's mode, and issues a new
+/// certificate if needed.
 pub(super) fn prepare_files(
     config: &Config,
     pending: bool,
@@ -88,13 +89,14 @@ pub(super) fn prepare_files(
     }
 }
 
-/// Takes the group's access away from a key of this user. Kubernetes adds it to every file of a volume with `fsGroup`.
+/// Removes group access from a key that this user owns. Kubernetes adds it to every file of a
+/// volume with `fsGroup`.
 fn restore_key_mode(file: &Path) -> Result<(), Failure> {
     let own = |key: &fs::Metadata| key.uid() == rustix::process::geteuid().as_raw();
     let Some(mode) = fs::metadata(file).ok().filter(own).map(|key| key.mode()) else {
         return Ok(());
     };
-    // A key that all users could read may be known, and stays refused.
+    // A world-readable key may be compromised, so it is left as it is and rejected.
     if mode & GROUP_WRITE == 0 || mode & OTHERS != 0 {
         return Ok(());
     }

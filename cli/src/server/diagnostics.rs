@@ -1,4 +1,4 @@
-//! Writes what the broker of this process reports for `quorate debug bundle`, on other threads than the broker's.
+//! Produces this broker's reports for `quorate debug bundle`, off the broker's own threads.
 
 use std::sync::Arc;
 
@@ -26,13 +26,14 @@ struct ReportSources {
 
 struct BrokerDiagnostics {
     sources: Arc<ReportSources>,
-    /// Held while a thread works, so that requests cannot take more than two threads. The checks have their own, because a
-    /// name server or a disk may not answer.
+    /// Held while a report is produced, which limits requests to two threads. The checks have a
+    /// separate lock, because DNS or a disk may hang.
     checking: Arc<Mutex<()>>,
     reporting: Arc<Mutex<()>>,
 }
 
-/// Lets a broker answer for debug bundles. `check_file` returns the problems that its configuration file has now.
+/// Enables debug bundles for a broker. `check_file` returns the current problems of its
+/// configuration file.
 pub(crate) fn attach(
     broker: &Broker,
     check_file: impl Fn() -> Result<(), String> + Send + Sync + 'static,

@@ -1,4 +1,4 @@
-//! The exit code and the next step for each reason why a broker does not start, or ends.
+//! Maps each reason why a broker fails to start or crashes to an exit status and a next step.
 
 use quorate_broker::StartError;
 use quorate_broker::metadata::MetadataStartError;

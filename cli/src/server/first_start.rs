@@ -1,5 +1,5 @@
-//! A file in an empty data directory that permits one start on it, for a service whose arguments are fixed. A disk that is
-//! not mounted has no such file.
+//! A marker file that allows one start on an empty data directory, for a service whose arguments
+//! are fixed. An unmounted disk has no marker, so the broker refuses to start on it.
 
 use std::fs;
 use std::io;
@@ -9,13 +9,13 @@ use quorate_broker::InitMode;
 
 use crate::failure::Failure;
 
-/// The names of the file, and the options that they stand for.
+/// The names of the marker file, and the start modes that they allow.
 const MARKS: [(&str, InitMode); 2] = [
     ("rejoin", InitMode::Replace),
     ("first-start", InitMode::Init),
 ];
 
-/// Permits a start in this mode. The directory must exist.
+/// Allows one start in this mode. The directory must exist.
 pub(crate) fn mark(data: &Path, mode: InitMode) -> Result<(), Failure> {
     for (name, _) in MARKS.iter().filter(|(_, marked)| *marked == mode) {
         let file = data.join(name);
@@ -29,13 +29,13 @@ pub(crate) fn mark(data: &Path, mode: InitMode) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The mode that is permitted, if the broker has not been ready since.
+/// The start mode that a marker allows. The marker is removed once the broker is ready.
 pub(crate) fn marked(data: &Path) -> Option<InitMode> {
     let mark = MARKS.iter().find(|(name, _)| data.join(name).exists());
     mark.map(|(_, mode)| *mode)
 }
 
-/// Makes later starts refuse an empty data directory.
+/// Removes the marker, so that later starts refuse an empty data directory.
 pub(crate) fn end(data: &Path) {
     for file in MARKS.map(|(name, _)| data.join(name)) {
         if file.exists()

@@ -24,10 +24,11 @@ use crate::server::config::read_config;
 const BUFFER_BYTES: u64 = 8 << 20;
 const BUFFERS: [&str; 2] = ["rmem_max", "wmem_max"];
 const FLUSHES: usize = 20;
-/// A slower disk makes every acknowledgement slow.
+/// Above this median flush time, the disk check warns: every acknowledgement waits for a flush.
 const FLUSH_TIME_MAX: Duration = Duration::from_millis(20);
 
-/// Checks the machine whose broker has this configuration file; without one, that of the package, if there is one.
+/// Checks the host of the broker with this configuration file. Without `file`, uses the default
+/// file if it exists.
 pub(crate) fn examine(file: Option<&Path>, invocation: &Invocation) -> Vec<Check> {
     let path = file.unwrap_or_else(|| Path::new(DEFAULT_FILE));
     let name = "configuration";
@@ -83,7 +84,7 @@ fn certificates(config: &Config) -> Check {
     }
 }
 
-/// Without the file, the broker cannot tell a lost disk from its first start.
+/// Without the file, the broker cannot distinguish a lost disk from its first start.
 fn membership(config: &Config) -> Check {
     let (name, file) = ("membership", quorate_broker::membership_file(config));
     let shown = file.display();
@@ -101,7 +102,7 @@ fn membership(config: &Config) -> Check {
     }
 }
 
-/// Other machines connect to this address, so it must lead to the listener.
+/// Other machines connect to this address, so it must resolve to the listener.
 fn advertised_address(plane: &str, bound: SocketAddr, advertised: &str) -> Check {
     let name = format!("{plane} address");
     let found: Vec<_> = match advertised.to_socket_addrs() {
@@ -128,7 +129,7 @@ fn advertised_address(plane: &str, bound: SocketAddr, advertised: &str) -> Check
     Check::ok(name, detail)
 }
 
-/// Whether a process listens, and whether it is fast enough for what arrives.
+/// Whether a process listens on the address, and whether its socket drops packets.
 fn listener(plane: &str, bound: SocketAddr) -> Check {
     let name = format!("{plane} listener");
     match dropped_packets(bound) {

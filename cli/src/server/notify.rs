@@ -1,4 +1,4 @@
-//! Tells systemd the state of a broker that it runs as a service of `Type=notify`.
+//! Reports a broker's state to systemd, for a service of `Type=notify`.
 
 use std::convert::Infallible;
 use std::env;
@@ -12,8 +12,8 @@ use std::os::unix::net::SocketAddr;
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-/// How long systemd waits for a broker that is not ready. The others may be off, and the start of the machine must not
-/// wait for them.
+/// How long systemd waits for a broker that is not ready. The other brokers may be down, and
+/// booting the machine must not wait for them.
 const START_MAX: Duration = Duration::from_secs(5);
 /// How long a message may wait for space in the socket of systemd.
 const SEND_MAX: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ const SEND_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct SystemdNotifier {
     socket: Option<(UnixDatagram, SocketAddr)>,
-    /// `WatchdogSec` of the service: systemd ends a broker that is silent for this long.
+    /// `WatchdogSec` of the service: systemd kills a broker that sends no heartbeat for this long.
     watchdog: Option<Duration>,
 }
 
@@ -58,7 +58,7 @@ impl SystemdNotifier {
         self.send(&message);
     }
 
-    /// Sends heartbeats while the broker works. Has no end.
+    /// Sends heartbeats while the broker is live. Never returns.
     pub(crate) async fn watch(&self, works: impl Fn() -> bool) -> Infallible {
         let Some(time) = self.watchdog.filter(|time| !time.is_zero()) else {
             return future::pending().await;
@@ -76,10 +76,11 @@ impl SystemdNotifier {
         self.send("STOPPING=1\nSTATUS=shutting down");
     }
 
-    /// Reports the service as started if the broker is not ready after some seconds. Has no end.
+    /// Reports the service as started if the broker is not ready after [`START_MAX`]. Never
+    /// returns.
     pub(crate) async fn report_long_start(&self) -> Infallible {
         tokio::time::sleep(START_MAX).await;
-        // Recovery may take long, and a restart would begin it anew.
+        // Recovery may take long, and a restart would start it over.
         let status =
             "not ready: recovers its data, or waits for other brokers; the log has details";
         self.started(status, self.watchdog.map(|_| Duration::ZERO));

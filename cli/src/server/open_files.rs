@@ -3,8 +3,9 @@
 use rustix::process::Resource;
 use rustix::process::Rlimit;
 
-/// Raises the soft limit to the hard one, and logs both. Each partition has up to three open files, and the soft
-/// limit that services and shells begin with, often 1,024, is meant for programs that use `select`.
+/// Raises the soft limit to the hard limit, and logs both. Each partition has up to three open
+/// files, and the default soft limit of services and shells, often 1,024, exists for programs that
+/// use `select`.
 pub(crate) fn raise_limit() {
     let Rlimit { current, maximum } = rustix::process::getrlimit(Resource::Nofile);
     let raised = Rlimit {

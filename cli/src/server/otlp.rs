@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-/// The most spans that wait to be sent.
+/// The capacity of the span queue.
 const WAITING_MAX: usize = 4_096;
 /// The most spans per request.
 const BATCH_MAX: usize = 512;
@@ -55,7 +55,7 @@ impl SpanSink for Exporter {
 struct Collector {
     host: String,
     path: String,
-    /// The path to try if the collector does not know the other one.
+    /// The fallback path, tried if the collector answers 404.
     other_path: Option<String>,
     broker: String,
 }
@@ -79,8 +79,9 @@ pub(crate) fn start(endpoint: &str, broker: &str) -> Arc<dyn SpanSink> {
     Arc::new(Exporter { waiting, dropped })
 }
 
-/// Where a collector takes traces. An endpoint is a base URL, as for `OTEL_EXPORTER_OTLP_ENDPOINT`; one with a path may
-/// also be the whole address, as for `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`.
+/// The trace path of a collector, and its fallback. An endpoint is a base URL, as for
+/// `OTEL_EXPORTER_OTLP_ENDPOINT`; one with a path may also be the full URL, as for
+/// `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`.
 fn paths(path: &str) -> (String, Option<String>) {
     let path = match path.trim_end_matches('/') {
         "" => return (TRACES.to_owned(), None),

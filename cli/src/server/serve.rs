@@ -43,9 +43,10 @@ use crate::server::open_files;
 use crate::server::start_check;
 use crate::server::traces;
 
-/// The share of the time for a shutdown that the gateway may take, and the share that remains for closing the logs.
+/// The gateway may take the shutdown timeout divided by this; as much is reserved for closing the
+/// logs.
 const SHUTDOWN_SHARE: u32 = 5;
-/// How long the end of the process waits until the audit log is written.
+/// How long the process waits at exit for the audit log to be written.
 const AUDIT_END_MAX: Duration = Duration::from_secs(1);
 
 /// Arguments of `serve`.
@@ -60,11 +61,12 @@ pub(crate) struct Arguments {
     /// Allow an empty data directory, and only join: after `quorate cluster replace`
     #[arg(long, conflicts_with = "init")]
     replace: bool,
-    /// As --init until this time, later as --replace. The manifests of version 0.2 have it
+    /// Like --init until this time, and like --replace after it. The manifests of version 0.2 use
+    /// it
     #[arg(long, hide = true, value_name = "TIME", value_parser = values::time, conflicts_with_all = ["init", "replace"])]
     found_until: Option<SystemTime>,
-    /// Start on a copy of the data directory that was made before the broker had shut down, if the original is lost and nothing
-    /// was acknowledged after the copy
+    /// Start from a copy of the data directory that was taken before the broker shut down. Only if
+    /// the original is lost and nothing was acknowledged after the copy
     #[arg(long, conflicts_with_all = ["init", "replace"])]
     accept_copy: bool,
     /// Check the configuration and its files, then exit
@@ -73,7 +75,7 @@ pub(crate) struct Arguments {
     /// Print the effective configuration and the source of each value, then exit
     #[arg(long, conflicts_with = "check")]
     print_config: bool,
-    /// Stop when this process ends
+    /// Exit when the process with this id exits
     #[arg(long, value_name = "PID", hide = true)]
     parent: Option<i32>,
 }
@@ -169,7 +171,7 @@ fn checked(output: &Output) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// Waits for the last lines of the audit log when it is dropped.
+/// Flushes the audit log when dropped.
 struct AuditEnd(Option<Arc<AuditFile>>);
 
 impl Drop for AuditEnd {
@@ -190,7 +192,7 @@ fn open_audit_log(config: &Config) -> Result<Option<Arc<AuditFile>>, Failure> {
     Ok(Some(opened))
 }
 
-/// Reads the configuration of this process again.
+/// Reloads the configuration of this process.
 struct ServedConfig {
     file: Option<PathBuf>,
     flags: Vec<(String, String)>,
@@ -228,7 +230,7 @@ async fn serve(
     let (id, name) = (config.node.id.get(), config.node.name.clone());
     let within = config.limits.shutdown_max;
     let notifier = SystemdNotifier::of_environment();
-    // The start waits for other brokers without a time limit, so a signal must be able to end it.
+    // Startup waits for other brokers indefinitely, so a signal must be able to cancel it.
     let mut environment = traces::environment(&config);
     let audit = open_audit_log(&config)?;
     environment.audit = audit.clone().map(|log| log as Arc<dyn AuditLog>);

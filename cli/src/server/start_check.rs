@@ -1,7 +1,8 @@
-//! Checks that a running broker could start again: it compares its settings, and runs `quorate serve --check`.
+//! Checks that a running broker could restart: compares its settings, and runs `quorate serve
+//! --check`.
 //!
-//! The program is found as at the start of this process. So after an upgrade the new version checks, which is the one that will
-//! start.
+//! The executable is resolved from `argv[0]`, so after an upgrade the check is run by the new
+//! version, which is the one that will start.
 
 use std::env;
 use std::net::SocketAddr;
@@ -16,8 +17,8 @@ use rustix::fs::Access;
 use serde_json::Value;
 use tokio::process::Command;
 
-/// Finds changed settings with which this broker would not start, although the configuration is valid. Only the running broker
-/// knows which addresses are its own, and has the rights of its service.
+/// Finds changed settings that are valid but would prevent a restart. Only the running broker knows
+/// which addresses it has bound, and has the privileges of its service.
 pub(crate) fn compare(running: &Config, next: &Config) -> Result<(), String> {
     let (node, data) = (&next.node, next.node.data_dir.display());
     if (node.id, &node.cluster) != (running.node.id, &running.node.cluster) {
@@ -61,7 +62,8 @@ pub(crate) fn compare(running: &Config, next: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// The address itself, or only its host if one of the broker's `own` sockets has the port there now.
+/// The address to test-bind: `wanted`, or port 0 on its host if one of the broker's `own` sockets
+/// has bound that port.
 fn to_try(wanted: SocketAddr, own: &[SocketAddr]) -> SocketAddr {
     let overlaps = |own: &SocketAddr| {
         let same_host =

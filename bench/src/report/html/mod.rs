@@ -108,7 +108,7 @@ fn build(property: &str) -> &str {
     }
 }
 
-/// Reasons why the figures must not be trusted or published.
+/// Reasons why the results must not be trusted or published.
 fn warnings(report: &Report) -> String {
     let mut found = Vec::new();
     if !report.tool.is_optimized() {
@@ -128,7 +128,7 @@ fn warnings(report: &Report) -> String {
         .collect()
 }
 
-/// The most important figures.
+/// The most important results.
 fn tiles(results: &Results) -> String {
     let mut tiles = Vec::new();
     let mut tile = |name: &str, value: String| tiles.push((name.to_owned(), value));

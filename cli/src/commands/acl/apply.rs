@@ -1,4 +1,4 @@
-//! `quorate acl apply FILE`: replaces all access rules by those of a file, in one step.
+//! `quorate acl apply FILE`: atomically replaces all access rules with those in a file.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ use crate::process::runtime;
 /// Arguments of `acl apply`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// File with the rules; `quorate acl list --toml` prints the present ones
+    /// File with the rules; `quorate acl list --toml` prints the current ones
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -36,12 +36,12 @@ pub(crate) struct Arguments {
     private_key: PrivateKey,
 }
 
-/// A rule without a number.
+/// A rule that has no id yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct WantedRule {
     denies: bool,
     principals: String,
-    /// As the broker writes them.
+    /// In the broker's canonical form.
     actions: String,
     on: String,
     note: String,
@@ -67,7 +67,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         let changed = settings.with_client(async |client| {
             let present = client.admin().access_rules().await?;
             let mut change = client.admin().change_access().if_version(present.version);
-            // Rules that stay the same keep their numbers.
+            // Unchanged rules keep their ids.
             let mut missing = wanted.clone();
             let mut removed = Vec::new();
             for rule in &present.rules {

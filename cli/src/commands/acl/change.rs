@@ -19,13 +19,13 @@ use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;
 
-/// How a change of the rules is made.
+/// How a change of the rules is applied.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct ChangeMode {
     /// Check the change, but do not make it
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Restore the earlier rules after this time, unless `quorate acl keep` comes before
+    /// Roll the change back after this time, unless `quorate acl keep` confirms it first
     #[arg(long, value_name = "DURATION", value_parser = values::duration, conflicts_with = "dry_run")]
     trial: Option<Duration>,
 }
@@ -43,7 +43,7 @@ impl ChangeMode {
         }
     }
 
-    /// What the user should know after the change.
+    /// Prints a note about a dry run or a trial.
     pub(super) fn note_to(self, output: &Output) {
         if self.dry_run {
             output.note("this was a dry run: nothing was changed");
@@ -58,16 +58,17 @@ impl ChangeMode {
 /// Arguments of `acl allow` and `acl deny`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RuleArguments {
-    /// Client or administrator, such as client/billing; a beginning such as 'client/team-a/*'; or '*'
+    /// Client or administrator, such as client/billing; a prefix such as 'client/team-a/*'; or '*'
     #[arg(value_name = "PRINCIPAL")]
     principals: String,
-    /// publish, consume, see, create, alter, delete, all of these, or monitor; several with commas
+    /// Comma-separated: publish, consume, see, create, alter, delete, all (these six), or monitor
     #[arg(value_name = "ACTIONS")]
     actions: String,
-    /// Name of a topic, a beginning such as 'orders.*', or '*' [default: '*'; with --group: no topic]
+    /// Name of a topic, a prefix such as 'orders.*', or '*' [default: '*'; with --group: no topic]
     #[arg(value_name = "TOPIC")]
     topic: Option<String>,
-    /// Name of a consumer group, or a beginning such as 'team-a.*'; consume joins, changes and deletes it, see lists and describes it
+    /// Name of a consumer group, or a prefix such as 'team-a.*'; `consume` allows joining, changing
+    /// and deleting it, `see` listing and describing it
     #[arg(long = "group", value_name = "NAME", value_parser = scope::on_group)]
     groups: Vec<String>,
     /// Why the rule exists
@@ -84,7 +85,7 @@ pub(crate) struct RuleArguments {
 /// Arguments of `acl remove`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RemoveArguments {
-    /// Numbers of the rules
+    /// Ids of the rules
     #[arg(value_name = "ID", required = true)]
     ids: Vec<u32>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `quorate acl`: the rules about which clients may do what with which topics.
+//! `quorate acl`: manages the access rules for topics and consumer groups.
 
 mod apply;
 mod change;
@@ -19,19 +19,19 @@ use crate::logging;
 /// The subcommands of `acl`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Allow clients to do something with topics, or reserve names of consumer groups for them
+    /// Allow clients an action on topics, or reserve consumer group names for them
     Allow(change::RuleArguments),
-    /// Deny it, whatever other rules allow
+    /// Deny clients an action; overrides every allow rule
     Deny(change::RuleArguments),
-    /// Remove rules by their numbers
+    /// Remove rules by id
     Remove(change::RemoveArguments),
     /// List the rules
     List(list::Arguments),
-    /// Show whether a client may do something with a topic or consumer group, and why not
+    /// Show whether a client is allowed an action on a topic or consumer group, and if not, why
     Test(test::Arguments),
     /// Print rules that allow what clients have done since their brokers started
     Suggest(suggest::Arguments),
-    /// Replace all rules by those of a file
+    /// Replace all rules with those in a file
     Apply(apply::Arguments),
     /// Keep the rules that are on trial
     Keep(trial::Arguments),

@@ -1,4 +1,5 @@
-//! Tells an administrator that access rules restrict nothing while one of them allows every client everything.
+//! Warns an administrator that access rules have no effect while one rule allows every client
+//! everything.
 
 use quorate::AccessRule;
 use quorate::Admin;
@@ -10,14 +11,15 @@ use crate::output::Output;
 /// The rules that leave a cluster open.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OpenCluster {
-    /// What is the case.
+    /// The warning.
     pub(crate) message: String,
     /// How to close the cluster.
     pub(crate) help: String,
 }
 
 impl OpenCluster {
-    /// `None`: the cluster is closed, this client may not read the rules, or the broker has version 0.1, which has none.
+    /// `None` if the cluster is closed, this client may not read the rules, or the broker runs
+    /// version 0.1, which has no access rules.
     pub(crate) async fn find(admin: &Admin) -> Result<Option<Self>, Failure> {
         let unreadable = [ErrorCode::AUTHORIZATION_FAILED, ErrorCode::INVALID_ARGUMENT];
         match admin.access_rules().await {
@@ -27,7 +29,7 @@ impl OpenCluster {
         }
     }
 
-    /// Warns after a command that has succeeded, and so cannot fail any more.
+    /// Warns after a command has succeeded; an error here is only a warning too.
     pub(crate) async fn warn(admin: &Admin, output: &Output) {
         match Self::find(admin).await {
             Ok(Some(open)) if !output.is_quiet() => output.remark(&open.message, &open.help),

@@ -77,7 +77,7 @@ impl From<&AccessRule> for FileRule {
     }
 }
 
-/// Divides the `on` of rules into the `on` and the `groups` of a file.
+/// Splits the `on` values of rules into the `on` and `groups` lists of a file.
 pub(super) fn topics_and_groups<'a>(
     all: impl IntoIterator<Item = &'a str>,
 ) -> (Vec<String>, Vec<String>) {

@@ -1,15 +1,15 @@
-//! What a rule is about: topics, or names of consumer groups.
+//! The scope of a rule: topics or consumer groups.
 
 use quorate_broker::auth::Actions;
 
-/// How the `on` of a rule about consumer groups begins.
+/// The prefix of `on` in a rule for consumer groups.
 const GROUP: &str = "group:";
 /// What is left of the 128 bytes of `on`.
 const GROUP_BYTES_MAX: usize = 128 - GROUP.len();
 /// What a rule can allow or deny with a group.
 const GROUP_ACTIONS: [&str; 2] = ["consume", "see"];
 
-/// The name or beginning of consumer groups in the `on` of a rule; `None`: it is about topics.
+/// The group name or prefix in a rule's `on`; `None` if the rule is for topics.
 pub(super) fn group_in(on: &str) -> Option<&str> {
     on.strip_prefix(GROUP)
 }
@@ -25,7 +25,8 @@ pub(super) fn on_group(name: &str) -> Result<String, String> {
     }
 }
 
-/// The actions of the rules about groups, as the broker writes them. `with_topics`: the other actions are meant for topics.
+/// The actions of a group rule, in the broker's canonical form. With `with_topics`, other actions
+/// are accepted because they apply to the topics.
 pub(super) fn group_actions(actions: &str, with_topics: bool) -> Result<String, String> {
     let actions = Actions::parse(actions)?.to_string();
     let named = |action: &&str| actions.split(',').any(|one| one == *action || one == "all");

@@ -31,7 +31,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     runtime::run(settings.with_client(async |client| {
         let report = client.admin().used_access().await?;
         let mut rule = rules(&report.used);
-        // Use says nothing about these, and `acl apply` would remove them.
+        // Observed usage does not yield these rules, and `acl apply` would remove them.
         let present = client.admin().access_rules().await?.rules;
         let restrictions = present
             .iter()
@@ -62,7 +62,7 @@ fn rules(used: &[UsedAccess]) -> Vec<FileRule> {
     }
     let mut by_actions = BTreeMap::<(&str, BTreeSet<&str>), Vec<&str>>::new();
     for ((principal, on), mut actions) in by_topic {
-        // Both include it.
+        // Both imply `see`.
         if actions.contains("publish") || actions.contains("consume") {
             actions.remove("see");
         }

@@ -19,11 +19,11 @@ pub(crate) enum Command {
     Init(init::Arguments),
     /// Issue a certificate for a broker, client, administrator or gateway
     Issue(issue::Arguments),
-    /// Replace a client's certificate by a new one from a broker
+    /// Renew a client's certificate through a broker
     Renew(renew::Arguments),
-    /// Create a token with which a program or person joins the cluster; list and withdraw tokens
+    /// Create, list or withdraw join tokens, with which clients and brokers join the cluster
     Token(token::Arguments),
-    /// Refuse the certificates of a client or administrator before they expire
+    /// Revoke the certificates of a client or administrator
     Revoke(revoke::Arguments),
     /// Show identity, validity and host names of a certificate
     Show(show::Arguments),

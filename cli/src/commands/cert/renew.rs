@@ -1,4 +1,5 @@
-//! `quorate cert renew`: replaces a client's certificate by a new one from a broker, or from the CAs on this machine.
+//! `quorate cert renew`: renews a client's certificate through a broker, or with the CAs on this
+//! machine.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -21,7 +22,7 @@ use crate::process::clock;
 use crate::process::runtime;
 use crate::process::signals::Stop;
 
-/// After a failure, the next attempt comes after this part of the interval.
+/// After a failure, the retry delay is the interval divided by this.
 const RETRY_PART: u32 = 10;
 
 /// Arguments of `cert renew`.
@@ -30,13 +31,13 @@ pub(crate) struct Arguments {
     /// Directory with ca.pem, cert.pem and key.pem [default: the files of the context]
     #[arg(value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// A shorter lifetime than before, such as 12h; later certificates are as short
+    /// Shorten the lifetime, such as to 12h; later renewals keep the shorter lifetime
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     ttl: Option<Duration>,
-    /// Repeat it after this time until stopped, for programs that do not renew their certificate themselves
+    /// Renew at this interval until stopped, for programs that do not renew their own certificate
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     every: Option<Duration>,
-    /// Renew it with the CAs in this directory and without a broker, also if it has expired
+    /// Renew offline with the CAs in this directory, even if the certificate has expired
     #[arg(long, value_name = "DIR", conflicts_with = "every")]
     ca_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -100,7 +101,7 @@ fn renew_here(
     print(file, renewed.not_after, output)
 }
 
-/// Says so if the certificate lasts less than half as long as `--ttl` asks.
+/// Warns if the certificate's lifetime is less than half of `--ttl`.
 fn note_shorter(ttl: Duration, not_after: SystemTime, output: &Output) {
     if not_after.duration_since(clock::wall()).unwrap_or_default() < ttl / 2 {
         output.note("warning: a renewal cannot lengthen the lifetime; `quorate cert issue` or a join token gives a longer one");

@@ -1,4 +1,4 @@
-//! `quorate cert revoke`: refuses certificates before they expire.
+//! `quorate cert revoke`: revokes certificates before they expire.
 
 use quorate::JoinTokenSummary;
 use quorate::Revocation;
@@ -21,19 +21,19 @@ pub(crate) struct Arguments {
     /// Client, administrator or gateway, such as client/billing
     #[arg(value_name = "PRINCIPAL", required_unless_present = "list")]
     principal: Option<String>,
-    /// Refuse new certificates too, until --undo
+    /// Also reject certificates issued later, until --undo
     #[arg(long, conflicts_with = "undo")]
     ban: bool,
-    /// Refuse only the certificate with this serial number; those renewed from it have others
+    /// Revoke only the certificate with this serial number; its renewals have other serial numbers
     #[arg(long, value_name = "HEX", default_value = "")]
     serial: String,
-    /// Accept again what was refused
+    /// Undo a revocation or ban
     #[arg(long)]
     undo: bool,
     /// Check the request, but change nothing
     #[arg(long)]
     dry_run: bool,
-    /// List what is refused
+    /// List revocations and bans
     #[arg(long, conflicts_with_all = ["principal", "ban", "serial", "undo", "dry_run"])]
     list: bool,
     #[command(flatten)]
@@ -66,7 +66,7 @@ struct RevokedOutput {
     #[serde(flatten)]
     revocation: RevocationOutput,
     withdrawn_tokens: Vec<ListedToken>,
-    /// `None`: the broker does not say.
+    /// `None` if the broker is too old to report them.
     open_tokens: Option<Vec<ListedToken>>,
 }
 

@@ -24,25 +24,25 @@ use crate::output::Output;
 use crate::process::clock;
 use crate::process::runtime;
 
-/// Brokers whose addresses a token has.
+/// The most broker addresses in a token.
 const SERVERS_MAX: usize = 3;
 
 /// Arguments of `cert token`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// What the holder becomes: client, admin, gateway or broker
+    /// Role that the token grants: client, admin, gateway or broker
     #[arg(long, value_name = "ROLE", default_value = "client")]
     role: Role,
-    /// Name of the client, administrator or gateway; the cluster chooses that of a broker
+    /// Name of the client, administrator or gateway; the cluster assigns broker names
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// How long the token is valid, up to 7d
     #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "10m")]
     ttl: Duration,
-    /// How many programs may use it, up to 100; all get the same name
+    /// How many times the token can be used, up to 100; every use gets the same name
     #[arg(long, value_name = "N", default_value_t = 1)]
     uses: u16,
-    /// Lifetime of their certificates [default: 7d]
+    /// Lifetime of the issued certificates [default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     life: Option<Duration>,
     /// Also allow the holder to publish to these topics, such as 'orders.*'
@@ -54,7 +54,7 @@ pub(crate) struct Arguments {
     /// List the tokens of the last day
     #[arg(long, conflicts_with_all = ["name", "withdraw"])]
     list: bool,
-    /// Make a token invalid
+    /// Withdraw the token with this id
     #[arg(long, value_name = "ID", conflicts_with = "name")]
     withdraw: Option<String>,
     #[command(flatten)]
@@ -77,7 +77,7 @@ impl Arguments {
         (!is_empty).then_some(change)
     }
 
-    /// What the holder becomes.
+    /// The principal that the token grants.
     fn principal(&self) -> Result<String, Failure> {
         Ok(match (self.role, &self.name) {
             (Role::Broker, None) => "broker".to_owned(),
@@ -183,7 +183,7 @@ async fn create(client: &Client, arguments: &Arguments, output: &Output) -> Resu
         },
     };
     let token = token.to_text().map_err(|error| local(&error))?;
-    // Rules do not restrict what the other roles get.
+    // Access rules restrict only clients.
     if arguments.role == Role::Client {
         OpenCluster::warn(&admin, output).await;
     }

@@ -25,7 +25,8 @@ pub(crate) struct Arguments {
     /// Directory for configuration, certificates and CAs [default: /etc/quorate]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Begin without access rules: a client may do only what an administrator allows it [default: every client may do everything]
+    /// Start without access rules, so that clients are denied whatever an administrator has not
+    /// allowed [default: every client may do everything]
     #[arg(long)]
     closed: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `quorate cluster history`: shows the newest changes and their authors.
+//! `quorate cluster history`: shows recent changes and their authors.
 
 use quorate_json::ChangeView;
 use quorate_json::HistoryView;

@@ -26,7 +26,7 @@ pub(crate) enum Command {
     Init(init::Arguments),
     /// Show brokers, partitions and alarms; exit status 1 if a partition or the metadata has no leader
     Status(status::Arguments),
-    /// Show the newest changes of topics, brokers, access rules and certificates, with their authors
+    /// Show recent changes to topics, brokers, access rules and certificates, with their authors
     History(history::Arguments),
     /// Transfer all leaderships away from a broker until `undrain`
     Drain(change::BrokerArguments),
@@ -38,15 +38,15 @@ pub(crate) enum Command {
     Remove(change::BrokerArguments),
     /// Discard the data of a broker that lost its disk; then run `cluster rejoin` on its host
     Replace(change::BrokerArguments),
-    /// Let the broker of this machine start with an empty data directory, after `cluster replace`
+    /// Allow this machine's broker to start with an empty data directory, after `cluster replace`
     Rejoin(rejoin::Arguments),
     /// Transfer the leadership of a partition to another broker
     Transfer(change::Transfer),
     /// Move a partition to other brokers
     Move(change::Move),
-    /// Restart a broker, or all of them one after another
+    /// Restart one broker, or all of them in turn with --rolling
     Restart(restart::Arguments),
-    /// Let one broker or all of them read their configuration and certificates again
+    /// Reload the configuration and certificates of one broker or all
     Reload(reload::Arguments),
     /// Enable the features of the newest version that all brokers support
     Finalize(change::Finalize),

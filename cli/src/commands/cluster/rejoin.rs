@@ -50,7 +50,7 @@ struct RejoinOutput<'a> {
     started: bool,
 }
 
-/// Permits one start on the empty directory. Starts the broker if its service is installed.
+/// Allows one start on the empty data directory. Starts the broker if its service is installed.
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let file = arguments
         .config
@@ -102,7 +102,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     Ok(Exit::Done)
 }
 
-/// Asks the cluster for the other members and appends them to the configuration, for a broker that has lost its membership file too.
+/// Fetches the other brokers from the cluster and appends them to the configuration, for a broker
+/// that has also lost its membership file.
 async fn add_peers(settings: &Settings, config: &Config, file: &Path) -> Result<Exit, Failure> {
     let (node, shown) = (&config.node, file.display());
     let unknown = |cause: &str| {

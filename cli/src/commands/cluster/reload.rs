@@ -1,4 +1,4 @@
-//! `quorate cluster reload`: lets brokers read their configuration and certificates again.
+//! `quorate cluster reload`: reloads the configuration and certificates of brokers.
 
 use quorate::BrokerId;
 use quorate::Client;
@@ -47,12 +47,13 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     }))
 }
 
-/// Reloads all brokers, also those after one that refuses.
+/// Reloads every broker, and continues after one fails.
 async fn reload(client: &Client, brokers: &[BrokerId], output: &Output) -> Result<Exit, Failure> {
     let (mut failed, mut reloaded) = (false, false);
     for broker in brokers {
         let result = client.admin().reload_broker(*broker).await;
-        // With this code, the broker has reloaded, but could not start with the settings that need a restart.
+        // With this code, the reload succeeded, but the settings that need a restart would prevent
+        // the next start.
         reloaded |= result
             .as_ref()
             .err()

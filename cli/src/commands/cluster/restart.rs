@@ -21,8 +21,9 @@ use crate::output::encoding::counted;
 use crate::process::clock;
 use crate::process::runtime;
 
-/// Brokers report once a second, and uptimes in whole seconds. So until a broker has run this long, the status of its replicas may
-/// be that of its previous process, and its uptime does not tell it from its next one.
+/// Brokers report their status once a second, with the uptime in whole seconds. Below this uptime,
+/// the replica status may still be from the previous process, and the uptime cannot show another
+/// restart.
 const UPTIME_MIN: Duration = Duration::from_secs(2);
 const UNCHECKED: &str = "it, or the broker that passed on the request, runs an earlier version";
 
@@ -32,13 +33,13 @@ pub(crate) struct Arguments {
     /// Id or name of the broker
     #[arg(required_unless_present = "rolling", conflicts_with = "rolling")]
     broker: Option<String>,
-    /// Restart all brokers, each after the one before is in sync again
+    /// Restart all brokers in turn, each once the previous one is back in sync
     #[arg(long)]
     rolling: bool,
-    /// Only print the order, and whether each broker could start again
+    /// Only print the order, and whether each broker could restart
     #[arg(long)]
     dry_run: bool,
-    /// How long a broker may take until it is in sync again
+    /// How long to wait for each broker to be back in sync
     #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "10m")]
     timeout: Duration,
     #[command(flatten)]
@@ -53,7 +54,7 @@ struct Restarted<'a> {
     broker: &'a str,
     version: &'a str,
     took_ms: u128,
-    /// Whether the broker was able to check beforehand that it could start again.
+    /// Whether the broker could verify beforehand that it would start again.
     checked: bool,
 }
 
@@ -97,7 +98,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     }))
 }
 
-/// The named broker, or all of them with the leader of the metadata last: then it changes only once.
+/// The named broker, or all brokers with the metadata leader last, so that its leadership moves
+/// only once.
 async fn in_order<'a>(
     client: &Client,
     status: &'a ClusterStatus,
@@ -199,7 +201,7 @@ fn just_started(broker: &BrokerStatus) -> Option<String> {
     (broker.uptime < UPTIME_MIN).then(|| format!("{} has just started", broker.name))
 }
 
-/// The error of a check, or of a request to restart.
+/// Adds advice to the error of a start check or a restart request.
 fn with_advice(error: quorate::Error) -> Failure {
     match error.code() == quorate::ErrorCode::PRECONDITION_FAILED {
         true => Failure::from(error)

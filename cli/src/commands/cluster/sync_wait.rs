@@ -1,4 +1,4 @@
-//! Waits until a cluster can do without one of its brokers, and says what it waits for.
+//! Waits until a cluster can tolerate stopping one broker, and reports what it is waiting for.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use crate::output::encoding::counted;
 use crate::process::clock;
 use crate::process::clock::Moment;
 
-/// Time between two looks at the cluster.
+/// Time between two status requests.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Time until the first line about what is missing, and between two different ones.
+/// Delay before the first progress line, and between two different ones.
 const NOTE_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which the same line is printed again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
@@ -32,7 +32,8 @@ pub(super) struct SyncWait<'a> {
 }
 
 impl SyncWait<'_> {
-    /// Waits until there are no [`obstacles`], and `also` returns none for any broker. `what` names the subject in the error.
+    /// Waits until there are no [`obstacles`], and `also` reports none for any broker. `what` is
+    /// the subject of the timeout error.
     pub(super) async fn until(
         &self,
         what: &str,
@@ -42,7 +43,8 @@ impl SyncWait<'_> {
         let waiting = async {
             let mut noted = (clock::now(), String::new());
             loop {
-                // A broker that has just stopped may have been asked; the next attempt asks another one.
+                // The request may have gone to a broker that has just stopped; the retry goes to
+                // another one.
                 missing = match self.client.admin().cluster_status().await {
                     Ok(status) => {
                         let mut found = obstacles(self.client, &status).await;
@@ -89,7 +91,8 @@ impl SyncWait<'_> {
     }
 }
 
-/// The reasons why no broker should stop now. A drained broker is none: its replicas count like all others.
+/// The reasons why no broker should stop now. A drained broker is not one: its replicas still
+/// count.
 pub(super) async fn obstacles(client: &Client, status: &ClusterStatus) -> Vec<String> {
     let mut found = Vec::new();
     for broker in &status.brokers {

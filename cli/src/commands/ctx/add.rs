@@ -1,4 +1,4 @@
-//! `quorate ctx add NAME`: makes a context for a cluster that `quorate dev` did not start.
+//! `quorate ctx add NAME`: creates a context for a cluster that `quorate dev` did not start.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -74,7 +74,8 @@ pub(super) fn run(
 }
 
 impl Arguments {
-    /// The settings of the context: these options, and those of `--set`. Nothing else may change the check.
+    /// The settings of the context: these options and `--set`. The environment and other contexts
+    /// must not affect the check.
     fn settings(&self, overrides: &[(String, String)]) -> Result<Settings, Failure> {
         let mut settings = Settings::default();
         for (key, value) in overrides {
@@ -101,7 +102,7 @@ impl Arguments {
     }
 }
 
-/// The path as it is valid in every directory.
+/// The absolute path, as UTF-8.
 fn everywhere(file: &Path) -> Result<String, Failure> {
     let path = absolute(file).map_err(|error| Failure::file("find", file, &error))?;
     let path = path.into_os_string().into_string();

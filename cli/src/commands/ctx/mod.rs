@@ -28,7 +28,7 @@ pub(crate) enum Command {
         /// Name of the context [default: the selected one]
         name: Option<String>,
     },
-    /// Forget the id and the brokers that a context has learnt, after its cluster was created again
+    /// Clear a context's cached cluster id and brokers, after its cluster was recreated
     Forget {
         /// Name of the context [default: the selected one]
         name: Option<String>,
@@ -58,7 +58,7 @@ struct Shown<'a> {
     name: &'a str,
     current: bool,
     settings: BTreeMap<String, String>,
-    /// What the context has learnt from its cluster.
+    /// The cached cluster id and brokers.
     cluster_id: Option<String>,
     brokers: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! `quorate debug bundle`: writes what all brokers report about themselves to one file.
+//! `quorate debug bundle`: writes the diagnostics of all brokers to one file.
 
 use std::fs;
 use std::fs::File;
@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
     admin: AdminOptions,
 }
 
-/// The exit status is 3 if the bundle lacks something.
+/// The exit status is 3 if the bundle is incomplete.
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
     let output = &invocation.output;

@@ -1,4 +1,4 @@
-//! Asks all brokers for the files of a debug bundle at the same time, and notes what is missing.
+//! Requests the files of a debug bundle from all brokers concurrently, and records what is missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,7 +46,7 @@ pub(super) struct BundleContent {
     pub(super) missing: Vec<MissingPart>,
 }
 
-/// Collects what the brokers answer. Fails if this client is no administrator.
+/// Collects the brokers' reports. Fails if this client is not an administrator.
 pub(super) async fn collect(admin: &Admin) -> Result<BundleContent, Failure> {
     let cluster = admin.cluster().await?;
     let status = admin.cluster_status().await;
@@ -55,7 +55,7 @@ pub(super) async fn collect(admin: &Admin) -> Result<BundleContent, Failure> {
         .into_iter()
         .map(|broker| (broker.id, broker.name))
         .collect();
-    // The status also has members that have never started.
+    // The status also lists brokers that have never started.
     let members = status.iter().flat_map(|status| &status.brokers);
     brokers.extend(members.map(|broker| (broker.id, broker.name.clone())));
     let reports = join_all(brokers.iter().map(|(id, name)| of_broker(admin, *id, name)));
@@ -108,7 +108,7 @@ async fn of_broker(admin: &Admin, id: BrokerId, name: &str) -> Result<BundleCont
         ),
         content: BundleContent::default(),
     };
-    // The first request shows whether the broker answers, so that one that is down is waited for once.
+    // The first request probes the broker, so that a broker that is down costs only one timeout.
     match admin.debug_report(id, DebugPart::HEALTH).await {
         Ok(health) => {
             report.add_report("health.json", Ok(health));
@@ -172,7 +172,7 @@ fn status_text(status: &ClusterStatus, partitions: &[PartitionHealth]) -> String
     format!("{:#}\n", json!(ClusterView::new(status, partitions)))
 }
 
-/// A name that a broker has sent, if it is safe as the name of a file.
+/// A name that a broker has sent, if it is safe to use as a file name.
 pub(super) fn file_name(name: &str) -> Option<String> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     let is_safe = name.starts_with(|first| first != '.') && name.bytes().all(is_plain);

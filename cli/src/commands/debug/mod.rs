@@ -1,4 +1,4 @@
-//! `quorate debug`: collects what is needed to find the cause of a problem.
+//! `quorate debug`: collects diagnostics from a cluster.
 
 mod archive;
 mod bundle;

@@ -23,14 +23,14 @@ use crate::process::clock;
 /// The login link of the dashboard expires after this time.
 const LINK_TIME: Duration = Duration::from_secs(24 * 3600);
 
-/// Commands that are suggested to a new user. Each ends by itself, also when it is repeated.
+/// Commands that are suggested to a new user. Each terminates on its own and can be repeated.
 const FIRST_COMMANDS: [&str; 3] = [
     "topic create hello --if-not-exists",
     "pub hello world",
     "sub hello --from earliest --count 1",
 ];
 
-/// A credential in the output. `Debug` does not show it, so that it gets into no log.
+/// A credential in the output. `Debug` redacts it, to keep it out of logs.
 #[derive(Clone, Copy, Serialize)]
 #[serde(transparent)]
 pub(super) struct Secret<'a>(&'a str);
@@ -89,7 +89,7 @@ pub(super) struct BrokerLine {
 }
 
 impl DevEvent<'_> {
-    /// A broker ended without being stopped.
+    /// A broker exited unexpectedly.
     pub(super) fn exit(id: u16, status: ExitStatus) -> Self {
         Self::BrokerExit {
             id,
@@ -197,8 +197,8 @@ impl<'a> EventPrinter<'a> {
         self.output.flush()
     }
 
-    /// Waits until the reader of the events has gone. Has no end if standard output belongs to a command or has no
-    /// events.
+    /// Waits until the reader of the events has closed the pipe. Never returns if standard output
+    /// belongs to a command or carries no events.
     pub(super) async fn closed(&self) {
         let has_events = self.output.is_json() || !self.output.is_quiet();
         if self.to_stderr || !has_events {

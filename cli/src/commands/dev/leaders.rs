@@ -62,7 +62,7 @@ impl<'a> LeaderWatcher<'a> {
                 return change;
             }
             self.polls.tick().await;
-            // The request may fail while a broker restarts; it is repeated.
+            // The request may fail while a broker restarts; it is retried.
             if let Ok(partitions) = self.fetch().await {
                 let led: Vec<Led> = partitions.iter().filter_map(led).collect();
                 self.pending = self.known.compare(&led);
@@ -86,7 +86,8 @@ fn led(one: &PartitionHealth) -> Option<Led> {
 }
 
 impl KnownLeaders {
-    /// Updates the known leaders and returns the changes. The first leader of a partition is no change.
+    /// Updates the known leaders and returns the changes. A partition's first leader does not count
+    /// as a change.
     fn compare(&mut self, all: &[Led]) -> VecDeque<LeaderChange> {
         let mut changes = VecDeque::new();
         for ((topic, partition), (leader, term)) in all {

@@ -46,10 +46,11 @@ pub(crate) struct Arguments {
     /// free ports [default: 4747, or as in --data]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
-    /// Keep data and certificates in this directory, and use them again at the next start [default: a temporary folder]
+    /// Keep data and certificates in this directory, and reuse them at the next start [default: a
+    /// temporary directory]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Restart a broker this long after it died; 0 = never
+    /// Restart a crashed broker after this delay; 0 = never
     #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "5s")]
     respawn: Duration,
     /// Run this command and exit with its status. Its environment has the context and the addresses: QUORATE_CONTEXT,
@@ -58,7 +59,7 @@ pub(crate) struct Arguments {
     command: Vec<OsString>,
 }
 
-/// Runs the cluster until a signal arrives or the command ends.
+/// Runs the cluster until a signal arrives or the command exits.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let start = clock::now();
     let named = arguments
@@ -139,7 +140,7 @@ impl DevCluster<'_> {
         self.events.ready(self.context, self.layout, brokers, took)
     }
 
-    /// Runs until a signal arrives, the command ends or the reader of the events has gone.
+    /// Runs until a signal arrives, the command exits or standard output is closed.
     async fn run(&self, supervisor: &mut Supervisor, stop: &mut Stop) -> Result<Exit, Failure> {
         let variables = context_selection::variables(self.context, self.layout);
         let mut workload = Workload::start(&self.arguments.command, &variables)?;
@@ -186,7 +187,7 @@ impl DevCluster<'_> {
         }
     }
 
-    /// Stops the brokers. A second signal ends the wait for them.
+    /// Stops the brokers. A second signal cancels the wait for them.
     async fn stop(&self, supervisor: &mut Supervisor, stop: &mut Stop) -> Result<(), Failure> {
         let announced = self.events.emit(&DevEvent::Stopping);
         tokio::select! {

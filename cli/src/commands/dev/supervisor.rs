@@ -1,4 +1,4 @@
-//! Restarts brokers that died.
+//! Restarts crashed brokers.
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const EVENTS_MAX: usize = 64;
 /// An event of a broker.
 #[derive(Debug)]
 pub(super) enum SupervisorEvent {
-    /// The broker ended without being stopped.
+    /// The broker exited unexpectedly.
     Exit(u16, ExitStatus),
     /// The broker was restarted; the second number is its process id.
     Start(u16, u32),
@@ -104,7 +104,7 @@ impl BrokerTask {
         }
     }
 
-    /// Restarts the broker; repeats this until it succeeds.
+    /// Restarts the broker; retries until it succeeds.
     async fn restart(&mut self) -> u32 {
         loop {
             tokio::time::sleep(self.respawn).await;

@@ -39,7 +39,8 @@ impl Workload {
         })
     }
 
-    /// Waits until the command ends and returns its status. Never returns without a command. Cancel-safe.
+    /// Waits until the command exits and returns its status. Never returns without a command.
+    /// Cancel-safe.
     pub(super) async fn ended(&mut self) -> Result<Exit, Failure> {
         match &mut self.process {
             Some(process) => wait(process).await,

@@ -48,7 +48,7 @@ pub(super) async fn examine(
             Err(failure) => checks.push(Check::from_failure(name, &failure)),
         }
     }
-    // The context may know other brokers than those that have just failed.
+    // The context may have cached other brokers than those that have just failed.
     if usable
         && reached.is_empty()
         && settings.with_known().get("client.servers") != Some(servers)
@@ -190,7 +190,7 @@ async fn health(settings: &Settings) -> Vec<Check> {
     [check].into_iter().chain(alarms).collect()
 }
 
-/// What one broker says.
+/// The answers of one broker.
 struct ReachedBroker {
     cluster: Cluster,
     /// `None` if this client may not see it.

@@ -1,5 +1,5 @@
-//! `quorate doctor`: checks a broker's machine, then settings, certificates and connections of a client, in the order in which
-//! to repair them.
+//! `quorate doctor`: checks a broker's host, then a client's settings, certificates and
+//! connections, in the order in which problems should be fixed.
 
 mod connection;
 mod files;

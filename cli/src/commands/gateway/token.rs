@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
     /// List the tokens and unused login links that the cluster stores, of all principals or of one
     #[arg(long, conflicts_with_all = ["withdraw", "tokens_file", "ttl"])]
     list: bool,
-    /// Make a token or login link that the cluster stores invalid
+    /// Withdraw a token or login link that the cluster stores
     #[arg(long, value_name = "ID", conflicts_with_all = ["principal", "tokens_file", "ttl"])]
     withdraw: Option<String>,
     #[command(flatten)]

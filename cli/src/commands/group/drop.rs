@@ -1,4 +1,4 @@
-//! `quorate group drop NAME RECORD...`: counts messages as done that a consumer group has parked.
+//! `quorate group drop NAME RECORD...`: marks a consumer group's parked messages as done.
 
 use quorate::RecordAddress;
 use quorate_json::DropView;

@@ -1,4 +1,4 @@
-//! Ends a command that has printed what it could find.
+//! The exit status of a command whose output may be incomplete.
 
 use crate::failure::Exit;
 use crate::failure::Failure;

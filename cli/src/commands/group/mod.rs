@@ -26,13 +26,13 @@ pub(crate) enum Command {
     Describe(describe::Arguments),
     /// Change settings of a group; its members may be connected
     Set(configure::Arguments),
-    /// Let a group continue at another position; its members may be connected
+    /// Reset a group to another position; its members may be connected
     Reset(reset::Arguments),
     /// List the messages that a group has parked, with attempts and reasons
     Aside(aside::Arguments),
-    /// Deliver the messages again that the group has parked, or its dead letters
+    /// Redeliver a group's parked messages or its dead letters
     Redrive(redrive::Arguments),
-    /// Count messages as done that the group has parked
+    /// Mark parked messages as done
     Drop(drop::Arguments),
     /// Delete a group and its positions
     Delete(delete::Arguments),

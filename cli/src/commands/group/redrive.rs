@@ -1,4 +1,4 @@
-//! `quorate group redrive NAME`: delivers the messages again that a consumer group has parked, or its dead letters.
+//! `quorate group redrive NAME`: redelivers a consumer group's parked messages or its dead letters.
 
 use quorate::Client;
 use quorate::ErrorKind;
@@ -22,8 +22,9 @@ pub(crate) struct Arguments {
     /// Only this topic [default: all that the group has consumed]
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// Publish the group's dead letters to the topics that they came from, each once. Other groups of these topics get the copies
-    /// too. The topic quorate.redrives.DEAD_LETTER_TOPIC stores which letters were moved
+    /// Publish each of the group's dead letters once to its original topic. Other groups of that
+    /// topic get the copy too. The topic quorate.redrives.DEAD_LETTER_TOPIC records which dead
+    /// letters were moved
     #[arg(long, conflicts_with = "topic")]
     dead_letters: bool,
     /// Count the messages, change nothing
@@ -61,7 +62,7 @@ async fn redrive(
                 &format!("this does not move the dead letters in {topic}"),
                 &format!("quorate group redrive {name} --dead-letters"),
             ),
-            // A client that may change a group need not be allowed to see its settings.
+            // Permission to change a group does not imply permission to see its settings.
             Err(error) if error.kind() != ErrorKind::AuthorizationFailed => {
                 output.warning(&error.into());
             }

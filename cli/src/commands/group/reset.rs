@@ -1,4 +1,4 @@
-//! `quorate group reset NAME --to START`: lets a consumer group continue at another position.
+//! `quorate group reset NAME --to START`: resets a consumer group to another position.
 
 use quorate::Client;
 use quorate::Start;
@@ -19,8 +19,8 @@ use crate::process::runtime;
 pub(crate) struct Arguments {
     /// Name of the group
     name: String,
-    /// Where to continue: earliest, latest, offset:N, time:T or last:N. T is a time such as 2026-01-31T12:00:00Z, or a
-    /// time ago such as -1h
+    /// New position: earliest, latest, offset:N, time:T or last:N. T is a time such as
+    /// 2026-01-31T12:00:00Z, or a relative time such as -1h
     #[arg(long, value_name = "START", allow_hyphen_values = true, value_parser = values::start)]
     to: Start,
     /// Only this topic [default: all that the group has consumed]

@@ -1,4 +1,4 @@
-//! `quorate manifests kubernetes`: prints what a cluster on Kubernetes needs.
+//! `quorate manifests kubernetes`: prints the manifests of a cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const RESERVED: [&str; 9] = [
     "authority.",
     "gateway.listen",
 ];
-/// Like the metadata of a cluster.
+/// The most brokers that the cluster metadata allows.
 const BROKERS_MAX: u16 = 64;
 
 /// The subcommands of `manifests`.
@@ -54,10 +54,11 @@ pub(crate) struct Arguments {
     /// Size of each broker's volume, such as 100Gi
     #[arg(long, value_name = "SIZE", value_parser = quantity)]
     storage: String,
-    /// Container image, as your registry has it
+    /// Container image, as named in your registry
     #[arg(long, value_name = "IMAGE", value_parser = image, default_value = concat!("quorate:", env!("CARGO_PKG_VERSION")))]
     image: String,
-    /// Begin without access rules: a client may do only what an administrator allows it [default: every client may do everything]
+    /// Start without access rules, so that clients are denied whatever an administrator has not
+    /// allowed [default: every client may do everything]
     #[arg(long)]
     closed: bool,
 }
@@ -99,7 +100,7 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
                 "leave it out, or edit the printed manifests with all that depends on it",
             ));
         }
-        // YAML takes some of these for the end of a line, and refuses the others.
+        // YAML treats some of these as line breaks, and rejects the others.
         if value.contains(|c: char| c.is_control() || (c.is_whitespace() && c != ' ')) {
             let message = format!("the value of `{key}` has a line break or a control character");
             return Err(Failure::usage(message).with_help("remove it from --set"));
@@ -151,7 +152,7 @@ fn configuration(arguments: &Arguments, settings: &Settings) -> String {
 }
 
 fn kubernetes(arguments: &Arguments, settings: &Settings, grace: Duration) -> String {
-    // The last two may contain any mark.
+    // The last two values may themselves contain placeholders, so they are substituted last.
     let values = [
         ("@NAME@", arguments.name.as_str()),
         ("@NAMESPACE@", &arguments.namespace),
@@ -165,7 +166,7 @@ fn kubernetes(arguments: &Arguments, settings: &Settings, grace: Duration) -> St
     values.into_iter().fold(TEMPLATE.to_owned(), fill)
 }
 
-/// Whether the text is one part of a host name.
+/// Whether the text is a DNS label.
 fn is_label(text: &str, characters_max: usize) -> bool {
     let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     (1..=characters_max).contains(&text.len())

@@ -17,19 +17,19 @@ use crate::input::windows_text::Sign;
 
 /// Large enough for few system calls with many short lines.
 const BUFFER_BYTES: usize = 256 * 1024;
-/// What is read of a line. A longer one has no more than this, which every topic refuses: a message is smaller than a
-/// batch, and UTF-8 takes at least half the bytes of UTF-16.
+/// Longer lines are truncated to this length, which every topic rejects: a message is smaller than
+/// a batch, and UTF-8 takes at least half the bytes of UTF-16.
 const LINE_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX + 2;
 
 /// Reads lines without their newline character.
 #[derive(Debug)]
 pub(crate) struct Lines {
     source: LineSource,
-    /// Whether text of Windows programs is converted; otherwise all other bytes are kept.
+    /// Whether Windows text is converted; otherwise every byte except the newline is kept.
     converts: bool,
     encoding: Encoding,
     position: u64,
-    /// The rest of the last line was not read.
+    /// The last line was truncated, and its rest is still unread.
     is_cut: bool,
     has_carriage_returns: bool,
     signs: Vec<Sign>,
@@ -44,7 +44,7 @@ enum LineSource {
 }
 
 impl LineSource {
-    /// Appends what comes up to the next newline character, at most `most` bytes, and returns their number.
+    /// Appends the input up to the next newline, at most `most` bytes, and returns the byte count.
     async fn read(&mut self, most: usize, line: &mut Vec<u8>) -> io::Result<usize> {
         let limit = u64::try_from(most).unwrap_or(u64::MAX);
         match self {
@@ -97,7 +97,7 @@ impl Lines {
         self.position
     }
 
-    /// The signs of a Windows program that lines contain and that were not returned before. None if they are converted.
+    /// Takes the Windows text artifacts found since the last call; none if the input is converted.
     pub(crate) fn take_signs(&mut self) -> Vec<Sign> {
         mem::take(&mut self.signs)
     }
@@ -109,7 +109,7 @@ impl Lines {
     pub(crate) async fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         while mem::take(&mut self.is_cut) {
             self.read_line().await?;
-            // A signal can end the reading of an endless line.
+            // Lets a signal interrupt an endless line.
             tokio::task::yield_now().await;
         }
         let is_first = self.position == 0;
@@ -131,7 +131,7 @@ impl Lines {
         Ok(Some(line))
     }
 
-    /// The next line with its newline, or as much of it as is read. Empty at the end.
+    /// The next line with its newline, truncated if it is too long. Empty at the end of the input.
     async fn read_line(&mut self) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         while line.len() < LINE_BYTES_MAX {

@@ -52,7 +52,8 @@ pub(crate) struct Arguments {
     /// Publish each line of standard input as a message
     #[arg(long)]
     stdin_lines: bool,
-    /// Convert lines of Windows programs: publish UTF-16 as UTF-8, and neither a byte-order mark nor carriage returns
+    /// Convert Windows text: publish UTF-16 as UTF-8, and strip the byte-order mark and carriage
+    /// returns
     #[arg(long, requires = "input")]
     windows_text: bool,
     /// Number of messages; 0 = no limit [default: 1, or all lines]
@@ -64,7 +65,7 @@ pub(crate) struct Arguments {
     /// Publish the numbers 1, 2, 3 and so on, with MESSAGE before them if given
     #[arg(long, conflicts_with = "input")]
     sequence: bool,
-    /// Publish a message without value, which deletes --key in a compacted topic
+    /// Publish a tombstone, which deletes --key in a compacted topic
     #[arg(long, requires = "key", conflicts_with_all = ["message", "file", "stdin_lines", "sequence"])]
     delete: bool,
     /// Key of the messages; the private key of this client is --key-file
@@ -80,18 +81,21 @@ pub(crate) struct Arguments {
     /// Publish to this partition [default: chosen by the key]
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
-    /// Store the message only if it gets this offset, so that another program has appended nothing meanwhile; further
-    /// messages must get the next offsets, and each is sent after the receipt of the one before
+    /// Store the message only if it gets this offset, that is, if no other producer has appended
+    /// meanwhile. Further messages must get the next offsets, and each is sent after the receipt of
+    /// the previous one
     #[arg(long, value_name = "OFFSET")]
     expect_end: Option<u64>,
     /// Store the message only if the newest one of --key has this offset; `none`: if the key has no message. For compacted
     /// topics
     #[arg(long, value_name = "OFFSET", value_parser = newest, requires = "key", conflicts_with_all = ["expect_end", "input"])]
     expect_newest: Option<NewestOffset>,
-    /// Work queues deliver each message this long after it is published, such as 10m; plain subscriptions take no notice
+    /// Delay delivery to work queues by this long after publishing, such as 10m; plain
+    /// subscriptions ignore it
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     delay: Option<Duration>,
-    /// Subscriptions, groups and `get` return each message only this long after it is published, such as 10m
+    /// Expire each message this long after publishing, such as 10m; subscriptions, groups and `get`
+    /// then skip it
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     ttl: Option<Duration>,
     /// When a message counts as acknowledged: quorum, leader or none [default: the topic's setting]
@@ -132,7 +136,7 @@ fn newest(text: &str) -> Result<NewestOffset, String> {
     values::number(text).map(|offset| NewestOffset(Some(offset)))
 }
 
-/// Refuses a duration that cannot be added to the time of day.
+/// Rejects a duration that overflows when added to the current time.
 fn addable(duration: Option<Duration>, option: &str) -> Result<Option<Duration>, Failure> {
     match duration.is_some_and(|duration| clock::wall().checked_add(duration).is_none()) {
         true => Err(Failure::usage(format!("{option} is too long"))),
@@ -162,7 +166,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let mut settings = invocation.settings(arguments.target, Some(private_key))?;
     settings.flag_if("producer.ack", arguments.ack);
     if template.is_chained() && settings.get("producer.ack") == Some("none") {
-        // Only an answer shows that a message has met its condition.
+        // Only an ack shows that a message has met its condition.
         settings.flag("producer.ack", "leader");
     }
     let pipeline = Pipeline {

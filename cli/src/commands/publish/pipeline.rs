@@ -59,7 +59,7 @@ struct SentMessage {
     index: u64,
     at: Moment,
     delivery: Result<Delivery, quorate::Error>,
-    /// Tells a sender that waits for it that the message is stored. Dropped if it is not.
+    /// Notifies a waiting sender that the message is stored. Dropped if it is not.
     stored: Option<oneshot::Sender<()>>,
 }
 
@@ -221,7 +221,7 @@ async fn report_all(
         let next = tokio::select! {
             biased;
             next = sent.recv() => next,
-            // Before the first receipt a message may be on its way, which is published in any case.
+            // Before the first receipt, a message may be in flight, and is published regardless.
             () = &mut closed, if style.shown && outcomes.acked > 0 => return Err(output_closed()),
         };
         let Some(SentMessage {

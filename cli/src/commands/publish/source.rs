@@ -34,7 +34,7 @@ impl ValueSource {
         Self::new(Kind::Sequence { prefix, next: 1 }, Some(count))
     }
 
-    /// The lines of a file, at most `count`. `converts` is whether text of Windows programs is converted.
+    /// The lines of a file, at most `count`. `converts` enables the conversion of Windows text.
     pub(super) fn file(path: &Path, count: Option<u64>, converts: bool) -> Result<Self, Failure> {
         let (lines, length) = Lines::of_file(path, converts)?;
         Ok(Self {
@@ -69,7 +69,7 @@ impl ValueSource {
         }
     }
 
-    /// New signs that lines come from a Windows program and keep its marks.
+    /// Takes the Windows text artifacts found in unconverted lines since the last call.
     pub(super) fn take_signs(&mut self) -> Vec<Sign> {
         match &mut self.kind {
             Kind::Lines(lines) => lines.take_signs(),

@@ -10,7 +10,7 @@ use quorate::MessageId;
 #[derive(Debug)]
 pub(super) struct Template {
     pub(super) key: Option<String>,
-    /// Whether the messages have no value, which deletes the key.
+    /// Whether the messages are tombstones.
     pub(super) deletes: bool,
     pub(super) headers: Vec<(String, String)>,
     pub(super) id: Option<MessageId>,
@@ -25,8 +25,8 @@ pub(super) struct Template {
 }
 
 impl Template {
-    /// Whether a message may be sent only after the one before is stored. Otherwise the message of another writer, which makes one
-    /// condition fail, could make the next one hold.
+    /// Whether each message must wait until the previous one is stored. Otherwise another writer's
+    /// message could make one condition fail and the next one hold.
     pub(super) const fn is_chained(&self) -> bool {
         self.expect_end.is_some() && !self.single
     }

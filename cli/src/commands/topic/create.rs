@@ -126,7 +126,7 @@ async fn create(
     Ok(Exit::Done)
 }
 
-/// Others may be refused the status of the cluster, and the audit log would have that refusal.
+/// Other principals may be denied the cluster status, and the denial would be audited.
 fn is_administrator(settings: &Settings) -> bool {
     let file = settings.get("client.cert_file").map(Path::new);
     let identity = file.and_then(|file| quorate_certs::inspect(file).ok()?.identity);

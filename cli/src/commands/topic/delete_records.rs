@@ -21,8 +21,8 @@ use crate::process::runtime;
 pub(crate) struct Arguments {
     /// Name of the topic
     name: String,
-    /// The first records that stay: latest (delete all), offset:N, time:T or last:N. T is a time such as
-    /// 2026-01-31T12:00:00Z, or a time ago such as -30d
+    /// The first record to keep: latest (delete all), offset:N, time:T or last:N. T is a time such
+    /// as 2026-01-31T12:00:00Z, or a relative time such as -30d
     #[arg(long, value_name = "START", allow_hyphen_values = true, value_parser = values::start)]
     before: Start,
     /// Only this partition [default: all]

@@ -1,4 +1,4 @@
-//! `quorate topic set NAME`: changes what its options name, and nothing else.
+//! `quorate topic set NAME`: changes the given settings of a topic.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use quorate::GroupRecord;
 use quorate_json::HeadersView;
 use tokio::process::Command;
 
-/// The longest value of a variable. Linux starts no program with one of 128 KiB.
+/// The longest value of a variable. Linux refuses to start a program with a variable of 128 KiB.
 const VALUE_BYTES_MAX: usize = 100_000;
 
 /// Sets the variables of this record, and removes inherited ones that it lacks.

@@ -46,7 +46,7 @@ const REPORTS_MAX: usize = 1024;
 /// Arguments of `work`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Names of the topics; * stands for any characters
+    /// Names of the topics; * matches any characters
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// The group whose members share the messages
@@ -55,20 +55,21 @@ pub(crate) struct Arguments {
     /// How many commands run at a time
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     parallel: u16,
-    /// What stays in order: none, key (one message at a time of each key), or partition (one of each partition) [default: the
-    /// order of the group; none for a new one]
+    /// Ordering: none, key (one message per key at a time), or partition (one per partition at a
+    /// time) [default: the order of the group; none for a new one]
     #[arg(long, value_name = "ORDER")]
     order: Option<String>,
-    /// Kill a command that runs longer than this, such as 10m, with the programs that it has started; its message counts as failed
+    /// Kill a command and its child processes after this time, such as 10m; its message counts as
+    /// failed
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     kill_after: Option<Duration>,
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
     private_key: PrivateKey,
-    /// The command. It gets the message on its standard input, key and headers in QUORATE_KEY and QUORATE_HEADERS, and
-    /// says with its exit status what becomes of it: 0 =
-    /// done, 65 = set aside, others = try again later
+    /// The command. It gets the message on standard input, and key and headers in QUORATE_KEY and
+    /// QUORATE_HEADERS. Its exit status settles the message: 0 = done, 65 = park it, any other =
+    /// retry later
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -88,10 +89,10 @@ struct HandledMessage {
     last_attempt: bool,
 }
 
-/// What a handler reports: the result, or why `work` cannot go on, with the record that has no answer.
+/// A handler's result, or the error that stops `work` together with the unsettled record.
 type HandlerReport = Result<HandledMessage, Box<(Failure, GroupRecord)>>;
 
-/// Runs commands until a signal arrives, and waits for those that have begun.
+/// Runs commands until a signal arrives, then waits for those that are running.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_member(invocation.verbose, invocation.output.is_json());
     let mut settings = invocation.settings(
@@ -104,7 +105,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         .iter()
         .any(|(key, _)| key == IN_FLIGHT_MAX)
     {
-        // A message that waits here could be handled by another member.
+        // A prefetched message would wait here although another member could handle it.
         settings.flag(IN_FLIGHT_MAX, arguments.parallel.to_string());
     }
     runtime::run(work(&arguments, &settings, &invocation.output))
@@ -149,7 +150,8 @@ async fn work(
     progress.failure.map_or(exit, Err)
 }
 
-/// Joins the group. Without a given order, a new group gets none, and one that exists keeps its own.
+/// Joins the group. Without `--order`, a new group is unordered and an existing one keeps its
+/// order.
 async fn join(
     client: &Client,
     arguments: &Arguments,
@@ -169,7 +171,7 @@ async fn join(
 struct WorkProgress<'a> {
     output: &'a Output,
     stopping: Arc<Notify>,
-    /// The first reason why `work` cannot go on.
+    /// The first error that stops `work`.
     failure: Option<Failure>,
     /// Kept until the group is closed, because dropping a record counts as a failed attempt.
     unanswered: Vec<GroupRecord>,
@@ -268,7 +270,7 @@ fn answer(record: GroupRecord, verdict: Verdict) -> HandledMessage {
     message
 }
 
-/// Prints what became of a message: everything as JSON, else only failures.
+/// Prints the outcome of a message: every outcome as JSON, otherwise only failures.
 fn print(output: &Output, message: &HandledMessage) -> Result<(), Failure> {
     if output.is_json() {
         output.object(message)?;

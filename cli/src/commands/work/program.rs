@@ -1,4 +1,4 @@
-//! Checks that the program of `work` can be started, before a message depends on it.
+//! Checks that the program of `work` can be started, before any message is consumed.
 
 use std::env;
 use std::ffi::OsStr;
@@ -49,7 +49,7 @@ fn is_executable(path: &Path) -> bool {
     path.is_file() && rustix::fs::access(path, Access::EXEC_OK).is_ok()
 }
 
-/// The program after `#!`. None if the file is no script; a binary need not be readable.
+/// The program after `#!`. `None` if the file is not a script; a binary need not be readable.
 fn interpreter(script: &Path) -> Option<PathBuf> {
     let mut start = Vec::new();
     let file = File::open(script).ok()?;

@@ -21,9 +21,9 @@ use crate::commands::work::watchdog::kill_group;
 use crate::failure::Failure;
 use crate::output;
 
-/// The exit status with which a command refuses a message for good: `EX_DATAERR` of sysexits.h.
+/// The exit status with which a command rejects a message permanently: `EX_DATAERR` of sysexits.h.
 const REJECTED: i32 = 65;
-/// Errors of starting a program that may pass: the machine is short of something, or the file is being replaced.
+/// Transient errors of starting a program: a resource is exhausted, or the file is being replaced.
 const PASSING: [Errno; 5] = [
     Errno::AGAIN,
     Errno::NOMEM,
@@ -32,7 +32,7 @@ const PASSING: [Errno; 5] = [
     Errno::TXTBSY,
 ];
 
-/// What a command has made of a message.
+/// The outcome of a command for its message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Done,
@@ -52,7 +52,7 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    /// Fails if no message can be handled any more, whatever it contains.
+    /// An error means that no further message can be handled, whatever it contains.
     pub(super) async fn run(&self, record: &GroupRecord) -> Result<Verdict, Failure> {
         let mut child = match self.start(record) {
             Ok(child) => child,
@@ -72,16 +72,17 @@ impl Runner {
             Ok(()) => Ok(self.judge(&mut child, record.value_bytes()).await),
             Err(error) => Err(Failure::system("the watchdog process has ended", &error)),
         };
-        // Nothing of a failed attempt may run beside the next one.
+        // No process of a failed attempt may overlap with the next attempt.
         if !matches!(verdict, Ok(Verdict::Done | Verdict::Rejected)) {
             let unkillable = |error| Failure::system("cannot kill the command", &error);
             kill_group(group).map_err(unkillable)?;
-            // The command may have left its group.
+            // The command may have left its process group.
             if child.id().is_some() {
                 child.kill().await.map_err(unkillable)?;
             }
         }
-        // The verdict stands without a watchdog. The next command reports that it has ended.
+        // The verdict is valid without a watchdog. The next command reports that the watchdog has
+        // exited.
         let _ended = self.watchdog.forget(group).is_err();
         verdict
     }
@@ -102,7 +103,7 @@ impl Runner {
         let input = child.stdin.take();
         let feeding = async {
             if let Some(mut input) = input {
-                // A command may end without reading everything.
+                // A command may exit without reading all of its input.
                 let _unread = input.write_all(value).await.is_err();
             }
             std::future::pending::<Infallible>().await

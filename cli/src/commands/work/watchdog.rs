@@ -1,8 +1,8 @@
-//! A process that kills the running commands of `work` when `work` ends, even by SIGKILL.
+//! A process that kills the running commands of `work` when `work` exits, even on SIGKILL.
 //!
-//! Its standard input has a line `+N` when the process group N starts, and `-N` when its command has ended. The input ends
-//! with `work`. A command gets its message after its line is written: if `work` is killed before that, the command runs on with
-//! an empty input.
+//! It reads a line `+N` from standard input when process group N starts, and `-N` when that command
+//! has exited. The input closes when `work` exits. A command gets its message only after its line
+//! is written: if `work` is killed before that, the command keeps running with an empty input.
 
 use std::collections::HashSet;
 use std::io;
@@ -53,7 +53,7 @@ impl Watchdog {
     }
 }
 
-/// Kills all processes of a group, if it still has any.
+/// Kills all remaining processes of a process group.
 pub(super) fn kill_group(group: Pid) -> io::Result<()> {
     match rustix::process::kill_process_group(group, Signal::KILL) {
         Err(Errno::SRCH) => Ok(()),
@@ -70,7 +70,7 @@ pub(crate) fn run() -> Result<Exit, Failure> {
         let mut groups = HashSet::new();
         let unreadable = |error| Failure::system("cannot read from `quorate work`", &error);
         while let Some(line) = lines.next_line().await.map_err(unreadable)? {
-            // To kill(2), the group 1 means all processes.
+            // For kill(2), process group 1 means all processes.
             let number = line.get(1..).and_then(|number| number.parse().ok());
             let group = number.filter(|number| *number > 1).and_then(Pid::from_raw);
             let group =

@@ -1,5 +1,5 @@
-//! The lines of the audit log. Each has its number and the SHA-256 of the line before, so that a missing or changed line is
-//! noticed.
+//! The hash chain of the audit log. Each line has a sequence number and the SHA-256 of the previous
+//! line, so that a missing or modified line is detected.
 
 use std::time::Duration;
 use std::time::UNIX_EPOCH;
@@ -29,7 +29,7 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     reason: &'a str,
     session: &'a str,
-    /// Refusals before this one that were left out.
+    /// Denials before this line that were suppressed.
     #[serde(skip_serializing_if = "is_zero")]
     suppressed: u64,
     /// Lines before this one that could not be written.
@@ -46,7 +46,7 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// What a check needs of a line.
+/// The fields of a line that verification needs.
 #[derive(Deserialize)]
 struct Link {
     n: u64,
@@ -55,12 +55,13 @@ struct Link {
     prev: String,
 }
 
-/// The number of a line; `None` if it is cut off, or no line of an audit log.
+/// The sequence number of a line; `None` if it is truncated or not an audit log line.
 pub(crate) fn line_number(line: &[u8]) -> Option<u64> {
     serde_json::from_slice(line).ok().map(|link: Link| link.n)
 }
 
-/// Whether this is what a crash or a full disk leaves of a line: its beginning, perhaps followed by zeros.
+/// Whether this is a torn write from a crash or a full disk: a prefix of a line, possibly followed
+/// by zeros.
 fn is_cut_off(line: &[u8]) -> bool {
     const START: &[u8] = br#"{"time":""#;
     let end = line.iter().rposition(|byte| *byte != 0);
@@ -69,7 +70,7 @@ fn is_cut_off(line: &[u8]) -> bool {
         && serde_json::from_slice::<IgnoredAny>(written).is_err_and(|error| error.is_eof())
 }
 
-/// The last whole line of a log.
+/// The last complete line of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ChainEnd {
     pub(super) number: u64,
@@ -77,7 +78,7 @@ pub(super) struct ChainEnd {
 }
 
 impl ChainEnd {
-    /// The end of a log with this last line, unless it is no whole line.
+    /// The end of a chain with this last line; `None` if the line is incomplete.
     pub(super) fn behind(line: &[u8]) -> Option<Self> {
         Some(Self {
             number: line_number(line)?,
@@ -85,7 +86,7 @@ impl ChainEnd {
         })
     }
 
-    /// The next line without its line break, and the end behind it.
+    /// The next line without its line break, and the new end of the chain.
     pub(super) fn next(&self, broker: &str, event: &AuditEvent, lost: u64) -> (String, Self) {
         let time = UNIX_EPOCH + Duration::from_micros(event.time_us);
         let number = self.number + 1;
@@ -109,7 +110,7 @@ impl ChainEnd {
             lost,
             prev: &self.hash,
         };
-        // Texts and numbers can always be encoded.
+        // Serializing strings and numbers cannot fail.
         let line = serde_json::to_string(&line).unwrap_or_default();
         let hash = hash(line.as_bytes());
         (line, Self { number, hash })
@@ -137,19 +138,19 @@ impl std::fmt::Display for BrokenChain {
 pub(crate) struct ChainCheck {
     /// How many whole lines were checked.
     pub(crate) lines: u64,
-    /// Lines that were not written to their end. The chain leaves them out.
+    /// Truncated lines, which are not part of the chain.
     pub(crate) cut_off: u64,
-    /// Events that the broker could not write, as later lines say.
+    /// Events that the broker could not write, as reported by later lines.
     pub(crate) lost: u64,
     end: Option<ChainEnd>,
-    /// The position in the present file.
+    /// The line number in the current file.
     at: u64,
-    /// The position of the last whole line; 0: in an earlier file.
+    /// The line number of the last complete line; 0 if it is in an earlier file.
     whole_at: u64,
 }
 
 impl ChainCheck {
-    /// Counts positions from 1 again.
+    /// Restarts line numbers at 1.
     pub(crate) const fn begin_file(&mut self) {
         (self.at, self.whole_at) = (0, 0);
     }

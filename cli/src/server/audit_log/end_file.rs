@@ -1,5 +1,6 @@
-//! The file `.NAME.end` beside an audit log: the number and hash of its last line. With it the chain continues after a restart,
-//! whatever a rotation has done with that line. The name keeps it out of `audit.log*`.
+//! The file `.NAME.end` next to an audit log stores the sequence number and hash of its last line,
+//! so that the chain continues after a restart even if that line was rotated away. The name does
+//! not match `audit.log*`.
 
 use std::ffi::OsString;
 use std::fs;
@@ -12,7 +13,7 @@ use std::path::PathBuf;
 
 use crate::server::audit_log::chain::ChainEnd;
 
-/// Every content has this length, so that one write replaces it.
+/// The content is padded to this length, so that one write replaces it.
 const BYTES: usize = 128;
 
 /// Keeps the end of a log's chain.

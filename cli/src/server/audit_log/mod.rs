@@ -1,6 +1,7 @@
-//! Writes a broker's audit log to a file, on a thread of its own: a full disk delays and ends nothing.
+//! Writes a broker's audit log on a dedicated thread, so that a full disk neither blocks nor stops
+//! the broker.
 //!
-//! The file may be renamed, emptied or deleted at any time; the chain continues in a new one.
+//! The file may be renamed, truncated or deleted at any time; the chain continues in a new one.
 
 mod chain;
 mod end_file;
@@ -32,17 +33,17 @@ use crate::server::audit_log::chain::ChainEnd;
 pub(crate) use crate::server::audit_log::chain::line_number;
 use crate::server::audit_log::end_file::EndFile;
 
-/// The most events that wait for the disk. Further ones are lost; the log then has their number.
+/// The capacity of the event queue. Further events are dropped, and the log records their count.
 const WAITING_MAX: usize = 10_000;
 /// How much of an existing file is read to find its last line.
 const LAST_LINE_BYTES_MAX: u64 = 64 << 10;
 /// Only the owner writes; the group may read.
 const MODE: u32 = 0o640;
 
-/// What the writing thread gets.
+/// A message to the writer thread.
 enum WriterTask {
     Event(Box<AuditEvent>),
-    /// Everything before this one is written.
+    /// Answered when all earlier events are written.
     Flush(mpsc::SyncSender<()>),
 }
 
@@ -77,7 +78,7 @@ impl AuditFile {
     /// Waits until all events are written, but not longer than `time_max`.
     pub(crate) fn finish(&self, time_max: Duration) {
         let (written, wait) = mpsc::sync_channel(1);
-        // A full queue or a disk that does not answer cannot prevent the end of the process.
+        // A full queue or a hanging disk must not keep the process from exiting.
         if self.waiting.try_send(WriterTask::Flush(written)).is_ok() {
             let _late = wait.recv_timeout(time_max).is_err();
         }
@@ -115,7 +116,7 @@ fn write_all(messages: mpsc::Receiver<WriterTask>, mut writer: FileWriter, state
                 }
                 state.failed.store(failed, Ordering::Relaxed);
             }
-            // Fails if the wait was too long.
+            // Fails if the waiter has timed out.
             WriterTask::Flush(written) => drop(written.send(())),
         }
     }
@@ -129,12 +130,13 @@ struct FileWriter {
     file: File,
     end: ChainEnd,
     end_file: EndFile,
-    /// The file ends inside a line.
+    /// The last line was written only in part.
     cut: bool,
 }
 
 impl FileWriter {
-    /// Also returns how many lines were written, but are not at the end of the file any more, as after a power failure.
+    /// Also returns how many written lines are missing from the end of the file, as after a power
+    /// failure.
     fn open(path: &Path, broker: &str) -> io::Result<(Self, u64)> {
         let mut file = open(path)?;
         let tail = read_tail(&mut file)?;
@@ -173,7 +175,7 @@ impl FileWriter {
         };
         let written = self.file.write_all(text.as_bytes());
         self.cut = written.is_err();
-        // A line of which only the line break is missing belongs to the chain.
+        // A line that lacks only its line break is part of the chain.
         if self.cut && !read_tail(&mut self.file).is_ok_and(|tail| tail.ends_with(line.as_bytes()))
         {
             return written;
@@ -213,7 +215,7 @@ fn last_whole_line(tail: &[u8]) -> Option<ChainEnd> {
         .find_map(ChainEnd::behind)
 }
 
-/// The end of the file that logrotate has renamed last. Version 0.2 has written no [`EndFile`].
+/// The end of the chain in the most recently rotated file. Version 0.2 wrote no [`EndFile`].
 fn end_of_rotated(path: &Path) -> Option<ChainEnd> {
     let mut rotated = path.as_os_str().to_owned();
     rotated.push(".1");

@@ -1,4 +1,5 @@
-//! Answers the gateway's questions about callers and health with the data of the broker.
+//! Implements the gateway's `Host` trait with this broker: authentication, authorization, quotas
+//! and health.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -1,4 +1,5 @@
-//! Reads the gateway's certificate files again while it runs, so that renewed certificates need no restart.
+//! Reloads the gateway's certificate files while it runs, so that renewed certificates need no
+//! restart.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use quorate_gateway::Gateway;
 use quorate_gateway::GatewayCertificate;
 use tokio::sync::Notify;
 
-/// The files, and the request to read them now.
+/// The certificate files, and the trigger to reload them.
 #[derive(Debug)]
 pub(super) struct GatewayFiles {
     pub(super) gateway: GatewayConfig,
@@ -22,7 +23,7 @@ pub(super) struct GatewayFiles {
 }
 
 impl GatewayFiles {
-    /// Looks at the files again and again.
+    /// Polls the files for changes.
     pub(super) async fn watch(self, running: &Gateway) -> Infallible {
         let mut changed = ChangedFiles::new(self.in_use);
         let mut pause = FileChange::None.next_look();

@@ -1,4 +1,4 @@
-//! Finds what would keep the gateway from starting, before the broker opens its data directory.
+//! Checks that the gateway can start, before the broker opens its data directory.
 
 use std::io;
 use std::net::SocketAddr;
@@ -65,7 +65,8 @@ fn check_certificate(config: &Config, gateway: &GatewayConfig) -> Result<(), Fai
     checked.map_err(refused)
 }
 
-/// An address in use is accepted if the broker's address for clients is in use too: then this broker is running.
+/// An address in use is accepted if the broker's client address is in use too: that means this
+/// broker is already running.
 fn check_address(gateway: SocketAddr, client: SocketAddr) -> Result<(), Failure> {
     let in_use = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
     match TcpListener::bind(gateway) {
@@ -128,7 +129,8 @@ pub(crate) fn check_for_service(config: &Config, output: &Output) -> Result<(), 
     Ok(())
 }
 
-/// Whether a user may be able to read a file. It may be a member of any other group than that of root.
+/// Whether a user might be able to read a file. The user is assumed to be in every group except
+/// root's.
 fn may_read((user, own_group): (u32, u32), (owner, group): (u32, u32), mode: u32) -> bool {
     let may_be_member = group == own_group || group != ROOT;
     owner == user || mode & 0o004 != 0 || (may_be_member && mode & 0o040 != 0)

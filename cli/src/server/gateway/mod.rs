@@ -1,5 +1,5 @@
-//! Runs the HTTP gateway in the process of a broker, on its own thread, so that HTTP requests do not delay the broker's
-//! heartbeats.
+//! Runs the HTTP gateway in the broker process, on its own thread, so that HTTP requests do not
+//! delay the broker's heartbeats.
 
 mod broker_host;
 mod certificate_files;
@@ -39,7 +39,7 @@ pub(crate) struct BrokerGateway {
     address: SocketAddr,
     process: BrokerHost,
     reload: Arc<Notify>,
-    /// Stops it, within the given time.
+    /// Stops the gateway within the given timeout.
     stop: oneshot::Sender<Duration>,
     ended: oneshot::Receiver<()>,
 }
@@ -80,7 +80,7 @@ impl BrokerGateway {
             let _cancelled = started.send(Ok(gateway.0.address()));
             let (gateway, client) = gateway;
             let within = tokio::select! {
-                // The sender is dropped without a time if the broker has failed.
+                // The sender is dropped without sending a timeout if the broker has failed.
                 within = stopped => within.unwrap_or_default() / 2,
                 never = files.watch(&gateway) => match never {},
                 never = gateway.report_token_file(token_file_alarm) => match never {},
@@ -113,7 +113,7 @@ impl BrokerGateway {
         self.reload.notify_one();
     }
 
-    /// Answers pending requests and stops, within a time.
+    /// Finishes pending requests and stops, within a timeout.
     pub(crate) async fn close(self, within: Duration) {
         self.process.set_stopping();
         // Both fail only if the thread has already ended.

@@ -27,7 +27,7 @@ pub(super) struct BenchCluster {
 }
 
 impl BenchCluster {
-    /// Creates the brokers' files. Overrides that are no client settings go to the brokers.
+    /// Creates the brokers' files. Overrides that are not client settings go to the brokers.
     pub(super) fn prepare(nodes: u16, overrides: &[(String, String)]) -> Result<Self, Failure> {
         let wish = ClusterOptions {
             nodes: Some(nodes),

@@ -36,8 +36,8 @@ use crate::process::signals::Stop;
 use crate::tools::bench::cluster::BenchCluster;
 use crate::tools::bench::progress::ProgressReporter;
 
-/// The messages that each broker gets with `--against` in `queue` and `group`: the fastest needs about a second for them, the
-/// slowest a minute.
+/// The default message count with `--against` for `queue` and `group`: the fastest broker needs
+/// about a second for it, the slowest a minute.
 const MESSAGES_AGAINST: u64 = 1_000_000;
 
 /// Arguments of `bench`.
@@ -92,12 +92,12 @@ pub(crate) struct Arguments {
     /// Ack level: quorum, leader or none [default: the topic's]
     #[arg(long, value_name = "LEVEL")]
     ack: Option<AckLevel>,
-    /// With `--rate 0`: most unacknowledged messages per producer; for `fanout`, most messages that the slowest
-    /// subscriber has not received [default: 65536; fanout 4096]
+    /// With `--rate 0`: maximum unacknowledged messages per producer; for `fanout`, maximum lag of
+    /// the slowest subscriber [default: 65536; fanout 4096]
     #[arg(long, value_name = "N", value_parser = values::number::<u64>)]
     in_flight: Option<u64>,
-    /// Give the messages this many keys, for `keys` and `queue`, which keeps those of each key in order [default: queue 0,
-    /// keys 100000]
+    /// Number of distinct message keys, for `keys` and for `queue`, which then keeps each key's
+    /// messages in order [default: queue 0, keys 100000]
     #[arg(long, value_name = "N", value_parser = values::number::<u32>)]
     keys: Option<u32>,
     /// Number of runs; the median run is reported, with the range of all runs
@@ -143,7 +143,7 @@ enum Workload {
     Sub,
     /// Fill a topic, then let the members of a work queue acknowledge its messages one by one
     Queue,
-    /// The same with a group that keeps the order of partitions
+    /// Like `queue`, with a consumer group that keeps partition order
     Group,
     /// Publish to a compacted topic, then look up the newest message of its keys
     Keys,
@@ -157,11 +157,13 @@ enum Workload {
     Mixed,
     /// Steady load for a long time; finds growing memory, files, disk space and latency
     Soak,
-    /// Consumer groups: latency beside a subscription, and the brokers' memory for idle members and records in flight
+    /// Consumer groups: latency compared with a subscription, and the brokers' memory for idle
+    /// members and records in flight
     Members,
     /// Suspend a follower and fill the topic; measures latency while the follower catches up
     Recovery,
-    /// Latency of a publisher at `--rate` beside `--producers` of another identity at full speed; needs `--nodes`
+    /// Latency of a publisher at `--rate` while `--producers` of another identity run at full
+    /// speed; needs `--nodes`
     Fairness,
     /// Publish and read at full speed under a quota of `--rate` messages of `--size` per second; needs `--nodes`
     Quota,
@@ -204,7 +206,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         let Some(mut run) = measured else {
             return Ok(Exit::Failed);
         };
-        // The figures are printed even if the comparison or a file fails.
+        // The results are printed even if the comparison or writing a file fails.
         let compared = old.as_ref().map(|old| {
             quorate_bench::compare(old, &run.report, arguments.threshold)
                 .map(|rows| run.report.compare = rows)

@@ -23,7 +23,7 @@ use crate::output::quota_notes::rate_text;
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// Prints the most important figures first.
+/// Prints the most important results first.
 pub(super) fn print(report: &Report, output: &Output) -> Result<(), Failure> {
     if output.is_json() {
         return output.object(report);
@@ -68,7 +68,7 @@ pub(super) fn print(report: &Report, output: &Output) -> Result<(), Failure> {
     print_comparison(&report.compare, output)
 }
 
-/// Names the build, with a warning above all figures if it is not optimized.
+/// Prints the build, with a warning above all results if it is not optimized.
 fn print_build(tool: &Tool, output: &Output) -> Result<(), Failure> {
     if !tool.is_optimized() {
         output.line("WARNING: unoptimized build; do not publish or compare these figures")?;

@@ -1,4 +1,4 @@
-//! `quorate demo`: kills the leader of a topic under load and counts lost messages; there are none.
+//! `quorate demo`: kills a partition leader under load, and verifies that no message is lost.
 
 mod arguments;
 mod delivery_counts;

@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     /// Random processing time per record, such as 50ms..150ms
     #[arg(long, value_name = "LOW..HIGH", value_parser = busy_time)]
     busy: RangeInclusive<Duration>,
-    /// Stop when this process ends
+    /// Exit when the process with this id exits
     #[arg(long, value_name = "PID")]
     parent: i32,
 }

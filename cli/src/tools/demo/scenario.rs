@@ -350,7 +350,7 @@ fn leader(partition: &PartitionDescription) -> u16 {
     partition.leader.map_or(0, |leader| leader.get())
 }
 
-/// Waits until the only partition of a topic has a leader and is as `wanted`, and returns it.
+/// Waits until the topic's only partition has a leader and satisfies `wanted`, and returns it.
 async fn wait_for_partition(
     client: &Client,
     topic: &str,
@@ -360,7 +360,7 @@ async fn wait_for_partition(
         let mut polls = tokio::time::interval(POLL_INTERVAL);
         loop {
             polls.tick().await;
-            // The request may fail while a broker restarts; it is repeated.
+            // The request may fail while a broker restarts; it is retried.
             let Ok(described) = client.admin().topic(topic).await else {
                 continue;
             };

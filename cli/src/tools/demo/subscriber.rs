@@ -35,7 +35,7 @@ impl Subscriber {
         Ok(Self { counts, tasks })
     }
 
-    /// Waits until the counts are as `enough` wants, or the subscription fails.
+    /// Waits until the counts satisfy `enough`, or the subscription fails.
     pub(super) async fn until(
         &mut self,
         enough: impl FnMut(&CountsByPublisher) -> bool,
@@ -51,7 +51,7 @@ impl Subscriber {
         }
     }
 
-    /// The present counts.
+    /// The current counts.
     pub(super) fn counts(&self) -> CountsByPublisher {
         self.counts.borrow().clone()
     }

@@ -25,11 +25,11 @@ pub(crate) struct Arguments {
     /// Keep the brokers' data and logs even if the test succeeds
     #[arg(long)]
     pub(super) keep: bool,
-    /// The `quorate` of another version: brokers change from it to this version, back and forth again; then the change is
-    /// finalized. Clients of both versions take part
+    /// The `quorate` executable of another version: the brokers upgrade from it to this version,
+    /// downgrade, upgrade again and finalize. Clients of both versions take part
     #[arg(long, value_name = "PROGRAM", conflicts_with = "plant_loss")]
     pub(super) other_version: Option<PathBuf>,
-    /// Delete acknowledged data on purpose, to test the test: the command must fail
+    /// Delete acknowledged data on purpose, to test the checker: the command must fail
     #[arg(long)]
     pub(super) plant_loss: bool,
 }

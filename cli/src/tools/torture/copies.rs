@@ -1,4 +1,4 @@
-//! Compares the records that every broker stores at the end of a round.
+//! Compares the replicas' records at the end of a round.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub(super) async fn kept(topic: &TestTopic) -> Result<KeptOffsets, Failure> {
     Ok(kept)
 }
 
-/// Describes the topic; repeats the request while it fails temporarily.
+/// Describes the topic; retries after transient errors.
 async fn describe(topic: &TestTopic) -> Result<TopicDescription, Failure> {
     let begin = clock::now();
     loop {

@@ -53,7 +53,8 @@ impl FaultInjector {
         Ok(())
     }
 
-    /// Restarts one broker that runs another program with this one, and returns its name. `None`: all run it.
+    /// Restarts one broker that does not run `program` with it, and returns its name. `None` if all
+    /// brokers run it.
     pub(super) async fn change_program(
         &mut self,
         program: Option<&Path>,
@@ -68,7 +69,7 @@ impl FaultInjector {
         Ok(Some(broker.name()))
     }
 
-    /// Fails if a broker ended by itself: no fault may cause that.
+    /// Fails if a broker has crashed: no injected fault may cause that.
     pub(super) fn check(&mut self) -> Result<(), Failure> {
         if let Some(failure) = self.network.broken() {
             return Err(failure);

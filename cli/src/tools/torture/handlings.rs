@@ -1,4 +1,5 @@
-//! What the members of a consumer group did with each record, and which promises that breaks. No I/O, no clock.
+//! Records how the members of a consumer group handled each record, and finds violated guarantees.
+//! No I/O, no clock.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,9 +9,9 @@ use quorate_checker::KeptOffsets;
 use serde::Deserialize;
 use serde::Serialize;
 
-/// The session time of the members.
+/// The session timeout of the members.
 pub(super) const SESSION: Duration = Duration::from_secs(10);
-/// A member stops handling records a sixth of its session time before a broker takes them from it.
+/// A member stops handling records a sixth of its session timeout before a broker reassigns them.
 const REPEAT_DISTANCE_MIN: Duration = Duration::from_millis(1_500);
 
 /// What a member did with a record.
@@ -41,11 +42,13 @@ pub(super) struct HandledCounts {
     pub(super) handled: u64,
     /// Handled again because the first member was killed.
     pub(super) again_after_kill: u64,
-    /// Handled again because the first member was paused for most of its session time, or longer.
+    /// Handled again because the first member was paused for most of its session timeout, or
+    /// longer.
     pub(super) again_after_pause: u64,
-    /// Handled again because all brokers were down for most of the first member's session time.
+    /// Handled again because all brokers were down for most of the first member's session timeout.
     pub(super) again_after_outage: u64,
-    /// Handled again because the first member reached no leader for its session time, although brokers ran.
+    /// Handled again because the first member reached no leader for its session timeout, although
+    /// brokers were up.
     pub(super) again_without_leader: u64,
 }
 
@@ -54,7 +57,7 @@ pub(super) struct HandledCounts {
 struct Handling {
     member: u32,
     time: Duration,
-    /// When the member learned what became of its acknowledgement, and whether that is stored.
+    /// When the member learned the outcome of its acknowledgement, and whether it was stored.
     answer: Option<(Duration, bool)>,
 }
 
@@ -63,7 +66,7 @@ struct Handling {
 pub(super) struct Handlings {
     records: BTreeMap<(u32, u64), Vec<Handling>>,
     killed: Vec<u32>,
-    /// When members were continued after a pause.
+    /// When members were resumed after a pause.
     continued: Vec<(u32, Duration)>,
     /// When all brokers were down.
     outages: Vec<Range<Duration>>,
@@ -91,7 +94,7 @@ impl Handlings {
         self.killed.push(member);
     }
 
-    /// A member that was paused continues now.
+    /// Records that a paused member is resumed.
     pub(super) fn note_pause(&mut self, member: u32, now: Duration) {
         self.continued.push((member, now));
     }
@@ -138,14 +141,15 @@ impl Handlings {
         {
             return Err("after its acknowledgement was confirmed");
         }
-        // A member whose session has ended gives its records back as soon as it reaches a broker.
+        // A member whose session has expired releases its records as soon as it reaches a broker.
         let is_lost = first
             .answer
             .is_some_and(|(time, stored)| !stored && time <= again);
         if !is_lost && again.saturating_sub(first.time) < REPEAT_DISTANCE_MIN {
             return Err("while the session of its first member lasted");
         }
-        // A session may end shortly after its member continues, and the member handles records until then.
+        // A session may expire shortly after its member resumes, and the member handles records
+        // until then.
         let since = first.time.saturating_sub(REPEAT_DISTANCE_MIN);
         let waited = since..first.answer.map_or(Duration::MAX, |(time, _)| time);
         *match first.answer {

@@ -33,7 +33,7 @@ pub(crate) struct Arguments {
     /// What the group keeps in order
     #[arg(long)]
     order: String,
-    /// Stop when this process ends
+    /// Exit when the process with this id exits
     #[arg(long, value_name = "PID")]
     parent: i32,
 }
@@ -66,7 +66,7 @@ async fn join(settings: &Settings, arguments: &Arguments) -> Result<(Client, Gro
     };
     let joining = client.group(&arguments.topic).topics([&arguments.topic]);
     let joining = joining.set("group.order", &arguments.order);
-    // The death of a member counts as a failed attempt, and no record may be parked.
+    // A member's crash counts as a failed attempt, and no record may be parked.
     let joining = joining.set("group.retry_attempts_max", "0");
     let group = retry(joining.session_timeout(SESSION)).await?;
     Ok((client, group))
@@ -85,7 +85,8 @@ async fn handle(group: &mut Group, stop: &mut Stop, output: &Output) -> Result<(
             Some(record) = group.next(), if !stopped => {
                 let record = record?;
                 let line = line_about(&record, MemberEvent::Handled);
-                // After the time was read, because the process may have been paused before.
+                // Checked after reading the time, because the process may have been paused before
+                // that.
                 if !record.is_owned() {
                     continue;
                 }

@@ -1,4 +1,4 @@
-//! Runs the members of a consumer group as processes, and lets them leave, kills them and pauses them.
+//! Runs the members of a consumer group as processes, and stops, kills and pauses them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,7 +33,7 @@ use crate::tools::torture::topic::is_temporary;
 pub(super) const MEMBERS: u64 = 3;
 /// The time between two faults of a member.
 const CALM_TIME: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
-/// Longer than the session.
+/// Longer than the session timeout.
 const PAUSE_TIME: Duration = SESSION.saturating_add(Duration::from_secs(2));
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -43,7 +43,7 @@ pub(super) struct TestGroup {
     order: &'static str,
     /// What members need to connect.
     environment: Vec<(&'static str, String)>,
-    /// The members have no more faults once this is true.
+    /// No more faults are injected into members once this is true.
     calm: watch::Receiver<bool>,
     history: Arc<Mutex<GroupHistory>>,
 }
@@ -71,7 +71,7 @@ impl RunningMember {
 }
 
 impl TestGroup {
-    /// The group of a round. Each order has its turn.
+    /// The consumer group of a round. Rounds rotate through the group orders.
     pub(super) fn new(round: u64, layout: &Layout, calm: watch::Receiver<bool>) -> Self {
         Self {
             order: match round % 3 {
@@ -162,7 +162,7 @@ impl TestGroup {
         }
     }
 
-    /// Waits for the end of a member that has got this signal.
+    /// Waits for a member to exit after this signal.
     async fn end(&self, mut member: RunningMember, signal: Signal) -> Result<(), Failure> {
         let ending = async {
             self.read(&mut member).await;
@@ -174,7 +174,8 @@ impl TestGroup {
         if signal == Signal::KILL {
             self.history.lock().handlings.note_kill(member.number);
         }
-        // Without a code, the signal has ended it: SIGTERM does that to a process that has just started.
+        // No exit code means that the signal killed it, as SIGTERM does to a process that has just
+        // started.
         match status.code() {
             None | Some(0) => Ok(()),
             Some(code) => Err(failed(&format!("ended with exit code {code}"))),
@@ -217,7 +218,7 @@ impl TestGroup {
         self.history.lock().faults.clone()
     }
 
-    /// Adds to the counts, and returns what the group must not have done.
+    /// Adds to the counts, and returns the group's violations.
     pub(super) fn check(&self, kept: &KeptOffsets, counts: &mut HandledCounts) -> Vec<String> {
         let violations = self.history.lock().handlings.check(kept, counts);
         let in_group = |text| format!("group with the order {}: record {text}", self.order);

@@ -189,7 +189,7 @@ impl OtherVersion {
     }
 }
 
-/// Ends a client in order: a broker that shuts down waits for connections that were not closed.
+/// Shuts a client down gracefully: a stopping broker waits for connections that were not closed.
 async fn end(mut process: Child) {
     if let Some(pid) = process.id() {
         local::signal(pid, Signal::TERM);

@@ -1,4 +1,4 @@
-//! Pseudo-random numbers that can be repeated with their seed.
+//! Seeded, reproducible pseudo-random numbers.
 
 use std::time::Duration;
 use std::time::SystemTime;

@@ -1,6 +1,7 @@
 //! Deletes acknowledged data on purpose: replaces the data of all brokers with an older copy.
 //!
-//! The copies lack the file by which brokers recognise one, and no guarantee covers them. The check must find the loss.
+//! The copies omit the file by which a broker detects a copied directory, and no guarantee covers
+//! them. The checker must find the loss.
 
 use std::fs;
 use std::path::Path;
@@ -45,7 +46,7 @@ impl DataCopies {
     }
 }
 
-/// By this file a broker recognises that its data directory is a copy, and refuses it.
+/// A broker uses this file to detect and reject a copied data directory.
 const LAST_START: &str = "last_start.json";
 
 fn kill_all(injector: &FaultInjector) -> InjectedFault {

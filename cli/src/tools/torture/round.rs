@@ -49,12 +49,12 @@ pub(super) struct RoundRunner<'a> {
     plan: FaultPlan,
     pub(super) steps: StepReporter<'a>,
     pub(super) seed: u64,
-    /// Another version that takes part, and the present part of the test.
+    /// Another version that takes part, and the current part of the test.
     pub(super) other: Option<OtherVersion>,
     part: VersionPart,
     /// Injected faults by kind, over all rounds.
     pub(super) fault_counts: BTreeMap<&'static str, u64>,
-    /// What consumer groups must not have done, over all rounds.
+    /// The violations of consumer groups, over all rounds.
     pub(super) group_violations: Vec<String>,
     pub(super) group_counts: HandledCounts,
 }
@@ -134,7 +134,7 @@ impl<'a> RoundRunner<'a> {
         }
         let reading = consumers::read_ranges(topic.clone(), seed);
         consumers.tasks.spawn(reading);
-        // The other version may know no groups.
+        // The other version may not support consumer groups.
         let knows_groups = self.other.is_none() || self.part == VersionPart::Finalized;
         let mut producers = ClientTasks::default();
         let calm = producers.stop.subscribe();

@@ -71,7 +71,7 @@ impl Summary {
         self.violations.extend_from_slice(&verdict.violations);
     }
 
-    /// Takes the counts of all consumer groups so far, and adds what they must not have done.
+    /// Sets the counts of all consumer groups so far, and adds their violations.
     pub(super) fn add_groups(&mut self, counts: HandledCounts, violations: Vec<String>) {
         self.group = counts;
         self.ok &= violations.is_empty();

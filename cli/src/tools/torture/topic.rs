@@ -30,7 +30,7 @@ impl TestTopic {
     }
 }
 
-/// Repeats a request while it fails temporarily, at most for [`FAULT_TIMEOUT`].
+/// Retries a request after transient errors, for at most [`FAULT_TIMEOUT`].
 pub(super) async fn retry<T>(
     request: impl IntoFuture<Output = quorate::Result<T>> + Clone,
 ) -> Result<T, Failure> {
