@@ -112,7 +112,7 @@ impl Failure {
     pub(crate) fn system(what: impl fmt::Display, error: &io::Error) -> Self {
         Self::local(format!("{what}: {error}"))
             .with_cause("the operating system refused the operation")
-            .with_help("repair the cause in the message, then run the command again")
+            .with_help("fix the reported problem, then run the command again")
     }
 
     /// A file cannot be read or written. In most cases the path is wrong, which is a usage error.

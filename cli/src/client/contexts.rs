@@ -102,7 +102,7 @@ impl Contexts {
     ) -> Result<bool, Failure> {
         if self.contains(name) {
             let file = self.known.file().display();
-            let message = format!("there is a context `{name}` already in {file}");
+            let message = format!("context `{name}` already exists in {file}");
             return Err(Failure::usage(message).with_help(format!(
                 "choose another name, or first: quorate ctx rm {name}"
             )));

@@ -100,7 +100,7 @@ fn read_line(reader: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
     line.pop_if(|last| *last == b'\n');
     if u64::try_from(line.len()).is_ok_and(|length| length > LINE_BYTES_MAX) {
         return Err(io::Error::other(
-            "a line has more than 1 MiB, so this is no audit log",
+            "a line has more than 1 MiB, so this is not an audit log",
         ));
     }
     line.pop_if(|last| *last == b'\r');

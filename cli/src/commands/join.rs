@@ -183,7 +183,7 @@ fn read_input() -> Result<String, Failure> {
     read.map_err(|error| Failure::system("cannot read standard input", &error))?;
     let text = windows_text::decode_text(&bytes);
     text.ok_or_else(|| {
-        Failure::usage("standard input is no text in UTF-8 or UTF-16: give the join token")
+        Failure::usage("standard input is not UTF-8 or UTF-16 text; expected a join token")
     })
 }
 

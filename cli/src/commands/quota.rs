@@ -188,7 +188,7 @@ fn list(report: &QuotaReport, output: &Output) -> Result<(), Failure> {
     ];
     output.table(&head, rows)?;
     for broker in &report.unanswered {
-        let message = format!("broker {broker} did not answer, so its use is missing");
+        let message = format!("broker {broker} did not answer, so its usage is missing");
         output.remark(&message, "see `quorate cluster status`");
     }
     Ok(())

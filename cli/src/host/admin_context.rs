@@ -180,10 +180,10 @@ impl AdminContext<'_> {
     fn report(self, user: &str, added: Result<bool, Failure>, output: &Output) {
         let name = self.name;
         match added {
-            Ok(true) => output.note(format_args!("{user} administers the cluster with the context `{name}`")),
+            Ok(true) => output.note(format_args!("{user} can administer the cluster with the context `{name}`")),
             Ok(false) => {}
             Err(failure) => output.note(format_args!(
-                "warning: {user} has no context `{name}`: {}; `quorate cert issue admin` and `quorate ctx add` make one",
+                "warning: {user} has no context `{name}`: {}; `quorate cert issue admin` and `quorate ctx add` create one",
                 failure.message()
             )),
         }

@@ -24,7 +24,7 @@ const DATA_DIR: &str = "/var/lib/quorate";
 const CERTIFICATE_DIR: &str = "/var/lib/quorate-tls";
 /// The default gateway port is the client port plus this offset.
 const GATEWAY_OFFSET: u16 = 3;
-const SERVICE_IS_USED: &str = "if that broker and its data are not needed any more, stop the service quorate and delete what is in \
+const SERVICE_IS_USED: &str = "if that broker and its data are no longer needed, stop the quorate service and empty \
      /etc/quorate, /var/lib/quorate and /var/lib/quorate-tls";
 
 /// Options for the host of a new broker.
@@ -220,7 +220,7 @@ impl Machine {
     fn address(&self, port: u16) -> Result<String, Failure> {
         let missing = || {
             Failure::usage("--advertise is missing")
-                .with_help("--advertise HOST names this machine as clients and other brokers do")
+                .with_help("add --advertise HOST, the name or address at which clients and other brokers reach this machine")
         };
         let host = self.advertise.as_deref().ok_or_else(missing)?;
         let bare = host.trim_start_matches('[').trim_end_matches(']');
@@ -229,7 +229,7 @@ impl Machine {
         }
         if host.contains(':') {
             let message = "--advertise takes a host name or an address without a port";
-            return Err(Failure::usage(message).with_help("--port PORT names the port"));
+            return Err(Failure::usage(message).with_help("set the port with --port PORT"));
         }
         if !quorate_certs::is_host(host) {
             let message = format!(
@@ -265,7 +265,10 @@ impl Machine {
                 taken.extend([data.join("storage.json"), certificate.join("cert.pem")]);
                 (certificate, SERVICE_IS_USED)
             }
-            None => (config.clone(), "name another directory for a second one"),
+            None => (
+                config.clone(),
+                "choose another directory for a second broker",
+            ),
         };
         if let Some(path) = taken.iter().find(|path| path.exists()) {
             let message = format!("this machine has a broker: {} exists", path.display());

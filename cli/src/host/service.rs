@@ -54,7 +54,7 @@ impl InstalledService {
         }
         let help = format!("journalctl -u {NAME}; then: systemctl restart {NAME}");
         Err(Failure::local(format!("the service {NAME} did not start"))
-            .with_cause("the configuration is complete, and systemd tries again")
+            .with_cause("the configuration was written, and systemd will retry")
             .with_help(help))
     }
 }

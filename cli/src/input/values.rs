@@ -37,7 +37,7 @@ pub(crate) fn bytes<N: TryFrom<u64>>(text: &str) -> Result<N, String> {
         bytes.ok_or_else(|| "expected a size such as 128B, 64KiB, 500kB or 1GiB".to_owned())?;
     bytes
         .try_into()
-        .map_err(|_| format!("{bytes} bytes are too many"))
+        .map_err(|_| format!("{bytes} bytes is too large"))
 }
 
 /// Reads a whole number such as `500` or `5_000`.
@@ -70,7 +70,7 @@ pub(crate) fn position(text: &str) -> Result<String, String> {
     match time {
         // The client's settings read it as milliseconds.
         Some(_) => Ok(text.to_owned()),
-        None => Err("expected a time ago with its unit, such as -1h, or last:N".to_owned()),
+        None => Err("expected a relative time with a unit, such as -1h, or last:N".to_owned()),
     }
 }
 

@@ -92,7 +92,7 @@ pub(crate) fn decode_text(bytes: &[u8]) -> Option<String> {
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     let bytes = fs::read(path).map_err(|error| Failure::file("read", path, &error))?;
     decode_text(&bytes).ok_or_else(|| {
-        let message = format!("{} is no text in UTF-8 or UTF-16", path.display());
+        let message = format!("{} is not UTF-8 or UTF-16 text", path.display());
         Failure::usage(message).with_help("save it as UTF-8 text")
     })
 }

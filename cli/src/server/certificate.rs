@@ -30,7 +30,7 @@ pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
     };
     let unusable = |error: String| {
         let failure = Failure::identity(error);
-        failure.with_help("authority.dir names the directory that `quorate cert init` created")
+        failure.with_help("authority.dir must be the directory that `quorate cert init` created")
     };
     let authorities = config.tls.read_authorities();
     let (peer_cas, client_cas) = authorities.map_err(|error| unusable(error.to_string()))?;
@@ -46,7 +46,10 @@ pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
         Some(advertised?.rsplit_once(':')?.0.to_owned())
     });
     if let Some(host) = host.filter(|host| !quorate_certs::is_host(host)) {
-        let message = format!("no certificate can name the host `{}`", host.escape_debug());
+        let message = format!(
+            "`{}` is not a valid host name for a certificate",
+            host.escape_debug()
+        );
         return Err(Failure::usage(message)
             .with_help("correct listeners.advertise_client; a name has no dot at its end"));
     }

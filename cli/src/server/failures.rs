@@ -16,18 +16,18 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
     let message = error.to_string();
     match error {
         StartError::NotInitialised(_) => Failure::usage(message).with_help(
-            "for a new broker add --init; for a member that lost its disk do not, but run `quorate cluster replace`, \
+            "for a new broker add --init; for a broker that lost its disk, instead run `quorate cluster replace`, \
              then `quorate cluster rejoin` on this host",
         ),
         StartError::Metadata(MetadataStartError::NoPeers) => Failure::local(message)
             .with_help("`quorate cluster rejoin` adds them, with an administrator's context"),
         StartError::LostData { id, file, .. } => Failure::usage(message).with_help(format!(
             "mount its disk; if the data is lost, run `quorate cluster replace {id}`, then `quorate cluster rejoin` on this \
-             host; only if the whole cluster is given up, delete {} to start a new one",
+             host; only if you abandon the whole cluster, delete {} to start a new one",
             file.display()
         )),
         StartError::Metadata(MetadataStartError::AllEmpty(file)) => Failure::usage(message).with_help(format!(
-            "mount the disks of the brokers; to give up the cluster and start a new one, delete {} and the same file of \
+            "mount the disks of the brokers; to abandon the cluster and start a new one, delete {} and the same file of \
              every other broker",
             file.display()
         )),
@@ -59,7 +59,7 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
         StartError::DataDir(_) | StartError::Io { .. } => Failure::local(message)
             .with_help("repair the directory in the message, or set another node.data_dir"),
         _ => Failure::local(message)
-            .with_help("see the message and the log, repair the cause, then start again"),
+            .with_help("see the message and the log, fix the cause, then start again"),
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn end(data: &Path) {
         if file.exists()
             && let Err(error) = fs::remove_file(&file)
         {
-            tracing::warn!(file = %file.display(), %error, "cannot remove the permission to start with an empty data directory");
+            tracing::warn!(file = %file.display(), %error, "cannot remove the marker file that allows an empty data directory");
         }
     }
 }

@@ -108,8 +108,11 @@ fn advertised_address(plane: &str, bound: SocketAddr, advertised: &str) -> Check
     let found: Vec<_> = match advertised.to_socket_addrs() {
         Ok(found) => found.map(|address| address.ip()).collect(),
         Err(error) => {
-            return Check::fail(name, format!("{advertised} is unknown here: {error}"))
-                .with_help("correct the name in the DNS or in /etc/hosts");
+            return Check::fail(
+                name,
+                format!("{advertised} cannot be resolved on this machine: {error}"),
+            )
+            .with_help("correct the name in the DNS or in /etc/hosts");
         }
     };
     let shown: Vec<_> = found.iter().map(ToString::to_string).collect();
@@ -124,7 +127,7 @@ fn advertised_address(plane: &str, bound: SocketAddr, advertised: &str) -> Check
     }
     if !bound.ip().is_loopback() && found.iter().all(|address| address.is_loopback()) {
         return Check::warn(name, detail)
-            .with_help("on other machines the name must have the address of this one");
+            .with_help("on other machines, the name must resolve to this machine's address");
     }
     Check::ok(name, detail)
 }
@@ -176,7 +179,7 @@ fn flushes(data: &Path) -> Check {
     };
     let millis = |time: Duration| time.as_secs_f64() * 1000.0;
     let detail = format!(
-        "half of the flushes take at most {:.1} ms, the longest {:.1} ms",
+        "flush time: median {:.1} ms, maximum {:.1} ms",
         millis(half),
         millis(longest)
     );

@@ -81,8 +81,7 @@ impl SystemdNotifier {
     pub(crate) async fn report_long_start(&self) -> Infallible {
         tokio::time::sleep(START_MAX).await;
         // Recovery may take long, and a restart would start it over.
-        let status =
-            "not ready: recovers its data, or waits for other brokers; the log has details";
+        let status = "not ready: recovering its data or waiting for other brokers; see the log";
         self.started(status, self.watchdog.map(|_| Duration::ZERO));
         future::pending().await
     }
@@ -92,7 +91,7 @@ impl SystemdNotifier {
             return;
         };
         if let Err(error) = socket.send_to_addr(message.as_bytes(), address) {
-            tracing::warn!(%error, "cannot tell systemd the state of the broker");
+            tracing::warn!(%error, "cannot notify systemd of the broker's state");
         }
     }
 }

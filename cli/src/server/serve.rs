@@ -299,7 +299,7 @@ async fn stop_all(
     tokio::select! {
         () = stopping => Ok(Exit::Done),
         () = tokio::time::sleep(within) => {
-            tracing::warn!(?within, "the time for the shutdown is over; the next start recovers what was not closed");
+            tracing::warn!(?within, "shutdown timed out; the next start recovers what was not closed");
             Ok(Exit::Done)
         }
         () = stop.requested() => Ok(Exit::Interrupted),

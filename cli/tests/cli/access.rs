@@ -111,7 +111,7 @@ fn suggested_rules_keep_clients_working() {
     );
     assert_eq!(
         home.run(&["acl", "undo"]).stdout,
-        "the earlier rules hold again\n"
+        "the previous rules are restored\n"
     );
 }
 

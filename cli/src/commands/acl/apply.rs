@@ -58,7 +58,10 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let path = &arguments.file;
     let text = windows_text::read_text(path)?;
     let wanted = read(&text).map_err(|problem| {
-        let message = format!("{} is no file of access rules: {problem}", path.display());
+        let message = format!(
+            "{} is not a valid access rules file: {problem}",
+            path.display()
+        );
         Failure::usage(message).with_help("`quorate acl list --toml` prints an example")
     })?;
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;

@@ -49,7 +49,7 @@ impl ChangeMode {
             output.note("this was a dry run: nothing was changed");
         } else if let Some(time) = self.trial {
             output.note(format_args!(
-                "the earlier rules hold again in {time:?}, unless you run: quorate acl keep"
+                "the previous rules will be restored in {time:?}, unless you run: quorate acl keep"
             ));
         }
     }

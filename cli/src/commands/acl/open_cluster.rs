@@ -57,7 +57,7 @@ impl OpenCluster {
                 "the cluster is open: rule {first} allows every client to publish to, read and delete every topic{except}"
             ),
             help: format!(
-                "close it with `quorate acl remove {}`; `quorate acl suggest` prints rules for the present clients",
+                "close it with `quorate acl remove {}`; `quorate acl suggest` prints rules for the current clients",
                 ids.join(" ")
             ),
         })

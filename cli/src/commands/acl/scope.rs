@@ -20,7 +20,7 @@ pub(super) fn on_group(name: &str) -> Result<String, String> {
         0 => Err("the name of the consumer group is empty: write '*' for all groups".to_owned()),
         1..=GROUP_BYTES_MAX => Ok(format!("{GROUP}{name}")),
         _ => Err(format!(
-            "a rule names a consumer group with at most {GROUP_BYTES_MAX} bytes: write a shorter beginning and `*`"
+            "a consumer group name in a rule has at most {GROUP_BYTES_MAX} bytes: use a shorter prefix followed by `*`"
         )),
     }
 }

@@ -29,8 +29,8 @@ pub(super) fn end(
             output.object(&serde_json::json!({ "kept": keep }))?;
         } else {
             output.line(match keep {
-                true => "the new rules stay",
-                false => "the earlier rules hold again",
+                true => "the new rules are kept",
+                false => "the previous rules are restored",
             })?;
         }
         Ok(Exit::Done)

@@ -70,6 +70,6 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<(), F
         output.line(format_args!("  {}", issued::summary(issued)))?;
     }
     output.note("store peer-ca.key and client-ca.key offline, or name the directory in `authority.dir` of each broker: then \
-         certificates are renewed by themselves");
+         certificates are renewed automatically");
     Ok(())
 }

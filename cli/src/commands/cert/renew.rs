@@ -92,7 +92,7 @@ fn renew_here(
                 .with_help("name it with --cert-file FILE")
         })?;
     let unusable = |error: String| {
-        Failure::identity(error).with_help("--ca-dir names the directory with the CAs of the cluster and their keys, which only root may read on a broker's host")
+        Failure::identity(error).with_help("--ca-dir must be the directory with the CAs of the cluster and their keys, which only root may read on a broker's host")
     };
     let authority = Authority::load(ca_dir).map_err(|error| unusable(error.to_string()))?;
     let renewed = authority.renew_file(file, ttl, clock::wall());

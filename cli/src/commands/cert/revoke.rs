@@ -130,7 +130,7 @@ fn print(
         }
         (_, false, None) => {
             let until = quorate_json::timestamp(changed.issued_until);
-            format!("everything that {principal} got until {until} is refused")
+            format!("all credentials issued to {principal} until {until} are refused")
         }
     })?;
     if !arguments.undo {
@@ -158,14 +158,14 @@ fn print_tokens(report: &RevocationReport, dry_run: bool, output: &Output) -> Re
     for one in report.left_open.iter().flatten() {
         let (id, holder) = (token::to_text(one.id), &one.principal);
         output.line(format_args!(
-            "the join token {id} for {holder} still works, and {principal} may have made it: \
+            "the join token {id} for {holder} still works, and {principal} may have created it: \
              quorate cert token --withdraw {id}"
         ))?;
     }
     if report.left_open.is_none() {
         output.remark(
-            "the broker has an earlier version, which withdraws no join tokens",
-            "quorate cert token --list shows them, and quorate cert token --withdraw ID ends one",
+            "the broker runs an earlier version, which does not withdraw join tokens",
+            "quorate cert token --list shows them, and quorate cert token --withdraw ID withdraws one",
         );
     }
     output.flush()?;

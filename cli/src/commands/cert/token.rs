@@ -257,6 +257,6 @@ pub(super) fn to_text(id: u64) -> String {
 fn parse_id(text: &str) -> Result<u64, Failure> {
     u64::from_str_radix(text, 16).map_err(|_| {
         let help = "see the column ID of: quorate cert token --list";
-        Failure::usage("this is no id of a join token").with_help(help)
+        Failure::usage("this is not a join token id").with_help(help)
     })
 }

@@ -33,7 +33,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         }
         if history.changes.is_empty() {
             output.note(
-                "no change is known; changes from before `quorate cluster finalize` are not noted",
+                "no change is known; changes from before `quorate cluster finalize` are not recorded",
             );
             return Ok(Exit::Done);
         }

@@ -65,7 +65,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
             data.display()
         );
         return Err(Failure::usage(message).with_help(
-            "start the broker with it; or, if the data is given up, stop the broker and empty the directory first",
+            "start the broker with it; or, to discard the data, stop the broker and empty the directory first",
         ));
     }
     if !quorate_broker::knows_peers(&config, &Environment::machine())
@@ -132,7 +132,7 @@ async fn add_peers(settings: &Settings, config: &Config, file: &Path) -> Result<
     };
     if status.cluster != node.cluster || entries.peers.is_empty() {
         return Err(unknown(&format!(
-            "the context leads to none: its cluster is `{}`",
+            "the context points to cluster `{}`, which lists no peer of this broker",
             status.cluster
         )));
     }

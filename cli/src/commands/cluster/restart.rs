@@ -25,7 +25,7 @@ use crate::process::runtime;
 /// the replica status may still be from the previous process, and the uptime cannot show another
 /// restart.
 const UPTIME_MIN: Duration = Duration::from_secs(2);
-const UNCHECKED: &str = "it, or the broker that passed on the request, runs an earlier version";
+const UNCHECKED: &str = "it, or the broker that forwarded the request, runs an earlier version";
 
 /// Arguments of `cluster restart`.
 #[derive(Debug, clap::Args)]
@@ -111,7 +111,7 @@ async fn in_order<'a>(
         let id = find(client, named).await?;
         brokers.retain(|broker| broker.id == id);
         if brokers.is_empty() {
-            let failure = Failure::usage(format!("broker {id} is no member of the cluster"));
+            let failure = Failure::usage(format!("broker {id} is not a member of the cluster"));
             return Err(failure.with_help("`quorate cluster status` lists the brokers"));
         }
     }
@@ -205,7 +205,7 @@ fn just_started(broker: &BrokerStatus) -> Option<String> {
 fn with_advice(error: quorate::Error) -> Failure {
     match error.code() == quorate::ErrorCode::PRECONDITION_FAILED {
         true => Failure::from(error)
-            .with_help("repair that on the broker's machine until `quorate serve --check` passes, then run this again"),
+            .with_help("fix the problem on the broker's host until `quorate serve --check` passes, then run this again"),
         false => Failure::from(error),
     }
 }
@@ -217,8 +217,7 @@ async fn restart_one(wait: SyncWait<'_>, broker: &BrokerStatus) -> Result<(), Fa
         .await
         .map_err(with_advice)?;
     if !checked {
-        let message =
-            format!("it is not possible to check whether {name} could start again: {UNCHECKED}");
+        let message = format!("cannot check whether {name} could start again: {UNCHECKED}");
         output.remark(
             &message,
             "if it stays down, run `quorate serve --check` on its machine",

@@ -21,7 +21,7 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which the same line is printed again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 const STATUS_HELP: &str =
-    "`quorate cluster status` shows what is missing, and the log of the broker why";
+    "`quorate cluster status` shows what is missing, and the broker's log shows why";
 
 /// A wait of at most `timeout`.
 #[derive(Clone, Copy)]

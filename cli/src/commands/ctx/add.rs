@@ -80,7 +80,8 @@ impl Arguments {
         let mut settings = Settings::default();
         for (key, value) in overrides {
             if !settings::is_of_clients(key) {
-                let message = format!("`{key}` is no setting of clients, so no context has it");
+                let message =
+                    format!("`{key}` is not a client setting, so a context cannot store it");
                 return Err(Failure::usage(message));
             }
             settings.flag(key, value);

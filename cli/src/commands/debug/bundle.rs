@@ -42,7 +42,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let to_stdout = arguments.out.as_deref() == Some(Path::new("-"));
     if to_stdout && (output.is_terminal() || output.is_json()) {
         return Err(Failure::usage(
-            "--out - writes an archive, which is neither text for a terminal nor JSON",
+            "--out - writes an archive, which cannot go to a terminal or be combined with --json",
         )
         .with_help("redirect it, without --json: quorate debug bundle --out - > bundle.tar.gz"));
     }
@@ -129,10 +129,10 @@ fn create(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let mut file = created.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
             Failure::usage(format!("{} exists already", path.display()))
-                .with_help("name a new file with --out")
+                .with_help("choose a new file with --out")
         }
         _ => Failure::file("write", path, &error)
-            .with_help("name another file with --out, or write to standard output with --out -"),
+            .with_help("choose another file with --out, or write to standard output with --out -"),
     })?;
     file.write_all(bytes)
         .and_then(|()| file.sync_all())

@@ -129,7 +129,7 @@ impl DevEvent<'_> {
                 code: Some(code),
                 ..
             } => {
-                format!("{name} ended with status {code}")
+                format!("{name} exited with status {code}")
             }
             Self::BrokerExit { name, signal, .. } => {
                 format!("{name} was killed by signal {}", signal.unwrap_or_default())

@@ -172,7 +172,7 @@ impl DevCluster<'_> {
             }
         }
         let code = quorate::ErrorCode::INTERNAL;
-        Failure::new(code, Exit::Failed, "all brokers have ended")
+        Failure::new(code, Exit::Failed, "all brokers have exited")
             .with_cause("they are not restarted because of --respawn 0")
     }
 

@@ -68,7 +68,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), 
             stored::create(admin, GatewayTokenKind::Login, principal, Some(ttl)).await?;
         let Some(url) = url.as_ref().or_else(|| created.gateways.first()) else {
             admin.withdraw_gateway_token(&created.token.id).await?;
-            return Err(Failure::usage("no broker that answers runs a gateway")
+            return Err(Failure::usage("no reachable broker runs a gateway")
                 .with_help("set gateway.listen in their configurations, such as \"0.0.0.0:4750\", and restart them"));
         };
         print(

@@ -125,7 +125,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), 
             stored::create(admin, GatewayTokenKind::Bearer, principal, arguments.ttl).await?;
         if created.gateways.is_empty() {
             output.remark(
-                "no broker that answers runs a gateway",
+                "no reachable broker runs a gateway",
                 "set gateway.listen in their configurations",
             );
         }

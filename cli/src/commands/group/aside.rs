@@ -88,7 +88,7 @@ fn print(view: &AsideView<'_>, output: &Output) -> Result<(), Failure> {
     let Some(first) = view.records.first() else {
         let further = if view.total > 0 { "further " } else { "" };
         output.note(format_args!(
-            "group {} has set aside no {further}message",
+            "group {} has no {further}parked messages",
             view.name
         ));
         return Ok(());

@@ -35,7 +35,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let target = arguments.target.clone();
     let settings = invocation.settings(target, Some(arguments.private_key.clone()))?;
     let question = format!(
-        "delete group {} and its positions? Its members end",
+        "delete group {} and its positions? Its members are stopped",
         arguments.name
     );
     if !arguments.yes && !invocation.output.confirm(&question)? {

@@ -169,7 +169,7 @@ impl Lines {
 }
 
 fn invalid() -> io::Error {
-    let message = "a line is not the UTF-16 that the input's byte-order mark promises";
+    let message = "the input has a UTF-16 byte-order mark, but a line is not valid UTF-16";
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 

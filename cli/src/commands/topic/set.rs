@@ -86,7 +86,7 @@ impl Arguments {
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let changes = arguments.changes();
     if changes.is_empty() {
-        return Err(Failure::usage("nothing to change is named")
+        return Err(Failure::usage("no setting to change was given")
             .with_help("for example --retention-time 30d; all options: quorate topic set --help"));
     }
     let settings = invocation.settings(

@@ -204,7 +204,7 @@ impl WorkProgress<'_> {
                         runner.interrupted.send_replace(true);
                         exit = Exit::Interrupted;
                     } else {
-                        self.output.note("stopping after the commands that have begun; Ctrl-C kills them");
+                        self.output.note("waiting for running commands to finish; Ctrl-C kills them");
                         stopping.notify_one();
                     }
                 }
@@ -289,7 +289,7 @@ fn print(output: &Output, message: &HandledMessage) -> Result<(), Failure> {
                 format!("failed, and no attempt is left: {reason}")
             }
             Some(reason) => format!("failed and will be tried again: {reason}"),
-            None => "set aside, because the command refused it".to_owned(),
+            None => "parked, because the command rejected it".to_owned(),
         };
         output.note(format_args!(
             "{topic}/{partition}@{offset}: {what} (attempt {attempt})"

@@ -29,7 +29,7 @@ pub(super) fn check(program: &OsStr) -> Result<(), Failure> {
     })?;
     match interpreter(&path) {
         Some(interpreter) if !is_executable(&interpreter) => Err(Failure::usage(format!(
-            "cannot run `{shown}`: its interpreter {interpreter:?} is no executable file"
+            "cannot run `{shown}`: its interpreter {interpreter:?} is not an executable file"
         ))
         .with_help("correct the first line of the script, which must not end with CRLF")),
         _ => Ok(()),

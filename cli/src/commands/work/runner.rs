@@ -70,7 +70,7 @@ impl Runner {
         let group = group.ok_or_else(|| Failure::local("the command has no process id"))?;
         let verdict = match self.watchdog.watch(group) {
             Ok(()) => Ok(self.judge(&mut child, record.value_bytes()).await),
-            Err(error) => Err(Failure::system("the watchdog process has ended", &error)),
+            Err(error) => Err(Failure::system("the watchdog process has exited", &error)),
         };
         // No process of a failed attempt may overlap with the next attempt.
         if !matches!(verdict, Ok(Verdict::Done | Verdict::Rejected)) {

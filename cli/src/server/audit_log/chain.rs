@@ -161,7 +161,7 @@ impl ChainCheck {
         let Ok(link) = serde_json::from_slice::<Link>(line) else {
             if !is_cut_off(line) {
                 return Err(BrokenChain(format!(
-                    "line {} is no line of an audit log",
+                    "line {} is not an audit log line",
                     self.at
                 )));
             }
@@ -189,7 +189,9 @@ impl ChainCheck {
                 "line {at} begins a new chain, so lines before it may be missing: check the files from here on separately"
             ),
             0 => {
-                format!("line {at} is repeated or out of order: name each file of one broker once")
+                format!(
+                    "line {at} is repeated or out of order: pass the files of one broker, each only once"
+                )
             }
             1 if link.prev == end.hash => return None,
             1 if self.whole_at == 0 => {

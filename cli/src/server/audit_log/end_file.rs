@@ -53,7 +53,7 @@ impl EndFile {
         let saved = self.write(end);
         if let (Err(error), false) = (&saved, self.failed) {
             let path = self.path.display();
-            tracing::warn!(%path, %error, "cannot note where the audit log ends; a restart after a rotation may begin a new chain");
+            tracing::warn!(%path, %error, "cannot record where the audit log ends; a restart after a rotation may begin a new chain");
         }
         self.failed = saved.is_err();
     }

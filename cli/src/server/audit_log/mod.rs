@@ -387,7 +387,7 @@ mod tests {
         fs::write(&path, text.replace(second, "hello")).unwrap();
         assert_eq!(
             check(&[&path]).unwrap_err(),
-            "line 2 is no line of an audit log"
+            "line 2 is not an audit log line"
         );
     }
 }

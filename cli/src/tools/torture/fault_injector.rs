@@ -76,7 +76,7 @@ impl FaultInjector {
         }
         for broker in &mut self.brokers {
             if !broker.is_running() {
-                let what = format!("{} ended unexpectedly", broker.name());
+                let what = format!("{} exited unexpectedly", broker.name());
                 return Err(broker.failed(&what));
             }
         }

@@ -113,7 +113,7 @@ impl TestGroup {
         }
         tokio::select! {
             _ = topic.stop.wait_for(|stop| *stop) => {}
-            () = self.read(&mut member) => return Err(failed("ended by itself")),
+            () = self.read(&mut member) => return Err(failed("exited unexpectedly")),
         }
         member.signal(Signal::TERM);
         self.end(member, Signal::TERM).await
@@ -158,7 +158,7 @@ impl TestGroup {
         tokio::select! {
             _ = calm.wait_for(|calm| *calm) => Ok(false),
             () = tokio::time::sleep(time) => Ok(true),
-            () = self.read(member) => Err(failed("ended by itself")),
+            () = self.read(member) => Err(failed("exited unexpectedly")),
         }
     }
 
@@ -169,7 +169,7 @@ impl TestGroup {
             member.process.wait().await
         };
         let status = tokio::time::timeout(FAULT_TIMEOUT, ending).await;
-        let status = status.map_err(|_| failed("did not end within 60 s"))?;
+        let status = status.map_err(|_| failed("did not exit within 60 s"))?;
         let status = status.map_err(|error| Failure::system("cannot wait for a member", &error))?;
         if signal == Signal::KILL {
             self.history.lock().handlings.note_kill(member.number);
@@ -178,7 +178,7 @@ impl TestGroup {
         // started.
         match status.code() {
             None | Some(0) => Ok(()),
-            Some(code) => Err(failed(&format!("ended with exit code {code}"))),
+            Some(code) => Err(failed(&format!("exited with status {code}"))),
         }
     }
 
