@@ -26,8 +26,10 @@ fn main() {
 /// path of `OUT_DIR` has the name of a custom profile.
 fn cargo_profile() -> String {
     let out = env::var("OUT_DIR").unwrap_or_default();
-    let folders = Path::new(&out).ancestors();
-    let build = folders.into_iter().find(|folder| folder.ends_with("build"));
+    let directories = Path::new(&out).ancestors();
+    let build = directories
+        .into_iter()
+        .find(|directory| directory.ends_with("build"));
     let profile = build
         .and_then(Path::parent)
         .and_then(Path::file_name)

@@ -62,7 +62,7 @@ fn nanos(time: Duration) -> u64 {
 
 /// The wall clock, as time since the Unix epoch.
 #[expect(clippy::disallowed_methods, reason = "names a run, nothing else")]
-pub(crate) fn since_1970() -> Duration {
+pub(crate) fn unix_time() -> Duration {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()

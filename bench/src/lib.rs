@@ -33,7 +33,7 @@ pub use params::Mode;
 pub use params::Params;
 pub use report::Run;
 pub use report::compare;
-pub use report::middle;
+pub use report::median_run;
 pub use report::page;
 #[cfg(feature = "rivals")]
 pub use rival::Rival;

@@ -174,7 +174,7 @@ impl Failure {
 
     /// Marks the outcome as unknown: the request may have been applied despite the error.
     #[must_use]
-    pub(crate) fn unsettled(mut self) -> Self {
+    pub(crate) fn with_unknown_outcome(mut self) -> Self {
         self.outcome = Outcome::Unknown;
         self
     }
@@ -345,9 +345,9 @@ mod tests {
         let path = Path::new("/none");
         let missing = Failure::file("read", path, &io::ErrorKind::NotFound.into());
         assert_eq!(missing.exit(), Exit::Usage);
-        let folder = tempfile::tempdir().unwrap();
-        let error = fs::read(folder.path()).unwrap_err();
-        let failure = Failure::file("read", folder.path(), &error);
+        let directory = tempfile::tempdir().unwrap();
+        let error = fs::read(directory.path()).unwrap_err();
+        let failure = Failure::file("read", directory.path(), &error);
         assert!(
             failure.message().ends_with("it is a directory"),
             "{failure}"

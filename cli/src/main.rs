@@ -30,7 +30,7 @@ use crate::output::Output;
 fn main() -> ExitCode {
     let exit = match command_line::parse() {
         Ok(line) => execute(line),
-        Err(error) => refuse(&error),
+        Err(error) => report_parse_error(&error),
     };
     ExitCode::from(exit.code())
 }
@@ -45,9 +45,9 @@ fn execute(line: CommandLine) -> Exit {
     };
     // The arguments of these two are data.
     if !matches!(line.command, Command::Pub(_) | Command::Get(_)) {
-        warn_of_milliseconds(&invocation.output);
+        warn_about_milliseconds(&invocation.output);
     }
-    let log = logging::finish_when_dropped();
+    let log = logging::flush_on_drop();
     let result = run(line.command, &invocation);
     drop(log);
     let flushed = invocation.output.flush();
@@ -62,7 +62,7 @@ fn execute(line: CommandLine) -> Exit {
 
 /// A relative time without a unit is in milliseconds, as in client settings, while other durations
 /// on the command line are in seconds.
-fn warn_of_milliseconds(output: &Output) {
+fn warn_about_milliseconds(output: &Output) {
     let arguments = std::env::args_os().take_while(|argument| argument != "--");
     for millis in arguments.filter_map(|argument| values::time_ago_without_unit(argument.to_str()?))
     {
@@ -116,7 +116,7 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
 }
 
 /// Prints help and version to standard output, and any other problem as a usage error.
-fn refuse(error: &clap::Error) -> Exit {
+fn report_parse_error(error: &clap::Error) -> Exit {
     let json = std::env::args_os().any(|argument| argument == "--json");
     let output = Output::new(json, false);
     if matches!(

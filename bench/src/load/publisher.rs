@@ -129,8 +129,8 @@ impl PublisherTask {
                     .reach((number + 1).saturating_sub(in_flight))
                     .await;
             }
-            let room = in_flight - (number - self.acks.answered()).min(in_flight);
-            let end = (number + room.clamp(1, self.burst())).min(self.messages_max);
+            let space = in_flight - (number - self.acks.answered()).min(in_flight);
+            let end = (number + space.clamp(1, self.burst())).min(self.messages_max);
             now = MonotonicTime::now();
             self.acks.about_to_send(number..end, now);
             self.meter.lock().sent(now, end - number);

@@ -27,12 +27,12 @@ impl DiskGauge {
         self.sample_with(|| data_dir(process))
     }
 
-    fn sample_with(&mut self, folder: impl FnOnce() -> Option<PathBuf>) -> u64 {
+    fn sample_with(&mut self, directory: impl FnOnce() -> Option<PathBuf>) -> u64 {
         if self.repeats > 0 {
             self.repeats -= 1;
         } else {
             let mut entries = 0;
-            self.bytes = folder().map_or(0, |folder| used_below(&folder, &mut entries));
+            self.bytes = directory().map_or(0, |directory| used_below(&directory, &mut entries));
             self.repeats = entries / ENTRIES_PER_SAMPLE;
         }
         self.bytes
@@ -74,8 +74,8 @@ mod tests {
     }
 
     #[test]
-    fn used_space_includes_subfolders() {
-        let used = |folder: &Path| used_below(folder, &mut 0);
+    fn used_space_includes_subdirectories() {
+        let used = |directory: &Path| used_below(directory, &mut 0);
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
         let (all, part) = (used(&sources), used(&sources.join("machine")));
         assert!(all > part && part > 0, "{all} {part}");
@@ -83,19 +83,19 @@ mod tests {
     }
 
     #[test]
-    fn folder_with_many_files_is_measured_less_often() {
+    fn dir_with_many_files_is_measured_less_often() {
         for (files, measured) in [(10, 6), (1_000, 2)] {
-            let folder = tempfile::tempdir().unwrap();
+            let directory = tempfile::tempdir().unwrap();
             for name in 0..files {
-                std::fs::write(folder.path().join(name.to_string()), "x").unwrap();
+                std::fs::write(directory.path().join(name.to_string()), "x").unwrap();
             }
             let (mut gauge, mut walks) = (DiskGauge::default(), 0);
             for _ in 0..6 {
                 let bytes = gauge.sample_with(|| {
                     walks += 1;
-                    Some(folder.path().to_owned())
+                    Some(directory.path().to_owned())
                 });
-                assert_eq!(bytes, used_below(folder.path(), &mut 0));
+                assert_eq!(bytes, used_below(directory.path(), &mut 0));
             }
             assert_eq!(walks, measured);
         }

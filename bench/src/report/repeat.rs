@@ -11,14 +11,14 @@ use crate::schema::Spread;
 /// Returns the run with the median primary metric, with the range of every metric over all runs;
 /// `None` if there are no runs.
 #[must_use]
-pub fn middle(mut runs: Vec<Run>) -> Option<Run> {
+pub fn median_run(mut runs: Vec<Run>) -> Option<Run> {
     let results: Vec<_> = runs.iter().map(|run| &run.report.results).collect();
     let repeats = match results.len() {
         0 | 1 => Vec::new(),
         _ => spreads(&results),
     };
     let skeleton = skeletons(&runs);
-    let figures = rivals::figures(&runs);
+    let figures = rivals::metrics(&runs);
     let main = METRICS.iter().find(|metric| {
         let mut results = results.iter();
         results.all(|results| (metric.value)(results).is_some())
@@ -32,8 +32,8 @@ pub fn middle(mut runs: Vec<Run>) -> Option<Run> {
     run.report.repeats = repeats;
     run.report.skeleton = skeleton;
     run.report.rivals = run.rivals.clone();
-    for (rivalry, figures) in run.report.rivals.iter_mut().zip(figures) {
-        rivalry.figures = figures;
+    for (rival_report, figures) in run.report.rivals.iter_mut().zip(figures) {
+        rival_report.figures = figures;
     }
     Some(run)
 }

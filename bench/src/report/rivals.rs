@@ -13,7 +13,7 @@ use crate::schema::Spread;
 const DIFFERENCE: f64 = 1.1;
 
 /// The compared metrics for each rival, in the order of `rivals` in the runs.
-pub(super) fn figures(runs: &[Run]) -> Vec<Vec<RivalMetric>> {
+pub(super) fn metrics(runs: &[Run]) -> Vec<Vec<RivalMetric>> {
     let rivals = runs.iter().map(|run| run.rivals.len()).min();
     let against = |index: usize| {
         let rivals: Vec<_> = runs

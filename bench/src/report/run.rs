@@ -26,7 +26,7 @@ impl Run {
     }
 
     /// Adds a run of another broker for comparison.
-    pub fn add_rival(&mut self, rivalry: RivalReport) {
-        self.rivals.push(rivalry);
+    pub fn add_rival(&mut self, rival_report: RivalReport) {
+        self.rivals.push(rival_report);
     }
 }

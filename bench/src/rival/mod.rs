@@ -156,15 +156,15 @@ impl Rival {
             target: started.target,
             servers: started.servers.iter().map(Server::process).collect(),
         };
-        let found = workload::perform(&context).await?;
+        let result = workload::perform(&context).await?;
         Ok(RivalReport {
             name: self.to_string(),
             version: self.version()?,
             settings: started.settings,
             replicas: started.replicas,
             in_flight: params.in_flight,
-            results: found.results,
-            processes: found.processes,
+            results: result.results,
+            processes: result.processes,
             figures: Vec::new(),
         })
     }

@@ -95,9 +95,9 @@ impl Server {
             Ok(Some(status)) => status.to_string(),
             Err(error) => error.to_string(),
         };
-        let said = std::fs::read_to_string(&self.log);
-        let said = said.unwrap_or_else(|error| format!("no log: {error}"));
-        let lines: Vec<_> = said.lines().collect();
+        let text = std::fs::read_to_string(&self.log);
+        let text = text.unwrap_or_else(|error| format!("no log: {error}"));
+        let lines: Vec<_> = text.lines().collect();
         let (_, end) = lines.split_at(lines.len().saturating_sub(LOG_LINES));
         let (name, end) = (&self.name, end.join("\n"));
         Err(BenchError::Rival(format!(
@@ -121,8 +121,8 @@ pub(super) fn version(program: &str) -> Result<String, BenchError> {
             "cannot run {program}: {error}; install it, or add it to the PATH"
         ))
     })?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    let line = said.lines().next().unwrap_or_default().trim();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let line = text.lines().next().unwrap_or_default().trim();
     Ok(line.to_owned())
 }
 

@@ -27,7 +27,7 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let mut measured = read(context).await?;
     // Messages that were published during reading are not all read, so they are not expected.
     measured.outcome.published = published;
-    found(context.params, measured)
+    read_results(context.params, measured)
 }
 
 /// Fills a created topic with the given number of messages, or for the duration of the run. `None` if the user has named
@@ -73,17 +73,20 @@ pub(super) async fn read(context: &RunContext<'_>) -> Result<Measurement, BenchE
 }
 
 /// The results of reading.
-pub(super) fn found(params: &Params, measured: Measurement) -> Result<WorkloadResult, BenchError> {
+pub(super) fn read_results(
+    params: &Params,
+    measured: Measurement,
+) -> Result<WorkloadResult, BenchError> {
     let caught_up = measured.caught_up.unwrap_or(measured.until);
     let seconds = caught_up.since(measured.start).as_secs_f64().max(1e-9);
     let read = measured.total.counts.read_back;
-    let mut found = results::found(params, measured)?;
-    let results = &mut found.results;
+    let mut result = results::compute(params, measured)?;
+    let results = &mut result.results;
     results.saturated = false;
     results.received = read;
     results.duration_s = seconds;
     results.msgs_per_s = read as f64 / seconds;
     results.deliveries_per_s = results.msgs_per_s;
     results.mb_per_s = results.msgs_per_s * params.size_bytes as f64 / 1e6;
-    Ok(found)
+    Ok(result)
 }

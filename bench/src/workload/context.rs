@@ -103,6 +103,6 @@ pub(crate) fn group(params: &Params, run: u64) -> Option<GroupConfig> {
 
 /// A number of 47 bits that no other run of a topic has: the current time in microseconds.
 pub(crate) fn run_number() -> u64 {
-    let micros = clock::since_1970().as_micros();
+    let micros = clock::unix_time().as_micros();
     u64::try_from(micros & ((1 << 47) - 1)).unwrap_or_default()
 }

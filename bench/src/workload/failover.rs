@@ -45,9 +45,9 @@ pub(super) async fn run(
         longest.unwrap_or_default().as_secs_f64() * 1e3
     };
     let (ack_gap_ms, delivery_gap_ms) = (gap(|one| one.ack_gap), gap(|one| one.delivery_gap));
-    let mut found = results::found(context.params, measured)?;
+    let mut result = results::compute(context.params, measured)?;
     let new_leader = topic.leader().await?;
-    found.results.failover = Some(Failover {
+    result.results.failover = Some(Failover {
         killed: name,
         by_us,
         at_s: after.as_secs_f64(),
@@ -55,5 +55,5 @@ pub(super) async fn run(
         delivery_gap_ms,
         new_leader: Some(new_leader.name),
     });
-    Ok(found)
+    Ok(result)
 }

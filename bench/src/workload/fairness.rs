@@ -38,9 +38,9 @@ pub(super) async fn run(
         ..*context.environment
     };
     let topic = Topic::prepare(environment.client, &params).await?;
-    let found = compare(&topic.context(&environment, &params), heavy).await;
+    let result = compare(&topic.context(&environment, &params), heavy).await;
     let deleted = topic.delete_if_created().await;
-    found.and_then(|found| deleted.map(|()| found))
+    result.and_then(|result| deleted.map(|()| result))
 }
 
 async fn compare(
@@ -71,8 +71,8 @@ async fn compare(
         tokio::time::sleep(HEAD_START).await;
         measure(modest, &steady).await
     };
-    let (beside, mut found) = tokio::try_join!(measure(heavy, &earlier), later)?;
-    let (results, beside) = (&mut found.results, beside.results);
+    let (beside, mut result) = tokio::try_join!(measure(heavy, &earlier), later)?;
+    let (results, beside) = (&mut result.results, beside.results);
     let median = |results: &Results| results.ack_latency_us.as_ref().map_or(0, |acks| acks.p50);
     for other in [&idle, &alone, &beside] {
         results.errors += other.errors;
@@ -88,9 +88,9 @@ async fn compare(
         heavy_alone_mb_per_s: alone.mb_per_s,
         heavy_beside_mb_per_s: beside.mb_per_s,
     });
-    Ok(found)
+    Ok(result)
 }
 
 async fn measure(context: &RunContext<'_>, plan: &LoadPlan) -> Result<WorkloadResult, BenchError> {
-    results::found(context.params, phase::run(context, plan).await?)
+    results::compute(context.params, phase::run(context, plan).await?)
 }

@@ -9,16 +9,16 @@ use crate::workload::results::WorkloadResult;
 
 /// Runs against Quorate and deletes the group afterwards.
 pub(super) async fn run_and_delete(context: &RunContext<'_>) -> Result<WorkloadResult, BenchError> {
-    let found = run(context).await;
+    let result = run(context).await;
     if let Some(group) = &context.group {
         let admin = context.environment.client.admin();
         let deleted = admin.delete_group(&group.name).await;
         // If the run has failed, there may be no group, and the run's error says why.
-        if found.is_ok() {
+        if result.is_ok() {
             deleted?;
         }
     }
-    found
+    result
 }
 
 pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, BenchError> {
@@ -28,8 +28,8 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let members: Vec<Received> = members
         .flat_map(|totals| totals.received.iter().cloned())
         .collect();
-    let mut found = catch_up::found(context.params, measured)?;
-    let results = &mut found.results;
+    let mut result = catch_up::read_results(context.params, measured)?;
+    let results = &mut result.results;
     if context.params.mode == Mode::Queue {
         // A work queue promises no order.
         results.reordered = 0;
@@ -45,5 +45,5 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
         let all: u64 = members.iter().map(Received::count).sum();
         results.duplicates += all.saturating_sub(handled);
     }
-    Ok(found)
+    Ok(result)
 }

@@ -46,7 +46,7 @@ const LATENCY_SECONDS_MIN: usize = 60;
 const LATENCY_MAX_US: f64 = 60e6;
 
 /// Compares memory, files and disk space of each process, and latency.
-pub(super) fn judge(series: &[Second], processes: &[Usage]) -> Vec<Growth> {
+pub(super) fn detect(series: &[Second], processes: &[Usage]) -> Vec<Growth> {
     let mut found = Vec::new();
     for process in processes {
         let sampled = |value: fn(&Sample) -> u64| -> Vec<f64> {
@@ -144,7 +144,7 @@ mod tests {
             ..Second::default()
         };
         let series: Vec<_> = (0..100).map(|t_s| second(u64::from(t_s < 70))).collect();
-        let found = judge(&series, &[]);
+        let found = detect(&series, &[]);
         assert!(found[0].grows && found[0].early == 900.0, "{found:?}");
     }
 

@@ -42,7 +42,7 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
         let published = measured.outcome.published.iter();
         published.map(|one| one.acked.count()).sum()
     };
-    let mut found = results::found(context.params, measured)?;
+    let mut found = results::compute(context.params, measured)?;
     let client = context.environment.client;
     (context.environment.on_progress)(RunProgress::Started("waiting for compaction"));
     let stored = settled_bytes(client, &context.topic).await?;

@@ -69,7 +69,7 @@ pub async fn run_with_neighbor(
     let topic = Topic::prepare(environment.client, params).await?;
     let context = topic.context(environment, params);
     let host = machine::describe(context.servers.first().map(|server| server.pid));
-    let found = match params.mode {
+    let result = match params.mode {
         Mode::Failover => failover::run(&context, &topic).await,
         Mode::Recovery => Box::pin(recovery::run(&context, &topic)).await,
         Mode::Queue | Mode::Group => group::run_and_delete(&context).await,
@@ -81,7 +81,7 @@ pub async fn run_with_neighbor(
     };
     let cluster = topic.describe().await;
     let deleted = topic.delete_if_created().await;
-    let (found, cluster) = (found?, cluster?);
+    let (result, cluster) = (result?, cluster?);
     deleted?;
     let report = Report {
         schema: SCHEMA,
@@ -89,8 +89,8 @@ pub async fn run_with_neighbor(
         host,
         cluster,
         params: described(params, &context.topic),
-        results: found.results,
-        processes: found.processes,
+        results: result.results,
+        processes: result.processes,
         repeats: Vec::new(),
         skeleton: None,
         rivals: Vec::new(),
@@ -98,10 +98,10 @@ pub async fn run_with_neighbor(
     };
     Ok(Run {
         report,
-        intervals: found.intervals,
+        intervals: result.intervals,
         bare_path: None,
         rivals: Vec::new(),
-        began: clock::since_1970().saturating_sub(MonotonicTime::now().since(found.began)),
+        began: clock::unix_time().saturating_sub(MonotonicTime::now().since(result.began)),
     })
 }
 
@@ -122,13 +122,13 @@ pub(crate) async fn perform(context: &RunContext<'_>) -> Result<WorkloadResult, 
         | Mode::Fairness
         | Mode::Quota => {
             let measured = phase::run(context, &LoadPlan::for_workload(context)).await?;
-            results::found(context.params, measured)
+            results::compute(context.params, measured)
         }
         Mode::Soak => {
             let measured = phase::run(context, &LoadPlan::for_workload(context)).await?;
-            let mut found = results::found(context.params, measured)?;
-            found.results.growth = growth::judge(&found.results.series, &found.processes);
-            Ok(found)
+            let mut result = results::compute(context.params, measured)?;
+            result.results.growth = growth::detect(&result.results.series, &result.processes);
+            Ok(result)
         }
     }
 }

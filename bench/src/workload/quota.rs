@@ -39,16 +39,16 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     quota.publish(bytes_per_s).deliver(bytes_per_s).await?;
     let measured = fill_and_read(&context).await;
     let removed = admin.remove_quota(NEIGHBOR).await;
-    let (published_per_s, mut found) = measured?;
+    let (published_per_s, mut result) = measured?;
     removed?;
     let allowed_per_s = params.rate * f64::from(leaders);
-    found.results.quota = Some(QuotaRates {
+    result.results.quota = Some(QuotaRates {
         bytes_per_s,
         leaders,
         publish_ratio: published_per_s / allowed_per_s,
-        deliver_ratio: found.results.msgs_per_s / allowed_per_s,
+        deliver_ratio: result.results.msgs_per_s / allowed_per_s,
     });
-    Ok(found)
+    Ok(result)
 }
 
 /// Returns the published messages per second, and the results of reading.
@@ -60,15 +60,15 @@ async fn fill_and_read(context: &RunContext<'_>) -> Result<(f64, WorkloadResult)
     let counts = &filled.total.counts;
     let mut read = catch_up::read(context).await?;
     read.outcome.published = filled.outcome.published;
-    let mut found = catch_up::found(context.params, read)?;
-    let results = &mut found.results;
+    let mut result = catch_up::read_results(context.params, read)?;
+    let results = &mut result.results;
     (results.sent, results.acked) = (counts.sent, counts.acked);
     results.errors += counts.errors;
     let mut totals = filled.outcome.worker_totals.into_iter();
     results.first_error = totals
         .find_map(|one| one.first_error)
         .or_else(|| results.first_error.take());
-    Ok((counts.acked as f64 / seconds.max(1e-9), found))
+    Ok((counts.acked as f64 / seconds.max(1e-9), result))
 }
 
 /// The count that a per-second rate reaches in `time`, rounded down.

@@ -57,7 +57,7 @@ pub(super) async fn run(
         duration_s: measured.until.since(measured.from).as_secs_f64(),
         ack_latency_before_us: before.total.acks.summary()?,
     };
-    let mut found = results::found(context.params, measured)?;
-    found.results.recovery = Some(recovery);
-    Ok(found)
+    let mut result = results::compute(context.params, measured)?;
+    result.results.recovery = Some(recovery);
+    Ok(result)
 }

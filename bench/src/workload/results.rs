@@ -20,7 +20,10 @@ pub(crate) struct WorkloadResult {
 const ACHIEVED_MIN: f64 = 0.99;
 
 /// Computes the results of a phase.
-pub(super) fn found(params: &Params, measured: Measurement) -> Result<WorkloadResult, BenchError> {
+pub(super) fn compute(
+    params: &Params,
+    measured: Measurement,
+) -> Result<WorkloadResult, BenchError> {
     let processes = measured.processes.usage(measured.from);
     let worker_totals = &measured.outcome.worker_totals;
     let counts = &measured.total.counts;
@@ -32,7 +35,7 @@ pub(super) fn found(params: &Params, measured: Measurement) -> Result<WorkloadRe
     let duration_s = seconds_until(measured.last_ack());
     let delivered_s = seconds_until(last_delivery.max().unwrap_or_default());
     let msgs_per_s = counts.acked as f64 / duration_s;
-    let received = || worker_totals.iter().flat_map(|balance| &balance.received);
+    let received = || worker_totals.iter().flat_map(|totals| &totals.received);
     let lost = received().map(|one| one.lost(&measured.outcome.published));
     let brokers = processes
         .iter()

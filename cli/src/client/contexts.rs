@@ -14,7 +14,7 @@ use toml::Table;
 use toml::Value;
 
 use crate::client::known_cluster;
-use crate::client::known_cluster::KnownFile;
+use crate::client::known_cluster::ClusterCache;
 use crate::failure::Failure;
 
 const CURRENT: &str = "current";
@@ -58,8 +58,8 @@ impl Contexts {
     }
 
     /// The cached cluster id and brokers of a context.
-    pub(crate) fn known_cluster(&self, name: &str) -> KnownFile {
-        KnownFile::of_context(&self.known, name)
+    pub(crate) fn known_cluster(&self, name: &str) -> ClusterCache {
+        ClusterCache::of_context(&self.known, name)
     }
 
     /// Deletes the cached cluster id and brokers of a context. Returns whether there were any.
@@ -74,7 +74,7 @@ impl Contexts {
     }
 
     /// The directory of the file with the contexts.
-    pub(crate) fn folder(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         self.known.file().parent().unwrap_or_else(|| Path::new("."))
     }
 
@@ -218,18 +218,18 @@ impl Contexts {
             self.forget(name)?;
         }
         let file = destination(self.known.file());
-        let draft = file.with_extension(format!("{}.new", std::process::id()));
-        self.write(&draft)
-            .and_then(|()| fs::rename(&draft, &file))
+        let temporary = file.with_extension(format!("{}.new", std::process::id()));
+        self.write(&temporary)
+            .and_then(|()| fs::rename(&temporary, &file))
             .map_err(|error| Failure::file("write", &file, &error))
     }
 
-    fn write(&self, draft: &Path) -> io::Result<()> {
-        if let Some(folder) = draft.parent() {
+    fn write(&self, temporary: &Path) -> io::Result<()> {
+        if let Some(directory) = temporary.parent() {
             fs::DirBuilder::new()
                 .recursive(true)
                 .mode(0o700)
-                .create(folder)?;
+                .create(directory)?;
         }
         let mut options = fs::OpenOptions::new();
         let mut file = options
@@ -237,7 +237,7 @@ impl Contexts {
             .create(true)
             .truncate(true)
             .mode(0o600)
-            .open(draft)?;
+            .open(temporary)?;
         file.write_all(self.known.text().as_bytes())
     }
 
@@ -262,7 +262,7 @@ fn destination(named: &Path) -> PathBuf {
     let mut file = named.to_owned();
     for _ in 0..LINKS_MAX {
         match (fs::read_link(&file), file.parent()) {
-            (Ok(next), Some(folder)) => file = folder.join(next),
+            (Ok(next), Some(directory)) => file = directory.join(next),
             _ => break,
         }
     }
@@ -476,17 +476,17 @@ mod tests {
     #[test]
     fn symbolic_link_stays_one() {
         let (dir, contexts) = contexts("[contexts.a.client]\n");
-        let folder = dir.path().join("dotfiles");
-        fs::create_dir(&folder).unwrap();
+        let directory = dir.path().join("dotfiles");
+        fs::create_dir(&directory).unwrap();
         let named = contexts.known.file();
         // The first link leads to another one, and that to a file that does not exist.
         fs::remove_file(named).unwrap();
         symlink("../dotfiles/link", named).unwrap();
-        symlink("contexts.toml", folder.join("link")).unwrap();
+        symlink("contexts.toml", directory.join("link")).unwrap();
         for _ in 0..2 {
             contexts.save().unwrap();
-            assert!(named.is_symlink() && folder.join("link").is_symlink());
-            assert_eq!(read(&folder.join("contexts.toml")).names(), ["a"]);
+            assert!(named.is_symlink() && directory.join("link").is_symlink());
+            assert_eq!(read(&directory.join("contexts.toml")).names(), ["a"]);
         }
     }
 

@@ -18,12 +18,12 @@ const HEADER: &str = "# Written by the quorate command, which learns it again if
 
 /// A cache file and its content.
 #[derive(Clone, Debug)]
-pub(crate) struct KnownFile {
+pub(crate) struct ClusterCache {
     pub(crate) path: PathBuf,
     pub(crate) content: KnownCluster,
 }
 
-impl KnownFile {
+impl ClusterCache {
     /// The cache file of a context.
     pub(crate) fn of_context(contexts: &quorate::Contexts, name: &str) -> Self {
         Self {
@@ -40,7 +40,7 @@ impl KnownFile {
     }
 
     /// Stores the cluster's id and brokers if they have changed.
-    pub(crate) fn learn(&self, cluster: &Cluster) -> io::Result<()> {
+    pub(crate) fn update(&self, cluster: &Cluster) -> io::Result<()> {
         let addresses = cluster
             .brokers
             .iter()
@@ -84,6 +84,6 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
         return Ok(());
     }
     fs::create_dir_all(directory)?;
-    let draft = path.with_extension(format!("{}.new", std::process::id()));
-    fs::write(&draft, text).and_then(|()| fs::rename(&draft, path))
+    let temporary = path.with_extension(format!("{}.new", std::process::id()));
+    fs::write(&temporary, text).and_then(|()| fs::rename(&temporary, path))
 }

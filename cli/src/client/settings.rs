@@ -10,7 +10,7 @@ use quorate::Client;
 use quorate::ClientBuilder;
 use quorate::ErrorCode;
 
-use crate::client::known_cluster::KnownFile;
+use crate::client::known_cluster::ClusterCache;
 use crate::failure::Exit;
 use crate::failure::Failure;
 use crate::process::signals::Stop;
@@ -87,7 +87,7 @@ pub(crate) struct Settings {
     values: BTreeMap<String, (String, Source)>,
     context: Option<String>,
     /// The cached cluster metadata of the context or the directory.
-    known: Option<KnownFile>,
+    known: Option<ClusterCache>,
 }
 
 impl Settings {
@@ -148,7 +148,7 @@ impl Settings {
 
     /// Uses the certificate in a directory. If `quorate join` wrote it, its cluster takes the place of the context's.
     pub(crate) fn use_directory(&mut self, directory: &Path) {
-        let known = KnownFile::in_directory(directory);
+        let known = ClusterCache::in_directory(directory);
         let servers = known.content.brokers.join(",");
         self.known = (!servers.is_empty()).then_some(known);
         if self.known.is_some()
@@ -172,7 +172,7 @@ impl Settings {
     }
 
     /// The cached cluster metadata, unless the CA was overridden: that may be another cluster.
-    fn known(&self) -> Option<&KnownFile> {
+    fn known(&self) -> Option<&ClusterCache> {
         self.known
             .as_ref()
             .filter(|_| self.is_stored("client.ca_file"))
@@ -181,7 +181,7 @@ impl Settings {
     /// The same settings, with the cached cluster id and brokers added.
     pub(crate) fn with_known(&self) -> Self {
         let mut all = self.clone();
-        let Some(KnownFile { content, .. }) = self.known() else {
+        let Some(ClusterCache { content, .. }) = self.known() else {
             return all;
         };
         if let Some(id) = content
@@ -244,7 +244,7 @@ impl Settings {
             // The client has the answer cached; the call would wait only if the connection is
             // already closed.
             && let Ok(Ok(cluster)) = tokio::time::timeout(Duration::ZERO, client.admin().cluster()).await
-            && let Err(error) = known.learn(&cluster)
+            && let Err(error) = known.update(&cluster)
         {
             tracing::debug!(file = %known.path.display(), %error, "cannot record the brokers of the cluster");
         }
@@ -344,24 +344,24 @@ pub(crate) fn addresses(servers: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The settings for the files `ca.pem`, `cert.pem` and `key.pem` in a directory.
-pub(crate) fn identity_files(folder: &Path) -> [(&'static str, String); 3] {
+pub(crate) fn identity_files(directory: &Path) -> [(&'static str, String); 3] {
     [
         ("client.ca_file", "ca.pem"),
         ("client.cert_file", "cert.pem"),
         ("client.key_file", "key.pem"),
     ]
-    .map(|(key, file)| (key, folder.join(file).display().to_string()))
+    .map(|(key, file)| (key, directory.join(file).display().to_string()))
 }
 
 /// The settings of a context with these servers and the files in a directory.
-pub(crate) fn of_context(servers: &str, folder: &Path) -> Vec<(String, String)> {
+pub(crate) fn of_context(servers: &str, directory: &Path) -> Vec<(String, String)> {
     let servers = ("client.servers", servers.to_owned());
-    let all = [servers].into_iter().chain(identity_files(folder));
+    let all = [servers].into_iter().chain(identity_files(directory));
     all.map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 /// Whether a setting belongs to clients and not to brokers.
-pub(crate) fn is_of_clients(key: &str) -> bool {
+pub(crate) fn is_client_setting(key: &str) -> bool {
     SECTIONS.iter().any(|section| in_section(key, section))
 }
 
@@ -371,7 +371,7 @@ fn in_section(key: &str, section: &str) -> bool {
 }
 
 /// The name of a context, its settings, and its cached cluster metadata.
-type Chosen = (String, Vec<(String, String)>, KnownFile);
+type Chosen = (String, Vec<(String, String)>, ClusterCache);
 
 /// The selected context and its client settings.
 fn chosen_context(target: &Target) -> Result<Option<Chosen>, Failure> {
@@ -386,7 +386,7 @@ fn chosen_context(target: &Target) -> Result<Option<Chosen>, Failure> {
         return Ok(None);
     };
     let settings = contexts.options(&name)?;
-    let known = KnownFile::of_context(&contexts, &name);
+    let known = ClusterCache::of_context(&contexts, &name);
     Ok(Some((name, settings, known)))
 }
 

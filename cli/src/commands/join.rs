@@ -20,7 +20,7 @@ use serde::Serialize;
 
 use crate::client::contexts;
 use crate::client::contexts::Contexts;
-use crate::client::known_cluster::KnownFile;
+use crate::client::known_cluster::ClusterCache;
 use crate::client::settings;
 use crate::client::settings::Settings;
 use crate::failure::Exit;
@@ -77,14 +77,14 @@ struct JoinOutput {
 }
 
 /// Removes the files of the token when it is dropped.
-struct TokenFolder(PathBuf);
+struct TokenDirectory(PathBuf);
 
-impl Drop for TokenFolder {
+impl Drop for TokenDirectory {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(folder = %self.0.display(), %error, "cannot remove the files of the join token");
+            tracing::warn!(directory = %self.0.display(), %error, "cannot remove the files of the join token");
         }
     }
 }
@@ -116,7 +116,7 @@ fn join_as_program(
     let mut contexts = Contexts::load()?;
     let dir = match &arguments.out {
         Some(dir) => absolute(dir).map_err(|error| Failure::file("find", dir, &error))?,
-        None => contexts.folder().join(&cluster),
+        None => contexts.directory().join(&cluster),
     };
     let context = match (&arguments.context, &arguments.out) {
         (Some(name), _) => Some(name.clone()),
@@ -148,13 +148,13 @@ fn join_as_program(
     };
     let written = files.write(&dir);
     written.map_err(|error| Failure::local(error.to_string()))?;
-    let mut known = vec![KnownFile::in_directory(&dir)];
+    let mut known = vec![ClusterCache::in_directory(&dir)];
     if let Some(name) = &context {
         contexts.save()?;
         known.push(contexts.known_cluster(name));
     }
     for file in known {
-        let learnt = file.learn(&found);
+        let learnt = file.update(&found);
         learnt.map_err(|error| Failure::file("write", &file.path, &error))?;
     }
     let output = &invocation.output;
@@ -230,20 +230,20 @@ fn join_as_broker(
     output: &Output,
 ) -> Result<PreparedBroker, Failure> {
     let machine = &arguments.machine;
-    let folders = machine.folders(arguments.out.as_deref())?;
+    let directories = machine.directories(arguments.out.as_deref())?;
     let name = arguments
         .context
         .clone()
         .unwrap_or_else(|| admin_context::joined_name(cluster));
     contexts::check_name(&name)?;
     let peer_address = machine.peer_address()?;
-    let (joined, _) = with_token(token, &folders.config, async |client| {
+    let (joined, _) = with_token(token, &directories.config, async |client| {
         Ok(client.admin().join_as_broker(&peer_address).await?)
     })?;
     let authority = AuthorityFiles {
         files: joined.authority_files.clone(),
     };
-    let written = authority.write(&new_broker::authority_folder(&folders.config));
+    let written = authority.write(&new_broker::authority_dir(&directories.config));
     written.map_err(|error| Failure::local(error.to_string()))?;
     // A broker that is not in its own list never bootstraps a cluster.
     let others = joined
@@ -260,17 +260,17 @@ fn join_as_broker(
         id: joined.id.get(),
         name: &joined.name,
         members: members.collect(),
-        founds_closed: false,
+        bootstraps_closed: false,
     };
-    let config = machine.write_config(&folders, broker)?;
+    let config = machine.write_config(&directories, broker)?;
     let context = AdminContext {
         name: &name,
-        authority: &new_broker::authority_folder(&folders.config),
+        authority: &new_broker::authority_dir(&directories.config),
         servers: &format!("{},{}", token.servers, machine.client_address()?),
     };
     context.add_for_own_user(&format!("admin-{}", joined.name), output);
     context.add_for_sudo_user(output);
-    let started = folders.start_service()?;
+    let started = directories.start_service()?;
     Ok(PreparedBroker {
         joined,
         config,
@@ -286,11 +286,11 @@ fn with_token<T>(
     dir: &Path,
     work: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
 ) -> Result<(T, Cluster), Failure> {
-    let folder = TokenFolder(dir.join(format!(".join-{}", std::process::id())));
-    let written = token.files.write(&folder.0);
+    let directory = TokenDirectory(dir.join(format!(".join-{}", std::process::id())));
+    let written = token.files.write(&directory.0);
     written.map_err(|error| Failure::local(error.to_string()))?;
     let mut settings = Settings::default();
-    for (key, value) in settings::of_context(&token.servers, &folder.0) {
+    for (key, value) in settings::of_context(&token.servers, &directory.0) {
         settings.flag(&key, value);
     }
     let mut joined = None;

@@ -24,7 +24,7 @@ use crate::output::quota_notes::noting_quotas;
 use crate::output::record_line;
 use crate::output::record_line::Details;
 use crate::process::clock;
-use crate::process::clock::Moment;
+use crate::process::clock::Instant;
 use crate::process::runtime;
 use crate::process::signals::Stop;
 
@@ -189,7 +189,7 @@ async fn subscribe(
 
 /// Waits for a signal, a closed standard output or the deadline; returns whether it was the
 /// deadline.
-async fn ending(stop: &mut Stop, deadline: Option<Moment>, output: &Output) -> bool {
+async fn ending(stop: &mut Stop, deadline: Option<Instant>, output: &Output) -> bool {
     let timeout = async {
         match deadline {
             Some(deadline) => tokio::time::sleep_until(deadline).await,

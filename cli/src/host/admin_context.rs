@@ -70,7 +70,7 @@ impl SudoUser {
 
     /// Whether these contexts are the user's, as with `sudo -E`. Root must not write them.
     pub(crate) fn owns(&self, contexts: &Contexts) -> bool {
-        self.home != Path::new("/") && contexts.folder().starts_with(&self.home)
+        self.home != Path::new("/") && contexts.directory().starts_with(&self.home)
     }
 
     /// Runs `work` on a thread with the user's privileges, so that a symlink in the home directory
@@ -121,13 +121,13 @@ impl AdminContext<'_> {
         if let Some(user) = SudoUser::find() {
             self.report(
                 &format!("the user {}", user.name),
-                self.hand_over(&user),
+                self.add_for(&user),
                 output,
             );
         }
     }
 
-    fn hand_over(self, user: &SudoUser) -> Result<bool, Failure> {
+    fn add_for(self, user: &SudoUser) -> Result<bool, Failure> {
         let mut contexts = user.run(|| Contexts::load_in(&user.home))?;
         if contexts.contains(self.name) {
             return Ok(false);
@@ -145,7 +145,7 @@ impl AdminContext<'_> {
             key: read("key.pem")?,
         };
         user.run(move || {
-            let directory = contexts.folder().join(self.name);
+            let directory = contexts.directory().join(self.name);
             contexts.add(self.name, &settings::of_context(self.servers, &directory))?;
             files
                 .write(&directory)

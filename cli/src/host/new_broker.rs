@@ -24,7 +24,7 @@ const DATA_DIR: &str = "/var/lib/quorate";
 const CERTIFICATE_DIR: &str = "/var/lib/quorate-tls";
 /// The default gateway port is the client port plus this offset.
 const GATEWAY_OFFSET: u16 = 3;
-const SERVICE_IS_USED: &str = "if that broker and its data are no longer needed, stop the quorate service and empty \
+const SERVICE_IN_USE_HELP: &str = "if that broker and its data are no longer needed, stop the quorate service and empty \
      /etc/quorate, /var/lib/quorate and /var/lib/quorate-tls";
 
 /// Options for the host of a new broker.
@@ -65,7 +65,7 @@ pub(crate) struct NewBroker<'a> {
     /// All brokers that the configuration names; none for the first one of a cluster.
     pub(crate) members: Vec<KnownBroker>,
     /// Whether the broker bootstraps a cluster without access rules.
-    pub(crate) founds_closed: bool,
+    pub(crate) bootstraps_closed: bool,
 }
 
 #[derive(Serialize)]
@@ -73,7 +73,7 @@ struct ConfigFile<'a> {
     node: Node<'a>,
     listeners: Listeners,
     tls: Tls,
-    authority: AuthorityFolder,
+    authority: AuthoritySection,
     #[serde(skip_serializing_if = "Option::is_none")]
     gateway: Option<GatewaySection>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -109,7 +109,7 @@ struct Tls {
 }
 
 #[derive(Serialize)]
-struct AuthorityFolder {
+struct AuthoritySection {
     dir: PathBuf,
 }
 
@@ -120,7 +120,7 @@ struct GatewaySection {
 
 /// The directories of a new broker.
 #[derive(Debug)]
-pub(crate) struct BrokerFolders {
+pub(crate) struct BrokerDirectories {
     /// The directory of `quorate.toml` and of the CAs.
     pub(crate) config: PathBuf,
     data: PathBuf,
@@ -130,13 +130,13 @@ pub(crate) struct BrokerFolders {
     service: Option<InstalledService>,
 }
 
-impl BrokerFolders {
+impl BrokerDirectories {
     /// Starts the broker if a service for it is installed. Returns whether one is.
     pub(crate) fn start_service(&self) -> Result<bool, Failure> {
         let Some(service) = &self.service else {
             return Ok(false);
         };
-        let authority = authority_folder(&self.config);
+        let authority = authority_dir(&self.config);
         for path in [&self.config, &config_file(&self.config), &authority] {
             service.share(path)?;
         }
@@ -148,7 +148,8 @@ impl BrokerFolders {
                 service.share(&path)?;
             }
         }
-        private_folder(&self.data).map_err(|error| Failure::file("create", &self.data, &error))?;
+        create_private_dir(&self.data)
+            .map_err(|error| Failure::file("create", &self.data, &error))?;
         first_start::mark(&self.data, InitMode::Init)?;
         service.start()?;
         Ok(true)
@@ -172,7 +173,7 @@ fn config_file(dir: &Path) -> PathBuf {
 }
 
 /// Creates a directory that only its owner may use.
-pub(crate) fn private_folder(dir: &Path) -> io::Result<()> {
+pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -180,7 +181,7 @@ pub(crate) fn private_folder(dir: &Path) -> io::Result<()> {
 }
 
 /// The directory of the CAs that belongs to a configuration.
-pub(crate) fn authority_folder(dir: &Path) -> PathBuf {
+pub(crate) fn authority_dir(dir: &Path) -> PathBuf {
     dir.join("authority")
 }
 
@@ -243,7 +244,7 @@ impl Machine {
     }
 
     /// The directories of a new broker with its configuration in `dir`. Fails if one of them is in use.
-    pub(crate) fn folders(&self, dir: Option<&Path>) -> Result<BrokerFolders, Failure> {
+    pub(crate) fn directories(&self, dir: Option<&Path>) -> Result<BrokerDirectories, Failure> {
         // Fails before a file is written or a token is used.
         self.gateway_port()?;
         let found = |dir| absolute(dir).map_err(|error| Failure::file("find", dir, &error));
@@ -258,12 +259,12 @@ impl Machine {
             true => InstalledService::find(),
             false => None,
         };
-        let mut taken = vec![config_file(&config), authority_folder(&config)];
+        let mut taken = vec![config_file(&config), authority_dir(&config)];
         let (certificate, help) = match service {
             Some(_) => {
                 let certificate = PathBuf::from(CERTIFICATE_DIR);
                 taken.extend([data.join("storage.json"), certificate.join("cert.pem")]);
-                (certificate, SERVICE_IS_USED)
+                (certificate, SERVICE_IN_USE_HELP)
             }
             None => (
                 config.clone(),
@@ -274,7 +275,7 @@ impl Machine {
             let message = format!("this machine has a broker: {} exists", path.display());
             return Err(Failure::usage(message).with_help(help));
         }
-        Ok(BrokerFolders {
+        Ok(BrokerDirectories {
             config,
             data,
             certificate,
@@ -285,7 +286,7 @@ impl Machine {
     /// Writes `quorate.toml`. The broker issues its certificate at its first start. Returns the file.
     pub(crate) fn write_config(
         &self,
-        folders: &BrokerFolders,
+        directories: &BrokerDirectories,
         broker: NewBroker<'_>,
     ) -> Result<PathBuf, Failure> {
         let (client, peer) = (self.client_address()?, self.peer_address()?);
@@ -293,17 +294,17 @@ impl Machine {
             true => "[::]",
             false => "0.0.0.0",
         };
-        let authority = authority_folder(&folders.config);
+        let authority = authority_dir(&directories.config);
         let config = ConfigFile {
             node: Node {
                 id: broker.id,
                 name: broker.name,
                 cluster: broker.cluster,
-                data_dir: folders.data.clone(),
-                initial_access: broker.founds_closed.then_some("closed"),
+                data_dir: directories.data.clone(),
+                initial_access: broker.bootstraps_closed.then_some("closed"),
                 // The service may lose its data and its membership file with one disk, and the
                 // first broker lists no peers, so it must not bootstrap again on its own.
-                bootstrap: (folders.service.is_some() && broker.members.is_empty())
+                bootstrap: (directories.service.is_some() && broker.members.is_empty())
                     .then_some(false),
             },
             listeners: Listeners {
@@ -315,18 +316,18 @@ impl Machine {
             tls: Tls {
                 peer_ca_file: authority.join("peer-ca.pem"),
                 client_ca_file: authority.join("client-ca.pem"),
-                cert_file: folders.certificate.join("cert.pem"),
-                key_file: folders.certificate.join("key.pem"),
+                cert_file: directories.certificate.join("cert.pem"),
+                key_file: directories.certificate.join("key.pem"),
             },
-            authority: AuthorityFolder { dir: authority },
+            authority: AuthoritySection { dir: authority },
             gateway: self.gateway_port()?.map(|port| GatewaySection {
                 listen: format!("{any}:{port}"),
             }),
             peers: broker.members,
         };
         let text = toml::to_string(&config).map_err(|error| Failure::local(error.to_string()))?;
-        let path = config_file(&folders.config);
-        private_folder(&folders.config)
+        let path = config_file(&directories.config);
+        create_private_dir(&directories.config)
             .and_then(|()| fs::File::create_new(&path))
             .and_then(|mut file| file.write_all(text.as_bytes()))
             .map_err(|error| Failure::file("write", &path, &error))?;

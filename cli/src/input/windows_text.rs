@@ -13,7 +13,7 @@ const UTF_16_BIG: &[u8] = b"\xfe\xff";
 
 /// An artifact of Windows text that ends up in messages if lines are published unconverted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sign {
+pub(crate) enum WindowsArtifact {
     /// The text is UTF-16, in which a newline has two bytes.
     Utf16,
     /// The first line begins with a byte-order mark.
@@ -22,7 +22,7 @@ pub(crate) enum Sign {
     CarriageReturn,
 }
 
-impl fmt::Display for Sign {
+impl fmt::Display for WindowsArtifact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Utf16 => "the input is UTF-16: messages contain its bytes, not UTF-8 text",

@@ -333,8 +333,8 @@ impl Layout {
             .ids()
             .map(|id| (Role::Broker, name(id), "brokers"));
         let admin = (Role::Admin, "admin".to_owned(), "admins");
-        for (role, name, folder) in brokers.chain([admin]) {
-            let dir = self.authorities().join(folder).join(&name);
+        for (role, name, directory) in brokers.chain([admin]) {
+            let dir = self.authorities().join(directory).join(&name);
             if is_fresh(&dir, now) {
                 continue;
             }
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn folder_with_other_files_is_refused_and_kept() {
+    fn dir_with_other_files_is_refused_and_kept() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("thesis.txt"), "mine").unwrap();
         let refused = Layout::prepare(Some(dir.path().to_owned()), ANY).unwrap_err();
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn second_cluster_in_the_same_folder_is_refused() {
+    fn second_cluster_in_the_same_dir_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         let first = Layout::prepare(Some(data.clone()), ANY).unwrap();
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn temporary_cluster_removes_its_folder() {
+    fn temporary_cluster_removes_its_dir() {
         let layout = Layout::prepare(None, ANY).unwrap();
         assert!(layout.is_new(3));
         layout.remove_if_temporary().unwrap();

@@ -35,14 +35,14 @@ static LEVEL: OnceLock<reload::Handle<LevelFilter, Registry>> = OnceLock::new();
 
 /// Flushes the log when dropped.
 #[derive(Debug)]
-pub(crate) struct LogEnd(());
+pub(crate) struct LogGuard(());
 
 /// Keep the guard for as long as the command runs; it also flushes the log on a panic.
-pub(crate) const fn finish_when_dropped() -> LogEnd {
-    LogEnd(())
+pub(crate) const fn flush_on_drop() -> LogGuard {
+    LogGuard(())
 }
 
-impl Drop for LogEnd {
+impl Drop for LogGuard {
     fn drop(&mut self) {
         QUEUE.finish(FINISH_TIME_MAX);
     }

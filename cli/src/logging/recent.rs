@@ -33,9 +33,9 @@ impl RecentLog {
 /// skipped.
 impl Write for &RecentLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if let Some(room) = KEPT_BYTES_MAX.checked_sub(line.len()) {
+        if let Some(space) = KEPT_BYTES_MAX.checked_sub(line.len()) {
             let mut kept = self.0.lock();
-            while kept.len() > room {
+            while kept.len() > space {
                 let end = kept.iter().position(|byte| *byte == b'\n');
                 let oldest = end.map_or(kept.len(), |end| end + 1);
                 kept.drain(..oldest);

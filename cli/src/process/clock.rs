@@ -4,7 +4,7 @@ use std::time::Duration;
 use std::time::SystemTime;
 
 /// An instant of the monotonic clock.
-pub(crate) type Moment = tokio::time::Instant;
+pub(crate) type Instant = tokio::time::Instant;
 
 /// The current wall-clock time.
 #[expect(
@@ -20,7 +20,7 @@ pub(crate) fn wall() -> SystemTime {
     clippy::disallowed_methods,
     reason = "this is the clock of the commands"
 )]
-pub(crate) fn now() -> Moment {
+pub(crate) fn now() -> Instant {
     tokio::time::Instant::now()
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn since_boot() -> Duration {
 }
 
 /// The time since `start`.
-pub(crate) fn since(start: Moment) -> Duration {
+pub(crate) fn since(start: Instant) -> Duration {
     now().saturating_duration_since(start)
 }
 

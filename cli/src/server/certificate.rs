@@ -25,7 +25,7 @@ const OTHERS: u32 = 0o007;
 /// Whether this start will issue the broker's certificate with the CAs in `authority.dir`, because
 /// it is missing or has expired. Also checks these CAs.
 pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
-    let Some(folder) = &config.authority_dir else {
+    let Some(directory) = &config.authority_dir else {
         return Ok(false);
     };
     let unusable = |error: String| {
@@ -34,7 +34,7 @@ pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
     };
     let authorities = config.tls.read_authorities();
     let (peer_cas, client_cas) = authorities.map_err(|error| unusable(error.to_string()))?;
-    CertificateAuthority::open(folder, &config.node.cluster, (&peer_cas, &client_cas))
+    CertificateAuthority::open(directory, &config.node.cluster, (&peer_cas, &client_cas))
         .map_err(|error| unusable(error.to_string()))?;
     let file = &config.tls.cert_file;
     let host = host_without_certificate(config).or_else(|| {
@@ -59,7 +59,7 @@ pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
 }
 
 /// The problem and its fix, if the certificate does not cover this broker's advertised host.
-pub(crate) fn unnamed_host(config: &Config) -> Option<(String, String)> {
+pub(crate) fn uncovered_host(config: &Config) -> Option<(String, String)> {
     let host = host_without_certificate(config)?;
     let (file, name) = (config.tls.cert_file.display(), &config.node.name);
     let help = match config.authority_dir {

@@ -18,7 +18,7 @@ pub(crate) const DEFAULT_FILE: &str = "/etc/quorate/quorate.toml";
 pub(crate) fn load(file: Option<&Path>, invocation: &Invocation) -> Result<Config, Failure> {
     Config::load(file, variables()?, &invocation.overrides).map_err(|errors| {
         for error in &errors {
-            invocation.output.failure(&refused(error));
+            invocation.output.failure(&config_failure(error));
         }
         Failure::silent(Exit::Usage)
     })
@@ -55,7 +55,7 @@ fn variables() -> Result<Vec<(String, String)>, Failure> {
     Ok(found)
 }
 
-pub(crate) fn refused(error: &ConfigError) -> Failure {
+pub(crate) fn config_failure(error: &ConfigError) -> Failure {
     let failure = Failure::usage(error.to_string());
     match error.help() {
         Some(help) => failure.with_help(help),

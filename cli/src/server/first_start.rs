@@ -10,14 +10,14 @@ use quorate_broker::InitMode;
 use crate::failure::Failure;
 
 /// The names of the marker file, and the start modes that they allow.
-const MARKS: [(&str, InitMode); 2] = [
+const MARKERS: [(&str, InitMode); 2] = [
     ("rejoin", InitMode::Replace),
     ("first-start", InitMode::Init),
 ];
 
 /// Allows one start in this mode. The directory must exist.
 pub(crate) fn mark(data: &Path, mode: InitMode) -> Result<(), Failure> {
-    for (name, _) in MARKS.iter().filter(|(_, marked)| *marked == mode) {
+    for (name, _) in MARKERS.iter().filter(|(_, marked)| *marked == mode) {
         let file = data.join(name);
         // The directory belongs to the service, so root must not follow a link there.
         if let Err(error) = fs::File::create_new(&file)
@@ -31,13 +31,13 @@ pub(crate) fn mark(data: &Path, mode: InitMode) -> Result<(), Failure> {
 
 /// The start mode that a marker allows. The marker is removed once the broker is ready.
 pub(crate) fn marked(data: &Path) -> Option<InitMode> {
-    let mark = MARKS.iter().find(|(name, _)| data.join(name).exists());
+    let mark = MARKERS.iter().find(|(name, _)| data.join(name).exists());
     mark.map(|(_, mode)| *mode)
 }
 
 /// Removes the marker, so that later starts refuse an empty data directory.
-pub(crate) fn end(data: &Path) {
-    for file in MARKS.map(|(name, _)| data.join(name)) {
+pub(crate) fn clear(data: &Path) {
+    for file in MARKERS.map(|(name, _)| data.join(name)) {
         if file.exists()
             && let Err(error) = fs::remove_file(&file)
         {

@@ -16,7 +16,7 @@ use crate::invocation::Invocation;
 use crate::output::check::Check;
 use crate::process::clock;
 use crate::server::certificate::check_files;
-use crate::server::certificate::unnamed_host;
+use crate::server::certificate::uncovered_host;
 use crate::server::config::DEFAULT_FILE;
 use crate::server::config::read_config;
 
@@ -78,7 +78,7 @@ fn certificates(config: &Config) -> Check {
     if let Err(failure) = check_files(config) {
         return Check::from_failure(name, &failure);
     }
-    match unnamed_host(config) {
+    match uncovered_host(config) {
         Some((problem, help)) => Check::fail(name, problem).with_help(help),
         None => Check::ok(name, "valid, and belongs to this broker"),
     }
@@ -226,11 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn folder_that_cannot_be_written_fails() {
-        let folder = tempfile::tempdir().unwrap();
-        let writable = flushes(folder.path()).status;
+    fn dir_that_cannot_be_written_fails() {
+        let directory = tempfile::tempdir().unwrap();
+        let writable = flushes(directory.path()).status;
         assert!(matches!(writable, Status::Ok | Status::Warn));
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
-        assert_eq!(flushes(&folder.path().join("absent")).status, Status::Fail);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+        assert_eq!(
+            flushes(&directory.path().join("absent")).status,
+            Status::Fail
+        );
     }
 }

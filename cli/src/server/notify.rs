@@ -127,8 +127,8 @@ mod tests {
 
     #[test]
     fn message_arrives_at_a_path_and_an_abstract_name() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("notify");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
         notifier(path.as_os_str()).ready("serves");
         assert_eq!(received(&socket), "READY=1\nSTATUS=serves");

@@ -29,7 +29,7 @@ use crate::server::audit_log::AuditFile;
 use crate::server::certificate::certificate_is_pending;
 use crate::server::certificate::check_files;
 use crate::server::certificate::prepare_files;
-use crate::server::certificate::unnamed_host;
+use crate::server::certificate::uncovered_host;
 use crate::server::config::load;
 use crate::server::config::read_config;
 use crate::server::diagnostics;
@@ -130,7 +130,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     check_files(&config)?;
     gateway::check(&config)?;
     traces::check(&config)?;
-    if let Some((problem, help)) = unnamed_host(&config) {
+    if let Some((problem, help)) = uncovered_host(&config) {
         output.note(format_args!("warning: {problem}; {help}"));
     }
     if arguments.check {
@@ -172,9 +172,9 @@ fn checked(output: &Output) -> Result<Exit, Failure> {
 }
 
 /// Flushes the audit log when dropped.
-struct AuditEnd(Option<Arc<AuditFile>>);
+struct AuditGuard(Option<Arc<AuditFile>>);
 
-impl Drop for AuditEnd {
+impl Drop for AuditGuard {
     fn drop(&mut self) {
         if let Some(log) = &self.0 {
             log.finish(AUDIT_END_MAX);
@@ -235,7 +235,7 @@ async fn serve(
     let audit = open_audit_log(&config)?;
     environment.audit = audit.clone().map(|log| log as Arc<dyn AuditLog>);
     environment.configuration = Some(Arc::clone(&source) as Arc<dyn ConfigSource>);
-    let _audit = AuditEnd(audit);
+    let _audit = AuditGuard(audit);
     let started = tokio::select! {
         started = Broker::start(config.clone(), mode, environment) => started,
         () = stop.requested() => return Ok(Exit::Done),
@@ -251,7 +251,7 @@ async fn serve(
         () = stop.requested() => return stop_all(broker, None, stop, within).await,
     };
     let http = gateway.as_ref().map(BrokerGateway::address);
-    first_start::end(&config.node.data_dir);
+    first_start::clear(&config.node.data_dir);
     notifier.ready(format_args!("{name} is ready"));
     announce((&broker, http), id, &name, output)?;
     let failed = loop {

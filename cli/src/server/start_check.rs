@@ -35,12 +35,12 @@ pub(crate) fn compare(running: &Config, next: &Config) -> Result<(), String> {
         ("client", next.listeners.client),
         ("peer", next.listeners.peer),
     ] {
-        UdpSocket::bind(to_try(wanted, &own))
+        UdpSocket::bind(probe_address(wanted, &own))
             .map_err(|error| format!("`listeners.{key}` {wanted}: {error}"))?;
     }
     if let Some(wanted) = next.gateway.as_ref().map(|gateway| gateway.listen) {
         let own = Vec::from_iter(running.gateway.as_ref().map(|gateway| gateway.listen));
-        TcpListener::bind(to_try(wanted, &own))
+        TcpListener::bind(probe_address(wanted, &own))
             .map_err(|error| format!("`gateway.listen` {wanted}: {error}"))?;
     }
     if let Some(file) = &next.audit.file {
@@ -64,7 +64,7 @@ pub(crate) fn compare(running: &Config, next: &Config) -> Result<(), String> {
 
 /// The address to test-bind: `wanted`, or port 0 on its host if one of the broker's `own` sockets
 /// has bound that port.
-fn to_try(wanted: SocketAddr, own: &[SocketAddr]) -> SocketAddr {
+fn probe_address(wanted: SocketAddr, own: &[SocketAddr]) -> SocketAddr {
     let overlaps = |own: &SocketAddr| {
         let same_host =
             own.ip() == wanted.ip() || own.ip().is_unspecified() || wanted.ip().is_unspecified();

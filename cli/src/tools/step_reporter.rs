@@ -7,13 +7,13 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::process::clock;
-use crate::process::clock::Moment;
+use crate::process::clock::Instant;
 
 /// Prints steps: one line of text each, or with `--json` one object each.
 #[derive(Debug)]
 pub(crate) struct StepReporter<'a> {
     output: &'a Output,
-    start: Moment,
+    start: Instant,
     /// Text goes to standard output; otherwise to standard error.
     as_result: bool,
 }

@@ -153,7 +153,7 @@ fn port_in_use_is_reported_with_its_setting() {
 }
 
 #[test]
-fn empty_data_folder_needs_init() {
+fn empty_data_dir_needs_init() {
     let home = home();
     let ran = home.run(&["serve", "--config", "quorate.toml", "--json"]);
     assert_ne!(ran.code, 0);

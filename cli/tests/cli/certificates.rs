@@ -134,9 +134,9 @@ fn renewed_certificate_replaces_the_file_and_is_accepted() {
     let ready = dev.event("ready");
     let file = ready["cert_file"].as_str().unwrap();
     let show = || home.json(&["cert", "show", file]);
-    let (folder, before) = (std::path::Path::new(file).parent().unwrap(), show());
-    let folder = folder.to_str().unwrap();
-    let renewed = home.json(&["cert", "renew", folder, "--ttl", "2h"]);
+    let (directory, before) = (std::path::Path::new(file).parent().unwrap(), show());
+    let directory = directory.to_str().unwrap();
+    let renewed = home.json(&["cert", "renew", directory, "--ttl", "2h"]);
     assert_eq!(renewed["cert_file"], file);
     let after = show();
     assert_ne!(after["serial"], before["serial"]);

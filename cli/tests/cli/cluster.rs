@@ -27,7 +27,7 @@ fn pid(broker: &Value) -> i32 {
 }
 
 #[test]
-fn cluster_init_creates_the_data_folder_once() {
+fn cluster_init_creates_the_data_dir_once() {
     let home = broker::home();
     let init = ["cluster", "init", "--config", "quorate.toml"];
     let made = home.json(&init);

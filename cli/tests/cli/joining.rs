@@ -60,15 +60,15 @@ fn tokens_are_listed_and_withdrawn() {
     assert_eq!(list()["tokens"][0]["state"], "open");
     assert_eq!(home.run(&["cert", "token", "--withdraw", id]).code, 0);
     assert_eq!(list()["tokens"], serde_json::json!([]));
-    let folder = home.path("identity");
-    let out = folder.to_str().unwrap();
+    let directory = home.path("identity");
+    let out = directory.to_str().unwrap();
     let refused = home.run(&["join", created["token"].as_str().unwrap(), "--out", out]);
     assert!(
         refused.stderr.contains("was withdrawn"),
         "{}",
         refused.stderr
     );
-    let left: Vec<_> = std::fs::read_dir(&folder).unwrap().collect();
+    let left: Vec<_> = std::fs::read_dir(&directory).unwrap().collect();
     assert!(left.is_empty(), "{left:?}");
 }
 

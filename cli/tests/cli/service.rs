@@ -103,7 +103,7 @@ fn service_has_started_while_other_brokers_are_off() {
 }
 
 #[test]
-fn marked_data_folder_needs_no_init_until_the_broker_is_ready() {
+fn marked_data_dir_needs_no_init_until_the_broker_is_ready() {
     let service = ServiceOfTest::new();
     let mut refused = service.start(&[]);
     assert_eq!(refused.wait(), Some(2), "the disk may not be mounted");

@@ -50,7 +50,7 @@ impl Chart {
         let legend: String = self.lines.iter().map(ChartLine::legend).collect();
         let (title, note) = (self.title, self.note);
         format!(
-            "<figure><figcaption><b>{title}</b> {note}</figcaption>\n<ul class=\"legend\">{legend}</ul>\n\
+            "<format_metric><figcaption><b>{title}</b> {note}</figcaption>\n<ul class=\"legend\">{legend}</ul>\n\
              <svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{title}\">{body}</svg></figure>\n"
         )
     }

@@ -9,7 +9,7 @@ use crate::schema::Spread;
 
 /// All tables for which the report has values.
 pub(super) fn all(report: &Report) -> String {
-    let rivals = report.rivals.iter().map(rivalry);
+    let rivals = report.rivals.iter().map(rival_table);
     let tables = [
         rivals.collect(),
         latencies(report),
@@ -24,14 +24,14 @@ pub(super) fn all(report: &Report) -> String {
     )
 }
 
-fn rivalry(rivalry: &RivalReport) -> String {
-    let rows = rivalry.figures.iter().map(|versus| {
+fn rival_table(rival_report: &RivalReport) -> String {
+    let rows = rival_report.figures.iter().map(|versus| {
         let Spread {
             median, min, max, ..
         } = versus.ratio;
         let values = [
-            figure(&versus.metric, versus.quorate),
-            figure(&versus.metric, versus.rival),
+            format_metric(&versus.metric, versus.quorate),
+            format_metric(&versus.metric, versus.rival),
             match min == max {
                 true => format!("{median:.2}"),
                 false => format!("{median:.2} ({min:.2} to {max:.2})"),
@@ -40,14 +40,14 @@ fn rivalry(rivalry: &RivalReport) -> String {
         ];
         row(&versus.metric, &values, verdict(versus.verdict).0)
     });
-    let results = &rivalry.results;
+    let results = &rival_report.results;
     let wrong = results.lost + results.duplicates + results.reordered + results.errors;
     let note = format!(
         "{}, replicas: {}, {}; lost, duplicate, reordered or failed messages: {wrong}",
-        rivalry.version, rivalry.replicas, rivalry.settings
+        rival_report.version, rival_report.replicas, rival_report.settings
     );
-    let head = ["quorate", &rivalry.name, "ratio", "Quorate is"];
-    let title = format!("Against {}", rivalry.name);
+    let head = ["quorate", &rival_report.name, "ratio", "Quorate is"];
+    let title = format!("Against {}", rival_report.name);
     table_with_note(&title, &head, rows.collect(), &note)
 }
 
@@ -97,8 +97,8 @@ fn processes(report: &Report) -> String {
 
 fn repeats(report: &Report) -> String {
     let rows = report.repeats.iter().map(|spread| {
-        let values =
-            [spread.median, spread.min, spread.max].map(|value| figure(&spread.metric, value));
+        let values = [spread.median, spread.min, spread.max]
+            .map(|value| format_metric(&spread.metric, value));
         row(&spread.metric, &values, "")
     });
     let head = ["median", "smallest", "largest"];
@@ -109,8 +109,8 @@ fn comparison(report: &Report) -> String {
     let rows = report.compare.iter().map(|compared| {
         let (class, verdict) = verdict(compared.verdict);
         let values = [
-            figure(&compared.metric, compared.old),
-            figure(&compared.metric, compared.new),
+            format_metric(&compared.metric, compared.old),
+            format_metric(&compared.metric, compared.new),
             format!("{:+.1} %", compared.change_percent),
             verdict.to_owned(),
         ];
@@ -126,8 +126,8 @@ fn growth(report: &Report) -> String {
             true => ("bad", "grows"),
             false => ("good", "steady"),
         };
-        let early = figure(&growth.metric, growth.early);
-        let late = figure(&growth.metric, growth.late);
+        let early = format_metric(&growth.metric, growth.early);
+        let late = format_metric(&growth.metric, growth.late);
         row(&growth.metric, &[early, late, verdict.to_owned()], class)
     });
     let head = ["second quarter", "last quarter", "verdict"];
@@ -135,7 +135,7 @@ fn growth(report: &Report) -> String {
 }
 
 /// Formats a value with the unit that the metric's name contains.
-fn figure(metric: &str, value: f64) -> String {
+fn format_metric(metric: &str, value: f64) -> String {
     let unit = match metric {
         name if name.contains("_us") => ValueUnit::Micros,
         name if name.contains("bytes") => ValueUnit::Bytes,

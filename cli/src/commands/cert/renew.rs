@@ -23,7 +23,7 @@ use crate::process::runtime;
 use crate::process::signals::Stop;
 
 /// After a failure, the retry delay is the interval divided by this.
-const RETRY_PART: u32 = 10;
+const RETRY_DIVISOR: u32 = 10;
 
 /// Arguments of `cert renew`.
 #[derive(Debug, clap::Args)]
@@ -58,7 +58,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         settings.use_directory(dir);
     }
     if let Some(ca_dir) = &arguments.ca_dir {
-        return renew_here(&settings, ca_dir, arguments.ttl, &invocation.output);
+        return renew_offline(&settings, ca_dir, arguments.ttl, &invocation.output);
     }
     let (ttl, output) = (arguments.ttl.unwrap_or_default(), &invocation.output);
     match arguments.every {
@@ -78,7 +78,7 @@ async fn renew(settings: &Settings, ttl: Duration, output: &Output) -> Result<Ex
     print(&renewed.file, renewed.not_after, output)
 }
 
-fn renew_here(
+fn renew_offline(
     settings: &Settings,
     ca_dir: &Path,
     ttl: Option<Duration>,
@@ -133,7 +133,7 @@ async fn repeat(
             Ok(_) => every,
             Err(failure) => {
                 output.failure(&failure);
-                every / RETRY_PART
+                every / RETRY_DIVISOR
             }
         };
         tokio::select! {

@@ -48,10 +48,10 @@ struct CreateOutput<'a> {
 /// Creates CAs, configuration and a context. Starts the broker if its service is installed.
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let (name, machine) = (arguments.name.as_str(), &arguments.machine);
-    let folders = machine.folders(arguments.dir.as_deref())?;
+    let directories = machine.directories(arguments.dir.as_deref())?;
     let servers = machine.client_address()?;
     let gateway = machine.gateway_url()?;
-    let authority = new_broker::authority_folder(&folders.config);
+    let authority = new_broker::authority_dir(&directories.config);
     let admin = authority.join("admins").join("admin");
     let mut contexts = Contexts::load()?;
     let settings = settings::of_context(&servers, &admin);
@@ -69,9 +69,9 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         id: 1,
         name: "broker-1",
         members: Vec::new(),
-        founds_closed: arguments.closed,
+        bootstraps_closed: arguments.closed,
     };
-    let config = machine.write_config(&folders, broker)?;
+    let config = machine.write_config(&directories, broker)?;
     let config = config.display().to_string();
     if !SudoUser::find().is_some_and(|user| user.owns(&contexts)) {
         contexts.save()?;
@@ -82,7 +82,7 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         servers: &servers,
     };
     context.add_for_sudo_user(&invocation.output);
-    let started = folders.start_service()?;
+    let started = directories.start_service()?;
     let output = &invocation.output;
     if output.is_json() {
         output.object(&CreateOutput {

@@ -74,7 +74,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
         runtime::run(add_peers(&settings, &config, &file))?;
     }
-    new_broker::private_folder(data).map_err(|error| Failure::file("create", data, &error))?;
+    new_broker::create_private_dir(data).map_err(|error| Failure::file("create", data, &error))?;
     first_start::mark(data, InitMode::Replace)?;
     let service = InstalledService::find().filter(|_| file == Path::new(DEFAULT_FILE));
     if let Some(service) = &service {

@@ -12,10 +12,10 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::output::encoding::counted;
 use crate::process::clock;
-use crate::process::clock::Moment;
+use crate::process::clock::Instant;
 
 /// Time between two status requests.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before the first progress line, and between two different ones.
 const NOTE_INTERVAL: Duration = Duration::from_secs(3);
 /// Time after which the same line is printed again.
@@ -61,7 +61,7 @@ impl SyncWait<'_> {
                     Err(error) => error.to_string(),
                 };
                 self.note(&missing, &mut noted);
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let waited = tokio::time::timeout(self.timeout, waiting).await;
@@ -74,7 +74,7 @@ impl SyncWait<'_> {
     }
 
     /// `noted`: the time and the text of the last line.
-    fn note(&self, missing: &str, noted: &mut (Moment, String)) {
+    fn note(&self, missing: &str, noted: &mut (Instant, String)) {
         let pause = match missing == noted.1 {
             true => REPEAT_INTERVAL,
             false => NOTE_INTERVAL,

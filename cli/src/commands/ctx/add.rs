@@ -79,7 +79,7 @@ impl Arguments {
     fn settings(&self, overrides: &[(String, String)]) -> Result<Settings, Failure> {
         let mut settings = Settings::default();
         for (key, value) in overrides {
-            if !settings::is_of_clients(key) {
+            if !settings::is_client_setting(key) {
                 let message =
                     format!("`{key}` is not a client setting, so a context cannot store it");
                 return Err(Failure::usage(message));
@@ -93,7 +93,7 @@ impl Arguments {
             ("client.key_file", &self.key_file),
         ];
         for (key, file) in files {
-            settings.flag(key, everywhere(file)?);
+            settings.flag(key, absolute_path(file)?);
         }
         let mut client = Client::builder();
         for (key, value) in settings.pairs() {
@@ -104,7 +104,7 @@ impl Arguments {
 }
 
 /// The absolute path, as UTF-8.
-fn everywhere(file: &Path) -> Result<String, Failure> {
+fn absolute_path(file: &Path) -> Result<String, Failure> {
     let path = absolute(file).map_err(|error| Failure::file("find", file, &error))?;
     let path = path.into_os_string().into_string();
     path.map_err(|_| Failure::usage(format!("the path {} is not UTF-8", file.display())))

@@ -72,7 +72,7 @@ pub(super) async fn collect(admin: &Admin) -> Result<BundleContent, Failure> {
 
 async fn of_cluster(admin: &Admin, status: quorate::Result<ClusterStatus>) -> BundleContent {
     let (mut content, file) = (BundleContent::default(), "status.json");
-    let mut lacks = |reason| {
+    let mut add_missing = |reason| {
         content.missing.push(MissingPart {
             broker: None,
             file: Some(file),
@@ -87,14 +87,14 @@ async fn of_cluster(admin: &Admin, status: quorate::Result<ClusterStatus>) -> Bu
                     Err(_) => Err(format!("no complete answer within {PARTITIONS_TIME_MAX:?}")),
                 };
             let partitions = partitions.unwrap_or_else(|reason| {
-                lacks(format!("it lacks the partitions: {reason}"));
+                add_missing(format!("it lacks the partitions: {reason}"));
                 Vec::new()
             });
             content
                 .files
                 .push((file.to_owned(), status_text(&status, &partitions)));
         }
-        Err(error) => lacks(error.to_string()),
+        Err(error) => add_missing(error.to_string()),
     }
     content
 }
@@ -119,7 +119,7 @@ async fn of_broker(admin: &Admin, id: BrokerId, name: &str) -> Result<BundleCont
         }
         Err(error) if error.code() == ErrorCode::AUTHORIZATION_FAILED => return Err(error.into()),
         Err(error) => {
-            report.lacks(None, error.to_string());
+            report.add_missing(None, error.to_string());
             // A broker of an earlier version still has a status.
             if error.code() != ErrorCode::UNSUPPORTED_VERSION {
                 return Ok(report.content);
@@ -128,7 +128,7 @@ async fn of_broker(admin: &Admin, id: BrokerId, name: &str) -> Result<BundleCont
     }
     match admin.cluster_status_at(id).await {
         Ok(status) => report.add("status.json", status_text(&status, &[])),
-        Err(error) => report.lacks(Some("status.json"), error.to_string()),
+        Err(error) => report.add_missing(Some("status.json"), error.to_string()),
     }
     Ok(report.content)
 }
@@ -151,14 +151,14 @@ impl BrokerFiles<'_> {
             Ok(DebugReport { text, left_out, .. }) => {
                 self.add(file, text);
                 if left_out > 0 {
-                    self.lacks(Some(file), format!("its last {left_out} bytes did not fit"));
+                    self.add_missing(Some(file), format!("its last {left_out} bytes did not fit"));
                 }
             }
-            Err(error) => self.lacks(Some(file), error.to_string()),
+            Err(error) => self.add_missing(Some(file), error.to_string()),
         }
     }
 
-    fn lacks(&mut self, file: Option<&'static str>, reason: String) {
+    fn add_missing(&mut self, file: Option<&'static str>, reason: String) {
         let broker = Some(self.name.to_owned());
         self.content.missing.push(MissingPart {
             broker,

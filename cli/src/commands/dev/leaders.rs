@@ -25,7 +25,7 @@ pub(super) struct LeaderChange {
 }
 
 /// A partition, and its leader and term.
-type Led = ((String, u32), (u16, u64));
+type LeaderEntry = ((String, u32), (u16, u64));
 
 /// The last known leader and term of each partition.
 #[derive(Debug, Default)]
@@ -64,8 +64,9 @@ impl<'a> LeaderWatcher<'a> {
             self.polls.tick().await;
             // The request may fail while a broker restarts; it is retried.
             if let Ok(partitions) = self.fetch().await {
-                let led: Vec<Led> = partitions.iter().filter_map(led).collect();
-                self.pending = self.known.compare(&led);
+                let leadership: Vec<LeaderEntry> =
+                    partitions.iter().filter_map(leadership).collect();
+                self.pending = self.known.compare(&leadership);
             }
         }
     }
@@ -79,7 +80,7 @@ impl<'a> LeaderWatcher<'a> {
     }
 }
 
-fn led(one: &PartitionHealth) -> Option<Led> {
+fn leadership(one: &PartitionHealth) -> Option<LeaderEntry> {
     let leader = one.leader?.get();
     let partition_key = (one.topic.clone(), one.partition.get());
     Some((partition_key, (leader, one.term.get())))
@@ -88,7 +89,7 @@ fn led(one: &PartitionHealth) -> Option<Led> {
 impl KnownLeaders {
     /// Updates the known leaders and returns the changes. A partition's first leader does not count
     /// as a change.
-    fn compare(&mut self, all: &[Led]) -> VecDeque<LeaderChange> {
+    fn compare(&mut self, all: &[LeaderEntry]) -> VecDeque<LeaderChange> {
         let mut changes = VecDeque::new();
         for ((topic, partition), (leader, term)) in all {
             let partition_key = (topic.clone(), *partition);

@@ -27,7 +27,7 @@ use crate::local::BrokerProcess;
 use crate::local::ClusterOptions;
 use crate::local::Layout;
 use crate::process::clock;
-use crate::process::clock::Moment;
+use crate::process::clock::Instant;
 use crate::process::runtime;
 use crate::process::signals::Stop;
 
@@ -74,7 +74,7 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 async fn develop(
     arguments: &Arguments,
     context: &str,
-    start: Moment,
+    start: Instant,
     invocation: &Invocation,
 ) -> Result<Exit, Failure> {
     let mut stop = Stop::listen()?;
@@ -109,7 +109,7 @@ impl DevCluster<'_> {
     async fn develop(
         &self,
         mut brokers: Vec<BrokerProcess>,
-        start: Moment,
+        start: Instant,
         stop: &mut Stop,
     ) -> Result<Exit, Failure> {
         tokio::select! {
@@ -117,12 +117,12 @@ impl DevCluster<'_> {
             () = stop.requested() => return Ok(Exit::Done),
         }
         let selection = ContextSelection::make(self.context, self.layout);
-        let told = match &selection {
+        let printed = match &selection {
             Ok(_) => self.announce(&brokers, start),
             Err(_) => Ok(()),
         };
         let mut supervisor = Supervisor::start(brokers, self.arguments.respawn);
-        let result = match (told, selection) {
+        let result = match (printed, selection) {
             (Ok(()), Ok(selection)) => {
                 let result = self.run(&mut supervisor, stop).await;
                 let undone = selection.undo(self.layout);
@@ -135,7 +135,7 @@ impl DevCluster<'_> {
         result.and_then(|exit| stopped.map(|()| exit))
     }
 
-    fn announce(&self, brokers: &[BrokerProcess], start: Moment) -> Result<(), Failure> {
+    fn announce(&self, brokers: &[BrokerProcess], start: Instant) -> Result<(), Failure> {
         let took = clock::since(start);
         self.events.ready(self.context, self.layout, brokers, took)
     }
@@ -160,14 +160,14 @@ impl DevCluster<'_> {
     async fn report(&self, supervisor: &mut Supervisor) -> Failure {
         let mut leaders = LeaderWatcher::new(self.layout);
         loop {
-            let told = tokio::select! {
+            let printed = tokio::select! {
                 report = supervisor.next() => match report {
                     Some(report) => self.print(report),
                     None => break,
                 },
                 change = leaders.next() => self.events.emit(&DevEvent::leader(change)),
             };
-            if let Err(failure) = told {
+            if let Err(failure) = printed {
                 return failure;
             }
         }

@@ -120,7 +120,7 @@ fn check(settings: &Settings, invocation: &Invocation) -> Result<Config, Failure
     let flags: Vec<_> = settings.clone().into_iter().chain(of_pod).collect();
     Config::load(None, [], &flags).map_err(|errors| {
         for error in &errors {
-            invocation.output.failure(&config::refused(error));
+            invocation.output.failure(&config::config_failure(error));
         }
         Failure::silent(Exit::Usage)
     })

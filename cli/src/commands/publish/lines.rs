@@ -13,7 +13,7 @@ use tokio::io::AsyncReadExt;
 
 use crate::failure::Failure;
 use crate::input::windows_text::Encoding;
-use crate::input::windows_text::Sign;
+use crate::input::windows_text::WindowsArtifact;
 
 /// Large enough for few system calls with many short lines.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -32,7 +32,7 @@ pub(crate) struct Lines {
     /// The last line was truncated, and its rest is still unread.
     is_cut: bool,
     has_carriage_returns: bool,
-    signs: Vec<Sign>,
+    artifacts: Vec<WindowsArtifact>,
 }
 
 #[derive(Debug)]
@@ -88,7 +88,7 @@ impl Lines {
             position: 0,
             is_cut: false,
             has_carriage_returns: false,
-            signs: Vec::new(),
+            artifacts: Vec::new(),
         }
     }
 
@@ -98,8 +98,8 @@ impl Lines {
     }
 
     /// Takes the Windows text artifacts found since the last call; none if the input is converted.
-    pub(crate) fn take_signs(&mut self) -> Vec<Sign> {
-        mem::take(&mut self.signs)
+    pub(crate) fn take_artifacts(&mut self) -> Vec<WindowsArtifact> {
+        mem::take(&mut self.artifacts)
     }
 
     /// The next line; `None` at the end. Not cancel-safe: dropping the future loses a partly read line.
@@ -115,7 +115,7 @@ impl Lines {
         let is_first = self.position == 0;
         let mut line = self.read_line().await?;
         if !self.converts {
-            self.find_signs(&line, is_first);
+            self.find_artifacts(&line, is_first);
         } else if is_first {
             let (_, mark) = Encoding::of(&line);
             line.drain(..mark);
@@ -153,17 +153,17 @@ impl Lines {
         Ok(line)
     }
 
-    fn find_signs(&mut self, line: &[u8], is_first: bool) {
+    fn find_artifacts(&mut self, line: &[u8], is_first: bool) {
         if is_first {
-            self.signs.extend(match Encoding::of(line) {
+            self.artifacts.extend(match Encoding::of(line) {
                 (Encoding::Bytes, 0) => None,
-                (Encoding::Bytes, _) => Some(Sign::Mark),
-                (Encoding::Utf16Little | Encoding::Utf16Big, _) => Some(Sign::Utf16),
+                (Encoding::Bytes, _) => Some(WindowsArtifact::Mark),
+                (Encoding::Utf16Little | Encoding::Utf16Big, _) => Some(WindowsArtifact::Utf16),
             });
         }
         if !self.has_carriage_returns && line.ends_with(b"\r\n") {
             self.has_carriage_returns = true;
-            self.signs.push(Sign::CarriageReturn);
+            self.artifacts.push(WindowsArtifact::CarriageReturn);
         }
     }
 }
@@ -186,13 +186,13 @@ mod tests {
         lines
     }
 
-    async fn all(text: &[u8], converts: bool) -> (Vec<Vec<u8>>, Vec<Sign>) {
+    async fn all(text: &[u8], converts: bool) -> (Vec<Vec<u8>>, Vec<WindowsArtifact>) {
         let (mut lines, mut found) = (lines(text, converts), Vec::new());
         while let Some(line) = lines.next().await.unwrap() {
             found.push(line);
         }
         assert_eq!(lines.position(), u64::try_from(text.len()).unwrap());
-        (found, lines.take_signs())
+        (found, lines.take_artifacts())
     }
 
     fn utf_16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -202,24 +202,30 @@ mod tests {
 
     #[tokio::test]
     async fn line_is_read_without_its_newline() {
-        let (found, signs) = all(b"one\n\nthree\r\n\xff", false).await;
+        let (found, artifacts) = all(b"one\n\nthree\r\n\xff", false).await;
         let expected: [&[u8]; 4] = [b"one", b"", b"three\r", b"\xff"];
         assert_eq!(
-            (found, signs),
-            (expected.map(Vec::from).into(), vec![Sign::CarriageReturn])
+            (found, artifacts),
+            (
+                expected.map(Vec::from).into(),
+                vec![WindowsArtifact::CarriageReturn]
+            )
         );
     }
 
     #[tokio::test]
     async fn text_of_windows_is_reported_and_kept() {
-        let (found, signs) = all(b"\xef\xbb\xbfone\r\ntwo\r\n", false).await;
+        let (found, artifacts) = all(b"\xef\xbb\xbfone\r\ntwo\r\n", false).await;
         assert_eq!(found, [&b"\xef\xbb\xbfone\r"[..], b"two\r"]);
-        assert_eq!(signs, [Sign::Mark, Sign::CarriageReturn]);
-        let text = utf_16("one\n", u16::to_le_bytes);
-        let (found, signs) = all(&text, false).await;
         assert_eq!(
-            (found.concat().len(), signs),
-            (text.len() - 1, vec![Sign::Utf16])
+            artifacts,
+            [WindowsArtifact::Mark, WindowsArtifact::CarriageReturn]
+        );
+        let text = utf_16("one\n", u16::to_le_bytes);
+        let (found, artifacts) = all(&text, false).await;
+        assert_eq!(
+            (found.concat().len(), artifacts),
+            (text.len() - 1, vec![WindowsArtifact::Utf16])
         );
     }
 

@@ -137,7 +137,7 @@ fn newest(text: &str) -> Result<NewestOffset, String> {
 }
 
 /// Rejects a duration that overflows when added to the current time.
-fn addable(duration: Option<Duration>, option: &str) -> Result<Option<Duration>, Failure> {
+fn check_overflow(duration: Option<Duration>, option: &str) -> Result<Option<Duration>, Failure> {
     match duration.is_some_and(|duration| clock::wall().checked_add(duration).is_none()) {
         true => Err(Failure::usage(format!("{option} is too long"))),
         false => Ok(duration),
@@ -157,8 +157,8 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         partition: arguments.partition,
         expect_end: arguments.expect_end,
         expect_newest: arguments.expect_newest.map(|NewestOffset(offset)| offset),
-        delay: addable(arguments.delay, "--delay")?,
-        ttl: addable(arguments.ttl, "--ttl")?,
+        delay: check_overflow(arguments.delay, "--delay")?,
+        ttl: check_overflow(arguments.ttl, "--ttl")?,
     };
     let private_key = PrivateKey {
         key: arguments.key_file,

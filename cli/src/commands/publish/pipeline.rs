@@ -20,7 +20,7 @@ use crate::input::values::Rate;
 use crate::output::Output;
 use crate::output::encoding;
 use crate::process::clock;
-use crate::process::clock::Moment;
+use crate::process::clock::Instant;
 use crate::process::signals::Stop;
 
 /// The most messages without a printed receipt. The client limits their bytes.
@@ -57,7 +57,7 @@ struct ReceiptStyle {
 
 struct SentMessage {
     index: u64,
-    at: Moment,
+    at: Instant,
     delivery: Result<Delivery, quorate::Error>,
     /// Notifies a waiting sender that the message is stored. Dropped if it is not.
     stored: Option<oneshot::Sender<()>>,
@@ -123,8 +123,11 @@ impl Pipeline {
                     None
                 }
             };
-            for sign in self.source.take_signs() {
-                output.remark(&sign.to_string(), "add --windows-text to convert the text");
+            for artifact in self.source.take_artifacts() {
+                output.remark(
+                    &artifact.to_string(),
+                    "add --windows-text to convert the text",
+                );
             }
             let Some(mut sent) = sent else { break };
             let (stored, is_stored) = self.template.is_chained().then(oneshot::channel).unzip();
@@ -160,7 +163,7 @@ impl Pipeline {
     async fn send_next(
         &mut self,
         producer: &Producer,
-        start: Moment,
+        start: Instant,
         index: u64,
     ) -> Result<Option<SentMessage>, Failure> {
         let Some(value) = self.source.next().await? else {
@@ -190,7 +193,7 @@ fn without_receipts(producer: &Producer) -> Failure {
     let messages = encoding::counted(messages, "message");
     let message = format!("interrupted: no receipt for {messages}; publishing may have succeeded");
     Failure::new(ErrorCode::CANCELLED, Exit::Interrupted, message)
-        .unsettled()
+        .with_unknown_outcome()
         .with_help("publish them again with the same --id: a topic stores each id once")
 }
 
@@ -293,7 +296,7 @@ async fn settle(
     Ok(delivery.await)
 }
 
-fn print(receipt: &Receipt, sent: Moment, output: &Output) -> Result<(), Failure> {
+fn print(receipt: &Receipt, sent: Instant, output: &Output) -> Result<(), Failure> {
     if output.is_json() {
         return output.object(&ReceiptView::from(receipt));
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::commands::publish::lines::Lines;
 use crate::failure::Failure;
-use crate::input::windows_text::Sign;
+use crate::input::windows_text::WindowsArtifact;
 
 /// Returns the values in order.
 #[derive(Debug)]
@@ -70,9 +70,9 @@ impl ValueSource {
     }
 
     /// Takes the Windows text artifacts found in unconverted lines since the last call.
-    pub(super) fn take_signs(&mut self) -> Vec<Sign> {
+    pub(super) fn take_artifacts(&mut self) -> Vec<WindowsArtifact> {
         match &mut self.kind {
-            Kind::Lines(lines) => lines.take_signs(),
+            Kind::Lines(lines) => lines.take_artifacts(),
             Kind::Repeat(_) | Kind::Sequence { .. } => Vec::new(),
         }
     }

@@ -101,7 +101,7 @@ async fn create(
         }
         let created = creation.await?;
         if created.created && is_administrator(settings) && !output.is_quiet() {
-            let warned = warn_of_brokers_down(client, &arguments.name, output).await;
+            let warned = warn_about_brokers_down(client, &arguments.name, output).await;
             warned.unwrap_or_else(|failure| output.warning(&failure));
         }
         Ok(created)
@@ -134,7 +134,7 @@ fn is_administrator(settings: &Settings) -> bool {
 }
 
 /// A broker that is down gets replicas only if too few others are up.
-async fn warn_of_brokers_down(
+async fn warn_about_brokers_down(
     client: &Client,
     topic: &str,
     output: &Output,

@@ -24,7 +24,7 @@ use crate::output;
 /// The exit status with which a command rejects a message permanently: `EX_DATAERR` of sysexits.h.
 const REJECTED: i32 = 65;
 /// Transient errors of starting a program: a resource is exhausted, or the file is being replaced.
-const PASSING: [Errno; 5] = [
+const TRANSIENT_ERRORS: [Errno; 5] = [
     Errno::AGAIN,
     Errno::NOMEM,
     Errno::MFILE,
@@ -57,7 +57,8 @@ impl Runner {
         let mut child = match self.start(record) {
             Ok(child) => child,
             Err(error)
-                if Errno::from_io_error(&error).is_some_and(|errno| PASSING.contains(&errno)) =>
+                if Errno::from_io_error(&error)
+                    .is_some_and(|errno| TRANSIENT_ERRORS.contains(&errno)) =>
             {
                 return Ok(Verdict::Failed(format!("cannot run the command: {error}")));
             }
@@ -69,7 +70,9 @@ impl Runner {
         let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let group = group.ok_or_else(|| Failure::local("the command has no process id"))?;
         let verdict = match self.watchdog.watch(group) {
-            Ok(()) => Ok(self.judge(&mut child, record.value_bytes()).await),
+            Ok(()) => Ok(self
+                .wait_for_verdict(&mut child, record.value_bytes())
+                .await),
             Err(error) => Err(Failure::system("the watchdog process has exited", &error)),
         };
         // No process of a failed attempt may overlap with the next attempt.
@@ -99,7 +102,7 @@ impl Runner {
             .spawn()
     }
 
-    async fn judge(&self, child: &mut Child, value: &[u8]) -> Verdict {
+    async fn wait_for_verdict(&self, child: &mut Child, value: &[u8]) -> Verdict {
         let input = child.stdin.take();
         let feeding = async {
             if let Some(mut input) = input {

@@ -40,14 +40,14 @@ impl Watchdog {
     }
 
     pub(super) fn watch(&self, group: Pid) -> io::Result<()> {
-        self.tell('+', group)
+        self.send('+', group)
     }
 
     pub(super) fn forget(&self, group: Pid) -> io::Result<()> {
-        self.tell('-', group)
+        self.send('-', group)
     }
 
-    fn tell(&self, sign: char, group: Pid) -> io::Result<()> {
+    fn send(&self, sign: char, group: Pid) -> io::Result<()> {
         // One write, so that no line is cut off.
         (&self.0).write_all(format!("{sign}{}\n", group.as_raw_pid()).as_bytes())
     }

@@ -79,7 +79,7 @@ pub(super) struct ChainEnd {
 
 impl ChainEnd {
     /// The end of a chain with this last line; `None` if the line is incomplete.
-    pub(super) fn behind(line: &[u8]) -> Option<Self> {
+    pub(super) fn after(line: &[u8]) -> Option<Self> {
         Some(Self {
             number: line_number(line)?,
             hash: hash(line),

@@ -211,8 +211,7 @@ fn read_tail(file: &mut File) -> io::Result<Vec<u8>> {
 }
 
 fn last_whole_line(tail: &[u8]) -> Option<ChainEnd> {
-    tail.rsplit(|byte| *byte == b'\n')
-        .find_map(ChainEnd::behind)
+    tail.rsplit(|byte| *byte == b'\n').find_map(ChainEnd::after)
 }
 
 /// The end of the chain in the most recently rotated file. Version 0.2 wrote no [`EndFile`].

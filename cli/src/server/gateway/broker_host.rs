@@ -190,20 +190,20 @@ impl Host for BrokerHost {
             topic,
             ..Access::to(permission)
         };
-        self.ask(caller, |authorizer, who| {
-            authorizer.decide(who.principal, access)
+        self.ask(caller, |authorizer, requester| {
+            authorizer.decide(requester.principal, access)
         })
     }
 
     fn authorize(&self, caller: &Caller, action: &str, access: Access<'_>) -> Result<(), String> {
-        self.ask(caller, |authorizer, who| {
-            authorizer.authorize(who, action, access)
+        self.ask(caller, |authorizer, requester| {
+            authorizer.authorize(requester, action, access)
         })
     }
 
     fn authorize_stream(&self, caller: &Caller, access: Access<'_>) -> Result<(), String> {
-        self.ask(caller, |authorizer, who| {
-            authorizer.authorize_stream(who, access)
+        self.ask(caller, |authorizer, requester| {
+            authorizer.authorize_stream(requester, access)
         })
     }
 
@@ -213,11 +213,11 @@ impl Host for BrokerHost {
 
     fn check_revocation(&self, caller: &Caller) -> Result<(), String> {
         let principal = principal(&self.cluster, caller.principal())?;
-        let who = Requester::over_http(&principal);
+        let requester = Requester::over_http(&principal);
         let admitted = self
             .monitor
             .authorizer()
-            .admit(who, credential(caller, &principal));
+            .admit(requester, credential(caller, &principal));
         admitted.map_err(|revoked| revoked.to_string())
     }
 

@@ -29,15 +29,15 @@ pub(super) struct BenchCluster {
 impl BenchCluster {
     /// Creates the brokers' files. Overrides that are not client settings go to the brokers.
     pub(super) fn prepare(nodes: u16, overrides: &[(String, String)]) -> Result<Self, Failure> {
-        let wish = ClusterOptions {
+        let options = ClusterOptions {
             nodes: Some(nodes),
             base_port: Some(0),
             gateways: false,
         };
-        let layout = Layout::prepare(None, wish)?;
+        let layout = Layout::prepare(None, options)?;
         let overrides: Vec<_> = overrides
             .iter()
-            .filter(|(key, _)| !settings::is_of_clients(key))
+            .filter(|(key, _)| !settings::is_client_setting(key))
             .cloned()
             .collect();
         Ok(Self {
@@ -56,7 +56,7 @@ impl BenchCluster {
         let admin = self.layout.admin();
         let mut settings = Settings::default();
         for (key, value) in overrides {
-            if settings::is_of_clients(key) {
+            if settings::is_client_setting(key) {
                 settings.flag(key, value.clone());
             }
         }

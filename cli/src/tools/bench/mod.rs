@@ -230,7 +230,7 @@ impl Arguments {
         let Some(nodes) = self.nodes else {
             let settings = self.settings(invocation)?;
             let runs = self.repeat_on(&settings, None, params, invocation).await?;
-            return Ok(quorate_bench::middle(runs));
+            return Ok(quorate_bench::median_run(runs));
         };
         let overrides = self.overrides(params, invocation);
         let mut stop = Stop::listen()?;
@@ -247,7 +247,7 @@ impl Arguments {
         };
         let stopped = cluster.stop().await;
         let runs = runs.and_then(|runs| stopped.map(|()| runs))?;
-        Ok(quorate_bench::middle(runs))
+        Ok(quorate_bench::median_run(runs))
     }
 
     async fn repeat_on(
@@ -271,7 +271,7 @@ impl Arguments {
             let reporter = ProgressReporter::new(&invocation.output, params);
             let rival_setup = cluster.as_ref().map(|cluster| cluster.rival_setup());
             let measuring = settings.with_client(async |client| {
-                let site = RunEnvironment {
+                let environment = RunEnvironment {
                     client,
                     settings: &pairs,
                     worker_program: &worker_program,
@@ -279,11 +279,14 @@ impl Arguments {
                     on_progress: &|progress| reporter.report(progress),
                 };
                 let mut run =
-                    quorate_bench::run_with_neighbor(&site, params, neighbor.as_deref()).await?;
+                    quorate_bench::run_with_neighbor(&environment, params, neighbor.as_deref())
+                        .await?;
                 for (rival, rival_setup) in self.against.iter().zip(rival_setup.iter().cycle()) {
                     reporter.report(RunProgress::Started(&format!("measuring {rival}")));
-                    let rivalry = rival.run(&site, params, &run.report, rival_setup).await?;
-                    run.add_rival(rivalry);
+                    let rival_report = rival
+                        .run(&environment, params, &run.report, rival_setup)
+                        .await?;
+                    run.add_rival(rival_report);
                 }
                 Ok(run)
             });

@@ -47,7 +47,7 @@ pub(super) fn print(report: &Report, output: &Output) -> Result<(), Failure> {
             "the follower caught up {missed:.0} MB in {seconds:.1} s: {speed:.0} MB/s"
         ))?;
     }
-    print_sharing(results, output)?;
+    print_fairness_and_quota(results, output)?;
     print_latencies(results, output)?;
     if let Some(lookups) = &results.lookups {
         output.line(format_args!(
@@ -61,8 +61,8 @@ pub(super) fn print(report: &Report, output: &Output) -> Result<(), Failure> {
     if let Some(skeleton) = &report.skeleton {
         print_skeleton(skeleton, output)?;
     }
-    for rivalry in &report.rivals {
-        print_rivalry(rivalry, output)?;
+    for rival_report in &report.rivals {
+        print_rival_report(rival_report, output)?;
     }
     print_growth(&results.growth, output)?;
     print_comparison(&report.compare, output)
@@ -169,7 +169,7 @@ fn print_failover(found: &Failover, output: &Output) -> Result<(), Failure> {
     ))
 }
 
-fn print_sharing(results: &Results, output: &Output) -> Result<(), Failure> {
+fn print_fairness_and_quota(results: &Results, output: &Output) -> Result<(), Failure> {
     if let Some(found) = &results.fairness {
         output.line(format_args!(
             "beside the heavy identity the median ack takes {:.2} times as long as on the idle cluster",
@@ -255,7 +255,7 @@ fn print_processes(processes: &[Usage], output: &Output) -> Result<(), Failure> 
 fn print_repeats(repeats: &[Spread], output: &Output) -> Result<(), Failure> {
     let row = |spread: &Spread| {
         let values = [spread.median, spread.min, spread.max];
-        let values = values.map(|value| figure(&spread.metric, value));
+        let values = values.map(|value| format_metric(&spread.metric, value));
         std::iter::once(spread.metric.clone())
             .chain(values)
             .collect()
@@ -291,13 +291,13 @@ fn print_skeleton(skeleton: &SkeletonComparison, output: &Output) -> Result<(), 
     Ok(())
 }
 
-fn print_rivalry(rivalry: &RivalReport, output: &Output) -> Result<(), Failure> {
-    let RivalReport { name, results, .. } = rivalry;
+fn print_rival_report(rival_report: &RivalReport, output: &Output) -> Result<(), Failure> {
+    let RivalReport { name, results, .. } = rival_report;
     output.line(format_args!(
         "against {name}: {}, {}, {}",
-        rivalry.version,
-        encoding::counted(rivalry.replicas, "replica"),
-        rivalry.settings,
+        rival_report.version,
+        encoding::counted(rival_report.replicas, "replica"),
+        rival_report.settings,
     ))?;
     let wrong = [
         ("errors", results.errors),
@@ -314,19 +314,23 @@ fn print_rivalry(rivalry: &RivalReport, output: &Output) -> Result<(), Failure> 
         } = &versus.ratio;
         vec![
             versus.metric.clone(),
-            figure(&versus.metric, versus.quorate),
-            figure(&versus.metric, versus.rival),
+            format_metric(&versus.metric, versus.quorate),
+            format_metric(&versus.metric, versus.rival),
             format!("{median:.2}"),
             format!("{min:.2} to {max:.2}"),
             verdict(versus.verdict).to_owned(),
         ]
     };
     let head = ["", "Quorate", name, "ratio", "of all pairs", "Quorate is"];
-    table(output, &head, rivalry.figures.iter().map(row).collect())
+    table(
+        output,
+        &head,
+        rival_report.figures.iter().map(row).collect(),
+    )
 }
 
 /// Formats a value with the unit that the metric's name contains.
-fn figure(metric: &str, value: f64) -> String {
+fn format_metric(metric: &str, value: f64) -> String {
     match metric {
         _ if metric.contains("_us") => format!("{:.3} ms", value / 1e3),
         _ if metric.contains("bytes") => format!("{:.1} MiB", value / MIB),
@@ -341,8 +345,8 @@ fn print_growth(growth: &[Growth], output: &Output) -> Result<(), Failure> {
         let verdict = if growth.grows { "GROWS" } else { "steady" };
         vec![
             growth.metric.clone(),
-            figure(&growth.metric, growth.early),
-            figure(&growth.metric, growth.late),
+            format_metric(&growth.metric, growth.early),
+            format_metric(&growth.metric, growth.late),
             verdict.to_owned(),
         ]
     };
@@ -354,8 +358,8 @@ fn print_comparison(rows: &[Comparison], output: &Output) -> Result<(), Failure>
     let row = |row: &Comparison| {
         vec![
             row.metric.clone(),
-            figure(&row.metric, row.old),
-            figure(&row.metric, row.new),
+            format_metric(&row.metric, row.old),
+            format_metric(&row.metric, row.new),
             format!("{:+.1} %", row.change_percent),
             verdict(row.verdict).to_owned(),
         ]

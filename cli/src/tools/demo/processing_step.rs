@@ -21,7 +21,7 @@ use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::process::clock;
-use crate::process::clock::Moment;
+use crate::process::clock::Instant;
 use crate::process::runtime;
 use crate::process::signals::stop_with_parent;
 
@@ -99,7 +99,7 @@ async fn resume(client: &Client, results: &str) -> Result<u64, Failure> {
     Ok(offset.map_or(0, |offset| offset.saturating_add(1)))
 }
 
-fn start_processing(record: Record, busy: &RangeInclusive<Duration>) -> (Moment, Record) {
+fn start_processing(record: Record, busy: &RangeInclusive<Duration>) -> (Instant, Record) {
     let span = busy.end().saturating_sub(*busy.start());
     let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
     let drawn = random_number(record.offset.get()) % micros.saturating_add(1);
@@ -108,7 +108,7 @@ fn start_processing(record: Record, busy: &RangeInclusive<Duration>) -> (Moment,
 }
 
 /// Waits until the oldest record is processed, so that results keep the order of their records. Cancel-safe.
-async fn finished(busy: &mut VecDeque<(Moment, Record)>) -> Record {
+async fn finished(busy: &mut VecDeque<(Instant, Record)>) -> Record {
     loop {
         match busy.front() {
             Some((done, _)) => tokio::time::sleep_until(*done).await,

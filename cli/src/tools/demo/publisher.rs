@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::failure::Failure;
 use crate::input::values::Rate;
 use crate::process::clock;
-use crate::process::clock::Moment;
+use crate::process::clock::Instant;
 
 /// The most unacknowledged messages.
 const UNACKED_MAX: usize = 65_536;
@@ -42,7 +42,7 @@ pub(super) struct PublisherProgress {
     pub(super) acked: u64,
     /// The highest term of all receipts, and when its first receipt arrived.
     pub(super) term: u64,
-    pub(super) since: Moment,
+    pub(super) since: Instant,
 }
 
 /// A running publisher.
@@ -161,7 +161,7 @@ async fn acknowledge(
 pub(super) async fn gap(
     progress: &mut watch::Receiver<PublisherProgress>,
     before: u64,
-    killed: Moment,
+    killed: Instant,
 ) -> Option<Duration> {
     let later = progress.wait_for(|progress| progress.term > before).await;
     let since = later.ok()?.since;

@@ -244,7 +244,7 @@ impl<'a> Scenario<'a> {
         &mut self,
         killed_broker: u16,
         clients: &mut DemoClients,
-    ) -> Result<clock::Moment, Failure> {
+    ) -> Result<clock::Instant, Failure> {
         let acked = encoding::counted(clients.acked(), "acknowledged message");
         let broker = self.broker(killed_broker)?;
         let pid = broker.pid().unwrap_or_default();
@@ -313,7 +313,7 @@ impl DemoClients {
     }
 
     /// The time from the kill to the first receipt of a later term, for any publisher.
-    async fn gap(&mut self, term: u64, killed: clock::Moment) -> Result<Duration, Failure> {
+    async fn gap(&mut self, term: u64, killed: clock::Instant) -> Result<Duration, Failure> {
         let mut shortest: Option<Duration> = None;
         for publisher in &mut self.publishers {
             let gap = publisher::gap(&mut publisher.progress, term, killed);

@@ -51,7 +51,7 @@ struct NetworkFaults {
 
 /// What the relay does with a packet.
 #[derive(Debug, PartialEq, Eq)]
-enum Fate {
+enum PacketAction {
     Lost,
     Passed,
     Doubled,
@@ -228,11 +228,11 @@ impl Relay {
             else {
                 continue;
             };
-            let fate = self.faults.borrow().fate(route.link, &mut self.random);
-            match fate {
-                Fate::Lost => continue,
-                Fate::Late(_) if late.len() >= LATE_MAX => continue,
-                Fate::Late(by) => {
+            let action = self.faults.borrow().action(route.link, &mut self.random);
+            match action {
+                PacketAction::Lost => continue,
+                PacketAction::Late(_) if late.len() >= LATE_MAX => continue,
+                PacketAction::Late(by) => {
                     let (route, packet) = (route.clone(), packet.to_vec());
                     late.spawn(async move {
                         tokio::time::sleep(by).await;
@@ -240,8 +240,8 @@ impl Relay {
                     });
                     continue;
                 }
-                Fate::Doubled => route.pass(packet).await,
-                Fate::Passed => {}
+                PacketAction::Doubled => route.pass(packet).await,
+                PacketAction::Passed => {}
             }
             route.pass(packet).await;
         }
@@ -249,20 +249,20 @@ impl Relay {
 }
 
 impl NetworkFaults {
-    fn fate(&self, link: (u16, u16), random: &mut Random) -> Fate {
+    fn action(&self, link: (u16, u16), random: &mut Random) -> PacketAction {
         let PacketFaults {
             lost,
             doubled,
             late,
         } = self.packet_faults;
         if self.cut.contains(&link) || random.percent(lost) {
-            Fate::Lost
+            PacketAction::Lost
         } else if random.percent(late) {
-            Fate::Late(random.between(Duration::ZERO, LATE_BY))
+            PacketAction::Late(random.between(Duration::ZERO, LATE_BY))
         } else if random.percent(doubled) {
-            Fate::Doubled
+            PacketAction::Doubled
         } else {
-            Fate::Passed
+            PacketAction::Passed
         }
     }
 }
@@ -275,16 +275,18 @@ mod tests {
     fn blocked_link_has_one_direction_and_faults_hit_all_links() {
         let mut random = Random::new(1);
         let mut faults = NetworkFaults::default();
-        assert_eq!(faults.fate((1, 2), &mut random), Fate::Passed);
+        assert_eq!(faults.action((1, 2), &mut random), PacketAction::Passed);
         faults.cut.insert((1, 2));
-        assert_eq!(faults.fate((1, 2), &mut random), Fate::Lost);
-        assert_eq!(faults.fate((2, 1), &mut random), Fate::Passed);
+        assert_eq!(faults.action((1, 2), &mut random), PacketAction::Lost);
+        assert_eq!(faults.action((2, 1), &mut random), PacketAction::Passed);
         faults.packet_faults.doubled = 100;
-        assert_eq!(faults.fate((2, 1), &mut random), Fate::Doubled);
+        assert_eq!(faults.action((2, 1), &mut random), PacketAction::Doubled);
         faults.packet_faults.late = 100;
-        assert!(matches!(faults.fate((2, 1), &mut random), Fate::Late(by) if by <= LATE_BY));
+        assert!(
+            matches!(faults.action((2, 1), &mut random), PacketAction::Late(by) if by <= LATE_BY)
+        );
         faults.packet_faults.lost = 100;
-        assert_eq!(faults.fate((2, 1), &mut random), Fate::Lost);
+        assert_eq!(faults.action((2, 1), &mut random), PacketAction::Lost);
     }
 
     #[tokio::test]

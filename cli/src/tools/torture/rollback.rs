@@ -16,7 +16,7 @@ use crate::tools::torture::fault_plan::InjectedFault;
 #[derive(Debug)]
 pub(super) struct DataCopies {
     /// Pairs of data directory and copy.
-    folders: Vec<[PathBuf; 2]>,
+    directories: Vec<[PathBuf; 2]>,
 }
 
 impl DataCopies {
@@ -24,21 +24,21 @@ impl DataCopies {
     pub(super) async fn take(injector: &mut FaultInjector) -> Result<Self, Failure> {
         let all = kill_all(injector);
         injector.inject(&all).await?;
-        let mut folders = Vec::new();
+        let mut directories = Vec::new();
         for data in injector.brokers.iter().map(BrokerProcess::data_dir) {
             let copy = data.with_extension("older");
-            copy_folder(data, &copy)?;
-            folders.push([data.clone(), copy]);
+            copy_dir(data, &copy)?;
+            directories.push([data.clone(), copy]);
         }
         injector.undo(&all).await?;
-        Ok(Self { folders })
+        Ok(Self { directories })
     }
 
     /// Replaces the data of all brokers with the copies.
     pub(super) async fn restore(self, injector: &mut FaultInjector) -> Result<(), Failure> {
         let all = kill_all(injector);
         injector.inject(&all).await?;
-        for [data, copy] in &self.folders {
+        for [data, copy] in &self.directories {
             fs::remove_dir_all(data).map_err(|error| Failure::file("remove", data, &error))?;
             fs::rename(copy, data).map_err(|error| Failure::file("rename", copy, &error))?;
         }
@@ -53,7 +53,7 @@ fn kill_all(injector: &FaultInjector) -> InjectedFault {
     InjectedFault::Kill(injector.brokers.iter().map(BrokerProcess::id).collect())
 }
 
-fn copy_folder(from: &Path, to: &Path) -> Result<(), Failure> {
+fn copy_dir(from: &Path, to: &Path) -> Result<(), Failure> {
     fs::create_dir(to).map_err(|error| Failure::file("create", to, &error))?;
     let failed = |error| Failure::file("read", from, &error);
     for entry in fs::read_dir(from).map_err(failed)? {
@@ -63,7 +63,7 @@ fn copy_folder(from: &Path, to: &Path) -> Result<(), Failure> {
         }
         let (path, copy) = (entry.path(), to.join(entry.file_name()));
         if entry.file_type().map_err(failed)?.is_dir() {
-            copy_folder(&path, &copy)?;
+            copy_dir(&path, &copy)?;
         } else {
             fs::copy(&path, &copy).map_err(|error| Failure::file("copy", &path, &error))?;
         }
