@@ -93,7 +93,8 @@ impl Timer {
         if moment <= MonotonicTime::now() {
             return Ok(());
         }
-        let (seconds, nanos) = (moment.0 / NANOS_PER_SECOND, moment.0 % NANOS_PER_SECOND);
+        let seconds = moment.0 / NANOS_PER_SECOND;
+        let nanos = moment.0 % NANOS_PER_SECOND;
         let once = Itimerspec {
             it_interval: Timespec::default(),
             it_value: Timespec {

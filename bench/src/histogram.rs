@@ -58,7 +58,8 @@ impl Latencies {
 
     /// The same distribution with values in nanoseconds.
     pub(crate) fn in_nanoseconds(&self) -> Result<Histogram<u64>, BenchError> {
-        let (lowest, highest) = (LOWEST_US * NS_PER_US, HIGHEST_US * NS_PER_US);
+        let lowest = LOWEST_US * NS_PER_US;
+        let highest = HIGHEST_US * NS_PER_US;
         let mut scaled = Histogram::new_with_bounds(lowest, highest, DIGITS)
             .map_err(|error| BenchError::Histogram(error.to_string()))?;
         for step in self.histogram.iter_recorded() {

@@ -102,8 +102,11 @@ impl NumberSet {
             return false;
         }
         self.store_current();
-        let before = self.rest.range(..=number).next_back();
-        let before = before.map(|(start, end)| (*start, *end));
+        let before = self
+            .rest
+            .range(..=number)
+            .next_back()
+            .map(|(start, end)| (*start, *end));
         self.now = match before {
             Some((start, end)) if number < end => {
                 self.rest.remove(&start);

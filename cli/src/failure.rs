@@ -271,8 +271,9 @@ pub(crate) fn without_keys(text: String) -> String {
         return text;
     };
     let end = key.split_once("-----END ");
-    let after = end.and_then(|(_, label)| Some(label.split_once("-----")?.1));
-    let after = after.unwrap_or_default();
+    let after = end
+        .and_then(|(_, label)| Some(label.split_once("-----")?.1))
+        .unwrap_or_default();
     without_keys(format!("{before}(the text of a key or certificate){after}"))
 }
 

@@ -84,13 +84,15 @@ impl PublisherTask {
         schedule: Schedule,
         timer: &Timer,
     ) -> Result<u64, BenchError> {
-        let count = schedule.count(self.end.since(self.start));
-        let count = count.min(self.messages_max);
+        let count = schedule
+            .count(self.end.since(self.start))
+            .min(self.messages_max);
         let mut payload = Payload::new(self.size_bytes);
         let mut number = 0;
         while number < count && !self.is_stopped() {
             let now = MonotonicTime::now();
-            let (first, limit) = (number, count.min(number + self.burst()));
+            let first = number;
+            let limit = count.min(number + self.burst());
             while number < limit {
                 let intended = schedule.due(number);
                 if intended > now {

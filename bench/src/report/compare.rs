@@ -37,7 +37,8 @@ pub fn compare(old: &Report, new: &Report, threshold: f64) -> Result<Vec<Compari
         )));
     }
     let compared = METRICS.iter().filter_map(|metric| {
-        let (old, new) = (spread(old, metric)?, spread(new, metric)?);
+        let old = spread(old, metric)?;
+        let new = spread(new, metric)?;
         Some(row(metric, &old, &new, threshold))
     });
     Ok(compared.collect())

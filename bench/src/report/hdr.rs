@@ -41,7 +41,8 @@ impl Run {
             for (tag, encoded) in tagged.into_iter().filter(|(_, text)| !text.is_empty()) {
                 let mut latencies = Latencies::new()?;
                 latencies.add_encoded(encoded)?;
-                let (start, length) = (interval.start, interval.length);
+                let start = interval.start;
+                let length = interval.length;
                 writer
                     .write_histogram(&latencies.in_nanoseconds()?, start, length, Tag::new(tag))
                     .map_err(|error| failed(&format!("{error:?}")))?;
@@ -88,7 +89,8 @@ impl Latencies {
                 line(format_args!("{value:12.3} {quantile:2.12} {count:10}\n"));
             }
         }
-        let (mean, deviation) = (histogram.mean() / US_PER_MS, histogram.stdev() / US_PER_MS);
+        let mean = histogram.mean() / US_PER_MS;
+        let deviation = histogram.stdev() / US_PER_MS;
         let max = histogram.max() as f64 / US_PER_MS;
         line(format_args!(
             "#[Mean    = {mean:12.3}, StdDeviation   = {deviation:12.3}]\n\

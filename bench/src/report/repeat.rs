@@ -40,10 +40,10 @@ pub fn median_run(mut runs: Vec<Run>) -> Option<Run> {
 
 /// Compares each run with the bare-path run that was made after it.
 fn skeletons(runs: &[Run]) -> Option<SkeletonComparison> {
-    let pairs = runs
+    let pairs: Vec<_> = runs
         .iter()
-        .filter_map(|run| Some((run, run.bare_path.as_ref()?)));
-    let pairs: Vec<_> = pairs.collect();
+        .filter_map(|run| Some((run, run.bare_path.as_ref()?)))
+        .collect();
     let rate = |(run, bare): &(&Run, &BarePath)| run.report.results.msgs_per_s / bare.msgs_per_s;
     let latency = |(run, bare): &(&Run, &BarePath)| {
         let latency = run.report.results.ack_latency_us.as_ref()?;

@@ -59,7 +59,8 @@ fn versus(metric: &Metric, pairs: &[(&Results, &Results)]) -> Option<RivalMetric
 }
 
 fn verdict(metric: &Metric, ratio: &Spread) -> MetricChange {
-    let (more, less) = (ratio.min > DIFFERENCE, ratio.max < 1.0 / DIFFERENCE);
+    let more = ratio.min > DIFFERENCE;
+    let less = ratio.max < 1.0 / DIFFERENCE;
     match (more, less) {
         (true, _) if metric.more_is_better => MetricChange::Better,
         (_, true) if metric.more_is_better => MetricChange::Worse,

@@ -76,8 +76,8 @@ impl Totals {
         let whole = self
             .rows
             .iter()
-            .take_while(|sum| sum.parts >= self.processes);
-        let whole = whole.count();
+            .take_while(|sum| sum.parts >= self.processes)
+            .count();
         if whole <= self.seen {
             return Ok(None);
         }

@@ -39,13 +39,14 @@ struct Ports {
 }
 
 pub(super) async fn start(setup: &ServerSetup<'_>) -> Result<StartedRival, BenchError> {
-    let ports = (0..setup.replicas).map(|_| {
-        Ok(Ports {
-            client: server::free_port()?,
-            peer: server::free_port()?,
+    let ports = (0..setup.replicas)
+        .map(|_| {
+            Ok(Ports {
+                client: server::free_port()?,
+                peer: server::free_port()?,
+            })
         })
-    });
-    let ports = ports.collect::<Result<Vec<_>, BenchError>>()?;
+        .collect::<Result<Vec<_>, BenchError>>()?;
     let mut servers = Vec::new();
     for (index, own) in ports.iter().enumerate() {
         let name = name(index);
@@ -201,8 +202,10 @@ async fn make_consumer(
     let made = context.create_consumer_on_stream(config, topic).await;
     made.map_err(failed)?;
     let consumer = async || {
-        let found = context.get_consumer_from_stream(&group.name, topic).await;
-        let found: PullConsumer = found.map_err(failed)?;
+        let found: PullConsumer = context
+            .get_consumer_from_stream(&group.name, topic)
+            .await
+            .map_err(failed)?;
         Ok(found.cached_info().cluster.clone())
     };
     leader(consumer).await.map(drop)

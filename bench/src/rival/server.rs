@@ -95,11 +95,12 @@ impl Server {
             Ok(Some(status)) => status.to_string(),
             Err(error) => error.to_string(),
         };
-        let text = std::fs::read_to_string(&self.log);
-        let text = text.unwrap_or_else(|error| format!("no log: {error}"));
+        let text =
+            std::fs::read_to_string(&self.log).unwrap_or_else(|error| format!("no log: {error}"));
         let lines: Vec<_> = text.lines().collect();
         let (_, end) = lines.split_at(lines.len().saturating_sub(LOG_LINES));
-        let (name, end) = (&self.name, end.join("\n"));
+        let name = &self.name;
+        let end = end.join("\n");
         Err(BenchError::Rival(format!(
             "{name} ended ({status}):\n{end}"
         )))
@@ -129,8 +130,9 @@ pub(super) fn version(program: &str) -> Result<String, BenchError> {
 /// A free port. Another process may take it before the server does.
 pub(super) fn free_port() -> Result<u16, BenchError> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    let address = listener.and_then(|listener| listener.local_addr());
-    let address = address.map_err(BenchError::system("cannot find a free port on loopback"))?;
+    let address = listener
+        .and_then(|listener| listener.local_addr())
+        .map_err(BenchError::system("cannot find a free port on loopback"))?;
     Ok(address.port())
 }
 

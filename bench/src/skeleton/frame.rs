@@ -28,7 +28,8 @@ pub(super) fn encode(sequence: u64, count: u64, payload: &[u8]) -> Bytes {
         frame.put_slice(payload);
     }
     let body = frame.get(HEADER_BYTES..).unwrap_or_default();
-    let (body_bytes, crc) = (u32::try_from(body.len()).unwrap_or(u32::MAX), crc(body));
+    let body_bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
+    let crc = crc(body);
     if let Some(mut header) = frame.get_mut(..HEADER_BYTES) {
         header.put_u32_le(body_bytes);
         header.put_u32_le(crc);
@@ -82,7 +83,8 @@ impl BatchReader {
             return Ok(None);
         }
         let mut header = self.buffer.get(..HEADER_BYTES).unwrap_or_default();
-        let (length, checksum) = (header.get_u32_le(), header.get_u32_le());
+        let length = header.get_u32_le();
+        let checksum = header.get_u32_le();
         let sequence = header.get_u64_le();
         let length = HEADER_BYTES.saturating_add(usize::try_from(length).unwrap_or(usize::MAX));
         if !self.fill(length).await? {

@@ -99,10 +99,8 @@ fn tls(identity: &Path) -> Result<(ServerConfig, ClientConfig), IdentityError> {
     let roots = Arc::new(roots);
     let chain: Result<Vec<_>, _> =
         CertificateDer::pem_file_iter(identity.join("cert.pem"))?.collect();
-    let (chain, key) = (
-        chain?,
-        PrivateKeyDer::from_pem_file(identity.join("key.pem"))?,
-    );
+    let chain = chain?;
+    let key = PrivateKeyDer::from_pem_file(identity.join("key.pem"))?;
 
     let provider = provider();
     let verifier =

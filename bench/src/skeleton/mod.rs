@@ -118,7 +118,8 @@ impl Skeleton {
     /// # Errors
     /// A process failed, or the subscriber did not receive exactly the acknowledged messages.
     pub async fn run(&self, params: &Params, beside: &Report) -> Result<BarePath, BenchError> {
-        let (replicas, subscribed) = (beside.cluster.replicas, params.consumers > 0);
+        let replicas = beside.cluster.replicas;
+        let subscribed = params.consumers > 0;
         let limit = params.warmup + params.duration + OVERHEAD_MAX;
         let run = tokio::time::timeout(limit, self.measure(params, replicas, subscribed)).await;
         for replica in 0..replicas {
@@ -166,8 +167,9 @@ impl Skeleton {
             let delivered = expect(reader, |answer| match answer {
                 SkeletonMessage::Delivered(count) => Some(count),
                 _ => None,
-            });
-            let (delivered, acked) = (delivered.await?, published.messages);
+            })
+            .await?;
+            let acked = published.messages;
             if delivered != acked {
                 let text = format!("acked messages: {acked}, delivered: {delivered}");
                 return Err(BenchError::skeleton(text));
@@ -215,8 +217,9 @@ impl Skeleton {
     fn plan(&self, params: &Params) -> SkeletonPlan {
         let size = params.size_bytes.max(1);
         let most = params.in_flight;
-        let batch = u64::try_from(self.batch_bytes / size).unwrap_or(u64::MAX);
-        let batch = batch.clamp(1, most.max(1));
+        let batch = u64::try_from(self.batch_bytes / size)
+            .unwrap_or(u64::MAX)
+            .clamp(1, most.max(1));
         SkeletonPlan {
             identity: self.identity.clone(),
             log: self.log(0),

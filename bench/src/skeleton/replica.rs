@@ -62,7 +62,8 @@ pub(super) async fn lead(
     let (sender, mut events) = mpsc::channel(QUEUE_MAX);
     let mut tasks = JoinSet::new();
     tasks.spawn(report_flushed(flushed, sender.clone()));
-    let (mut forwards, mut connections) = (Vec::new(), Vec::new());
+    let mut forwards = Vec::new();
+    let mut connections = Vec::new();
     for (replica, port) in (1..).zip(followers) {
         let connection = link::connect(&endpoint, *port).await?;
         let (batches, replies) = open(&connection).await?;

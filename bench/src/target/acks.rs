@@ -61,7 +61,8 @@ impl Acks {
         let count = numbers.end - numbers.start;
         let now = MonotonicTime::now();
         {
-            let (mut state, mut meter) = (self.state.lock(), self.meter.lock());
+            let mut state = self.state.lock();
+            let mut meter = self.meter.lock();
             meter.note_ack(now);
             state
                 .send_times
@@ -73,7 +74,8 @@ impl Acks {
     /// Records that a message failed.
     pub(crate) fn failed(&self, number: u64, error: impl Fn() -> String) {
         {
-            let (mut state, mut meter) = (self.state.lock(), self.meter.lock());
+            let mut state = self.state.lock();
+            let mut meter = self.meter.lock();
             state.failed.insert(number);
             state.send_times.settle(number..number + 1, |intended, _| {
                 meter.failed(intended, &error);

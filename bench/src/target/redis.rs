@@ -181,7 +181,8 @@ async fn send(
         if in_flight.len() >= PIPELINES {
             in_flight.join_next().await;
         }
-        let (mut connection, acks) = (connection.clone(), Arc::clone(&acks));
+        let mut connection = connection.clone();
+        let acks = Arc::clone(&acks);
         in_flight.spawn(async move {
             let outcome = pipeline.exec_async(&mut connection).await;
             let mut acks = AckBatcher::new(acks);

@@ -51,7 +51,8 @@ fn settle_bursts(
     mut each: impl FnMut(MonotonicTime, u64),
 ) {
     let after = bursts.partition_point(|burst| burst.first <= numbers.start);
-    let (mut at, mut number) = (after.saturating_sub(1), numbers.start);
+    let mut at = after.saturating_sub(1);
+    let mut number = numbers.start;
     while number < numbers.end {
         let next = bursts.get(at + 1).map_or(u64::MAX, |burst| burst.first);
         let Some(burst) = bursts.get_mut(at) else {

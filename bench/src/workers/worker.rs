@@ -64,8 +64,11 @@ async fn serve_coordinator(stream: UnixStream) -> Result<(), BenchError> {
     let group = assignment.group.as_ref();
     let done = match &assignment.target {
         TargetConfig::Quorate { settings, ack } => {
-            let ack = ack.as_deref().map(str::parse).transpose();
-            let ack = ack.map_err(BenchError::Process)?;
+            let ack = ack
+                .as_deref()
+                .map(str::parse)
+                .transpose()
+                .map_err(BenchError::Process)?;
             let target = Quorate::new(settings, &assignment.topic, ack, group);
             work(target, &assignment, (&mut reader, &mut writer)).await
         }
@@ -238,7 +241,8 @@ impl<'a> WorkerRun<'a> {
             );
         }
         for _ in 0..self.assignment.consumers.catch_up {
-            let (target, task) = (target.clone(), self.consumer_task(0, &slowest_consumer));
+            let target = target.clone();
+            let task = self.consumer_task(0, &slowest_consumer);
             self.catching_up.spawn(async move {
                 let consumer = target.consumer(ConsumerKind::CatchUp).await?;
                 task.catch_up(consumer).await
@@ -317,7 +321,8 @@ impl<'a> WorkerRun<'a> {
         reader: &mut MessageReader,
         writer: &mut MessageWriter,
     ) -> Result<(), BenchError> {
-        let (mut published, mut received) = (Vec::new(), Vec::new());
+        let mut published = Vec::new();
+        let mut received = Vec::new();
         let mut reports = tokio::time::interval(REPORT_INTERVAL);
         if self.publishing.is_empty() {
             writer.send(&WorkerReport::Published(Vec::new())).await?;

@@ -40,11 +40,17 @@ pub(super) async fn run(
     };
     let measured = phase::run(context, &plan).await?;
     let gap = |value: fn(&WorkerTotals) -> LongestGap| {
-        let longest = measured.outcome.worker_totals.iter().map(value);
-        let longest = longest.map(|gap| gap.longest).max();
+        let longest = measured
+            .outcome
+            .worker_totals
+            .iter()
+            .map(value)
+            .map(|gap| gap.longest)
+            .max();
         longest.unwrap_or_default().as_secs_f64() * 1e3
     };
-    let (ack_gap_ms, delivery_gap_ms) = (gap(|one| one.ack_gap), gap(|one| one.delivery_gap));
+    let ack_gap_ms = gap(|one| one.ack_gap);
+    let delivery_gap_ms = gap(|one| one.delivery_gap);
     let mut result = results::compute(context.params, measured)?;
     let new_leader = topic.leader().await?;
     result.results.failover = Some(Failover {

@@ -47,7 +47,8 @@ async fn compare(
     modest: &RunContext<'_>,
     heavy: &RunContext<'_>,
 ) -> Result<WorkloadResult, BenchError> {
-    let (params, on_progress) = (heavy.params, heavy.environment.on_progress);
+    let params = heavy.params;
+    let on_progress = heavy.environment.on_progress;
     let steady = LoadPlan::new(
         modest.params,
         PaceConfig::Rate(params.rate),
@@ -72,7 +73,8 @@ async fn compare(
         measure(modest, &steady).await
     };
     let (beside, mut result) = tokio::try_join!(measure(heavy, &earlier), later)?;
-    let (results, beside) = (&mut result.results, beside.results);
+    let results = &mut result.results;
+    let beside = beside.results;
     let median = |results: &Results| results.ack_latency_us.as_ref().map_or(0, |acks| acks.p50);
     for other in [&idle, &alone, &beside] {
         results.errors += other.errors;

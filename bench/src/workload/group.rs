@@ -24,8 +24,10 @@ pub(super) async fn run_and_delete(context: &RunContext<'_>) -> Result<WorkloadR
 pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, BenchError> {
     let filled = catch_up::fill(context).await?;
     let measured = catch_up::read(context).await?;
-    let members = measured.outcome.worker_totals.iter();
-    let members: Vec<Received> = members
+    let members: Vec<Received> = measured
+        .outcome
+        .worker_totals
+        .iter()
         .flat_map(|totals| totals.received.iter().cloned())
         .collect();
     let mut result = catch_up::read_results(context.params, measured)?;

@@ -79,7 +79,8 @@ async fn plain_acks(context: &RunContext<'_>) -> Result<Option<Latency>, BenchEr
 /// The bytes that a replica stores after compaction.
 async fn settled_bytes(client: &Client, topic: &str) -> Result<u64, BenchError> {
     let began = MonotonicTime::now();
-    let (mut bytes, mut since) = (0, began);
+    let mut bytes = 0;
+    let mut since = began;
     loop {
         let found = client.admin().topic(topic).await?.summary.bytes;
         let now = MonotonicTime::now();

@@ -34,7 +34,8 @@ pub(super) async fn measure(
     consumer: &Client,
     [plain, queue, group]: [&str; 3],
 ) -> Result<Results, BenchError> {
-    let (params, publisher) = (context.params, context.environment.client);
+    let params = context.params;
+    let publisher = context.environment.client;
     let mut subscription = consumer.subscribe(plain).from(Start::Earliest).await?;
     let mut worker = join(consumer, queue, GroupOrder::None).await?;
     let mut owner = join(consumer, group, GroupOrder::Partition).await?;

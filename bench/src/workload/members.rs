@@ -28,15 +28,17 @@ const HELD_MAX: usize = 16_384;
 const HELD_BYTES_MAX: usize = 2 << 20;
 
 pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, BenchError> {
-    let (environment, params) = (context.environment, context.params);
+    let environment = context.environment;
+    let params = context.params;
     let began = MonotonicTime::now();
     let mut brokers = context.server_monitor();
     brokers.sample();
     let settings = environment.settings.iter();
-    let client = settings.fold(Client::builder(), |builder, (key, value)| {
-        builder.set(key, value)
-    });
-    let client = client.await?;
+    let client = settings
+        .fold(Client::builder(), |builder, (key, value)| {
+            builder.set(key, value)
+        })
+        .await?;
     let prepare = || Topic::prepare(environment.client, params);
     let topics = [prepare().await?, prepare().await?, prepare().await?];
     let names = topics.each_ref().map(Topic::name);
@@ -64,7 +66,8 @@ async fn measure(
     client: &Client,
     topics: [&str; 3],
 ) -> Result<Results, BenchError> {
-    let (params, on_progress) = (context.params, context.environment.on_progress);
+    let params = context.params;
+    let on_progress = context.environment.on_progress;
     on_progress(RunProgress::Started("measuring latency"));
     let mut results = member_latency::measure(context, client, topics).await?;
     let costs = results.members.get_or_insert_default();

@@ -81,7 +81,8 @@ pub async fn run_with_neighbor(
     };
     let cluster = topic.describe().await;
     let deleted = topic.delete_if_created().await;
-    let (result, cluster) = (result?, cluster?);
+    let result = result?;
+    let cluster = cluster?;
     deleted?;
     let report = Report {
         schema: SCHEMA,

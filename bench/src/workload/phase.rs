@@ -166,7 +166,8 @@ pub(super) async fn run_during(
     }
     let catching_up = assignments.iter().filter(|one| one.consumers.catch_up > 0);
     let running = workers.begin(catching_up.count()).await?;
-    let (start, from) = (running.start, running.start.after(plan.warmup));
+    let start = running.start;
+    let from = running.start.after(plan.warmup);
     let runner = PhaseRunner {
         context,
         running,

@@ -14,7 +14,8 @@ use crate::workload::results::WorkloadResult;
 const NEIGHBOR: &str = "client/bench-neighbor";
 
 pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, BenchError> {
-    let (params, admin) = (context.params, context.environment.client.admin());
+    let params = context.params;
+    let admin = context.environment.client.admin();
     let partitions = admin.topic(&context.topic).await?.partitions;
     let leaders: BTreeSet<_> = partitions.iter().filter_map(|one| one.leader).collect();
     let leaders = u32::try_from(leaders.len()).unwrap_or(u32::MAX);
@@ -53,9 +54,9 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
 
 /// Returns the published messages per second, and the results of reading.
 async fn fill_and_read(context: &RunContext<'_>) -> Result<(f64, WorkloadResult), BenchError> {
-    let filled = catch_up::fill(context).await?;
-    let filled =
-        filled.ok_or_else(|| BenchError::Cluster("`quota` needs a new topic".to_owned()))?;
+    let filled = catch_up::fill(context)
+        .await?
+        .ok_or_else(|| BenchError::Cluster("`quota` needs a new topic".to_owned()))?;
     let seconds = filled.last_ack().since(filled.start).as_secs_f64();
     let counts = &filled.total.counts;
     let mut read = catch_up::read(context).await?;

@@ -37,10 +37,11 @@ pub(super) fn compute(
     let msgs_per_s = counts.acked as f64 / duration_s;
     let received = || worker_totals.iter().flat_map(|totals| &totals.received);
     let lost = received().map(|one| one.lost(&measured.outcome.published));
-    let brokers = processes
+    let brokers: Vec<_> = processes
         .iter()
-        .filter(|one| !one.name.starts_with("load-"));
-    let brokers: Vec<_> = brokers.map(|one| one.cpu_s).collect();
+        .filter(|one| !one.name.starts_with("load-"))
+        .map(|one| one.cpu_s)
+        .collect();
     let measurable = !brokers.is_empty() && counts.acked > 0;
     let results = Results {
         open_loop: params.rate > 0.0,

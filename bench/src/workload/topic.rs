@@ -228,11 +228,14 @@ async fn brokers(client: &Client) -> Result<Vec<BrokerProcess>, BenchError> {
         addresses.push(found.unwrap_or(nowhere));
     }
     let pids = machine::owners(&addresses);
-    let brokers = cluster.brokers.into_iter().zip(pids);
-    let brokers = brokers.map(|(broker, pid)| BrokerProcess {
-        id: broker.id,
-        name: broker.name,
-        pid,
-    });
+    let brokers = cluster
+        .brokers
+        .into_iter()
+        .zip(pids)
+        .map(|(broker, pid)| BrokerProcess {
+            id: broker.id,
+            name: broker.name,
+            pid,
+        });
     Ok(brokers.collect())
 }

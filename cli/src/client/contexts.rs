@@ -129,8 +129,9 @@ impl Contexts {
         client: &[(&str, String)],
         gateway: &[(&str, String)],
     ) -> Result<Option<Replaced>, Failure> {
-        let sections = [("client", client), ("gateway", gateway)];
-        let sections = sections.into_iter().filter(|(_, keys)| !keys.is_empty());
+        let sections = [("client", client), ("gateway", gateway)]
+            .into_iter()
+            .filter(|(_, keys)| !keys.is_empty());
         let context = sections
             .map(|(section, keys)| (section.to_owned(), Value::Table(texts(keys))))
             .collect();
@@ -272,14 +273,16 @@ fn destination(named: &Path) -> PathBuf {
 /// Edits only the necessary lines, to preserve comments. A file whose layout does not allow this is
 /// rewritten from scratch.
 fn rewritten(text: &str, before: &Table, after: &Table) -> String {
-    let (old, new) = (contexts_of(before), contexts_of(after));
+    let old = contexts_of(before);
+    let new = contexts_of(after);
     let is_same = |name: &str| old.get(name) == new.get(name);
     let mut lines: Vec<&str> = Vec::new();
     let mut is_kept = true;
     // Comments after the last setting of a removed context belong to the next context.
     let mut above = Vec::new();
     // The line of `current`, which must be before all tables, and its former text.
-    let (mut place, mut former) = (None, None);
+    let mut place = None;
+    let mut former = None;
     for line in text.lines() {
         let is_header = line.starts_with('[');
         if is_header {
@@ -308,8 +311,9 @@ fn rewritten(text: &str, before: &Table, after: &Table) -> String {
         None => selection(after, former),
     };
     lines.splice(place..place, current.as_deref());
-    let changed = new.iter().filter(|(name, _)| !is_same(name));
-    let changed: Table = changed
+    let changed: Table = new
+        .iter()
+        .filter(|(name, _)| !is_same(name))
         .map(|(name, context)| (name.clone(), context.clone()))
         .collect();
     let added = match changed.is_empty() {

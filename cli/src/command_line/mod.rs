@@ -26,9 +26,11 @@ pub(crate) fn parse() -> Result<CommandLine, clap::Error> {
 /// The whole command, with all options that each subcommand accepts.
 pub(crate) fn command() -> Command {
     let command = CommandLine::command();
-    let repeated = command.get_arguments();
-    let repeated = repeated.filter(|arg| [SET, VERBOSE].contains(&arg.get_id().as_str()));
-    let repeated: Vec<_> = repeated.cloned().collect();
+    let repeated: Vec<_> = command
+        .get_arguments()
+        .filter(|arg| [SET, VERBOSE].contains(&arg.get_id().as_str()))
+        .cloned()
+        .collect();
     command.mut_subcommands(|inner| with(&repeated, inner))
 }
 

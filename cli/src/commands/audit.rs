@@ -58,7 +58,8 @@ impl<'a> LogFile<'a> {
             true => Box::new(BufReader::new(MultiGzDecoder::new(plain))),
             false => Box::new(plain),
         };
-        let (mut first_lines, mut first_number) = (Vec::new(), None);
+        let mut first_lines = Vec::new();
+        let mut first_number = None;
         while first_number.is_none()
             && first_lines.len() <= FIRST_LINES_MAX
             && let Some(line) = read_line(&mut reader)?
@@ -114,7 +115,8 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         files.push(LogFile::open(path).map_err(|error| Failure::file("read", path, &error))?);
     }
     files.sort_by_key(|file| file.first_number);
-    let (mut check, mut problem) = (ChainCheck::default(), None);
+    let mut check = ChainCheck::default();
+    let mut problem = None;
     for file in files {
         let path = file.path;
         let checked = file.check(&mut check);
@@ -123,7 +125,10 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
             break;
         }
     }
-    let (ok, lines, cut_off, lost) = (problem.is_none(), check.lines, check.cut_off, check.lost);
+    let ok = problem.is_none();
+    let lines = check.lines;
+    let cut_off = check.cut_off;
+    let lost = check.lost;
     let output = &invocation.output;
     if output.is_json() {
         output.object(&Checked {

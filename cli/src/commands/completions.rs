@@ -46,8 +46,11 @@ pub(crate) fn run(
 pub(super) fn visible(command: &Command) -> Command {
     // clap needs `'static` names. Leaking is harmless: the process exits after this command.
     let leaked = |name: &str| -> &'static str { name.to_owned().leak() };
-    let hidden = command.get_arguments().filter(|arg| arg.is_hide_set());
-    let hidden: Vec<_> = hidden.map(Arg::get_id).collect();
+    let hidden: Vec<_> = command
+        .get_arguments()
+        .filter(|arg| arg.is_hide_set())
+        .map(Arg::get_id)
+        .collect();
     let arguments = command.get_arguments().filter(|arg| !arg.is_hide_set());
     let groups = command.get_groups().map(|group| {
         let members = group.get_args().filter(|id| !hidden.contains(id));

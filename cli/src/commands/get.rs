@@ -29,7 +29,9 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (topic, key, output) = (arguments.topic, arguments.message_key, &invocation.output);
+    let topic = arguments.topic;
+    let key = arguments.message_key;
+    let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let getting = client.get(&topic, key.clone()).into_future();
         let Some(record) = noting_quotas(client, output, getting).await? else {

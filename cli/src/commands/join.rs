@@ -197,8 +197,10 @@ struct PreparedBroker {
 
 impl PreparedBroker {
     fn print(&self, cluster: &str, invocation: &Invocation) -> Result<Exit, Failure> {
-        let (output, config) = (&invocation.output, self.config.display());
-        let (id, name) = (self.joined.id.get(), self.joined.name.as_str());
+        let output = &invocation.output;
+        let config = self.config.display();
+        let id = self.joined.id.get();
+        let name = self.joined.name.as_str();
         if output.is_json() {
             output.object(&BrokerOutput {
                 cluster,

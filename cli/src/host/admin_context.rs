@@ -76,7 +76,8 @@ impl SudoUser {
     /// Runs `work` on a thread with the user's privileges, so that a symlink in the home directory
     /// cannot redirect a write to a path that the user may not access.
     fn run<T: Send>(&self, work: impl FnOnce() -> Result<T, Failure> + Send) -> Result<T, Failure> {
-        let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+        let uid = Uid::from_raw(self.uid);
+        let gid = Gid::from_raw(self.gid);
         let as_user = || {
             rustix::thread::set_thread_groups(&[])
                 .and_then(|()| rustix::thread::set_thread_res_gid(gid, gid, gid))

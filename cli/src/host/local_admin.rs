@@ -103,17 +103,20 @@ async fn connect_locally(file: &Path, builder: ClientBuilder) -> Result<Client, 
         .with_help("run this as root, or select an administrator's context: quorate ctx use NAME")
     };
     let config = read_config(Some(file), &[]).map_err(refused)?;
-    let dir = config.authority_dir.as_deref();
-    let dir = dir.ok_or_else(|| refused("it has no authority.dir".to_owned()))?;
+    let dir = config
+        .authority_dir
+        .as_deref()
+        .ok_or_else(|| refused("it has no authority.dir".to_owned()))?;
     let authority = Authority::load(dir).map_err(|error| refused(error.to_string()))?;
     let request = SigningRequest::create().map_err(|error| refused(error.to_string()))?;
-    let issued = authority.certify_request(
-        (Role::Admin, NAME),
-        &request.request,
-        Some(LIFETIME),
-        clock::wall(),
-    );
-    let issued = issued.map_err(|error| refused(error.to_string()))?;
+    let issued = authority
+        .certify_request(
+            (Role::Admin, NAME),
+            &request.request,
+            Some(LIFETIME),
+            clock::wall(),
+        )
+        .map_err(|error| refused(error.to_string()))?;
     let cas = config.tls.read_authorities();
     let (peer_cas, _) = cas.map_err(|error| refused(error.to_string()))?;
     let listeners = &config.listeners;

@@ -289,7 +289,8 @@ impl Machine {
         directories: &BrokerDirectories,
         broker: NewBroker<'_>,
     ) -> Result<PathBuf, Failure> {
-        let (client, peer) = (self.client_address()?, self.peer_address()?);
+        let client = self.client_address()?;
+        let peer = self.peer_address()?;
         let any = match client.starts_with('[') {
             true => "[::]",
             false => "0.0.0.0",

@@ -32,9 +32,8 @@ pub(crate) fn time(text: &str) -> Result<SystemTime, String> {
 
 /// Reads `128B`, `64KiB`, `500kB`, `1GiB` or `5_000`; a number without a unit is in bytes.
 pub(crate) fn bytes<N: TryFrom<u64>>(text: &str) -> Result<N, String> {
-    let bytes = quantity::size(text);
-    let bytes =
-        bytes.ok_or_else(|| "expected a size such as 128B, 64KiB, 500kB or 1GiB".to_owned())?;
+    let bytes = quantity::size(text)
+        .ok_or_else(|| "expected a size such as 128B, 64KiB, 500kB or 1GiB".to_owned())?;
     bytes
         .try_into()
         .map_err(|_| format!("{bytes} bytes is too large"))

@@ -178,8 +178,8 @@ impl Layout {
             out: Some(directory.clone()),
             now: clock::wall(),
         };
-        let authority = Authority::load(&self.authorities());
-        let authority = authority.map_err(|error| Failure::identity(error.to_string()))?;
+        let authority = Authority::load(&self.authorities())
+            .map_err(|error| Failure::identity(error.to_string()))?;
         let issued = authority.issue(&request);
         issued.map_err(|error| Failure::identity(error.to_string()))?;
         Ok(directory)
@@ -187,7 +187,8 @@ impl Layout {
 
     fn make_token(&self) -> Result<(), Failure> {
         make_directory(&self.root.join("gateway"))?;
-        let (known, own) = (self.tokens_file(), self.token_file());
+        let known = self.tokens_file();
+        let own = self.token_file();
         let token = quorate_gateway::add_token(&known, ADMIN, None)
             .map_err(|error| Failure::file("write", &known, &error))?;
         let mut options = fs::OpenOptions::new();
@@ -382,7 +383,8 @@ fn remove(root: &Path) -> Result<(), Failure> {
 }
 
 fn is_fresh(leaf: &Path, now: SystemTime) -> bool {
-    let (certificate, key) = (leaf.join("cert.pem"), leaf.join("key.pem"));
+    let certificate = leaf.join("cert.pem");
+    let key = leaf.join("key.pem");
     let report = quorate_certs::inspect(&certificate);
     let lives = report.is_ok_and(|report| report.not_after > now + RENEWED_BEFORE);
     lives && quorate_certs::key_matches(&certificate, &key).unwrap_or(false)

@@ -172,7 +172,8 @@ impl ClusterPorts {
         if self.nodes() == nodes {
             return Ok(self);
         }
-        let (shown, asked) = (root.display(), self.nodes());
+        let shown = root.display();
+        let asked = self.nodes();
         let held = counted(nodes, "broker");
         let message = format!("the cluster in {shown} has {held}, not {asked}");
         Err(Failure::usage(message).with_help("omit --nodes, or use another directory with --data"))

@@ -25,7 +25,8 @@ pub(crate) async fn noting_quotas<T>(
             } = event
                 && noted.insert((quota.clone(), limit))
             {
-                let (limit, rate) = (limit.name(), rate_text(bytes_per_second));
+                let limit = limit.name();
+                let rate = rate_text(bytes_per_second);
                 output.note(format_args!(
                     "waiting for quota `{quota}`: {limit} {rate} per broker; see `quorate quota list`"
                 ));

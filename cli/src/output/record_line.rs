@@ -47,7 +47,9 @@ pub(crate) fn print(output: &Output, record: &Record, details: Details) -> Resul
     let value = record.value.as_deref().unwrap_or_default();
     if !output.is_terminal() {
         if record.late {
-            let (topic, partition, offset) = (&record.topic, record.partition, record.offset);
+            let topic = &record.topic;
+            let partition = record.partition;
+            let offset = record.offset;
             output.note(format_args!(
                 "{topic}/{partition}@{offset} is late: a later record was printed before it"
             ));
@@ -73,7 +75,8 @@ pub(crate) fn print(output: &Output, record: &Record, details: Details) -> Resul
 
 /// The producer's time minus that of the record, such as `producer +1.250 ms`.
 fn clock_difference(record: &Record) -> String {
-    let (produced, stored) = (record.producer_timestamp, record.timestamp);
+    let produced = record.producer_timestamp;
+    let stored = record.timestamp;
     let (sign, difference) = match produced.duration_since(stored) {
         Ok(ahead) => ('+', ahead),
         Err(behind) => ('-', behind.duration()),

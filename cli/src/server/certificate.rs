@@ -61,7 +61,8 @@ pub(super) fn certificate_is_pending(config: &Config) -> Result<bool, Failure> {
 /// The problem and its fix, if the certificate does not cover this broker's advertised host.
 pub(crate) fn uncovered_host(config: &Config) -> Option<(String, String)> {
     let host = host_without_certificate(config)?;
-    let (file, name) = (config.tls.cert_file.display(), &config.node.name);
+    let file = config.tls.cert_file.display();
+    let name = &config.node.name;
     let help = match config.authority_dir {
         Some(_) => "the next start of the broker adds it".to_owned(),
         None => {
@@ -143,7 +144,8 @@ pub(crate) fn check_files(config: &Config) -> Result<(), Failure> {
     if matches {
         return Ok(());
     }
-    let (key, certificate) = (tls.key_file.display(), tls.cert_file.display());
+    let key = tls.key_file.display();
+    let certificate = tls.cert_file.display();
     let message = format!("`tls.key_file` {key} does not belong to `tls.cert_file` {certificate}");
     Err(Failure::identity(message).with_help("use the key.pem next to the certificate"))
 }
@@ -155,7 +157,8 @@ fn inspect(path: &Path) -> Result<CertificateReport, Failure> {
 
 /// Checks that the certificate names this cluster and broker and has not expired.
 fn check_certificate(config: &Config) -> Result<(), Failure> {
-    let (cluster, name) = (&config.node.cluster, &config.node.name);
+    let cluster = &config.node.cluster;
+    let name = &config.node.name;
     let report = inspect(&config.tls.cert_file)?;
     let path = config.tls.cert_file.display();
     let wanted = format!("spiffe://{cluster}/broker/{name}");

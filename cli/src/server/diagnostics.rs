@@ -74,7 +74,8 @@ impl ReportSources {
         let config = || (self.in_use)().ok_or("the broker has shut down");
         Ok(match part {
             DebugPart::HEALTH => {
-                let (health, version) = (self.monitor.health(), env!("CARGO_PKG_VERSION"));
+                let health = self.monitor.health();
+                let version = env!("CARGO_PKG_VERSION");
                 let health = json!({"version": version, "live": health.live, "ready": health.ready, "reasons": health.reasons});
                 format!("{health:#}\n")
             }

@@ -86,7 +86,8 @@ fn certificates(config: &Config) -> Check {
 
 /// Without the file, the broker cannot distinguish a lost disk from its first start.
 fn membership(config: &Config) -> Check {
-    let (name, file) = ("membership", quorate_broker::membership_file(config));
+    let name = "membership";
+    let file = quorate_broker::membership_file(config);
     let shown = file.display();
     if file.starts_with(&config.node.data_dir) {
         return Check::warn(
@@ -158,10 +159,14 @@ fn socket_buffers() -> Check {
     if small.is_empty() {
         return Check::ok(name, "large enough");
     }
-    let settings = small.iter().map(|setting| format!("net.core.{setting}"));
-    let settings: Vec<_> = settings.collect();
-    let commands = settings.iter().map(|name| format!("{name}={BUFFER_BYTES}"));
-    let commands: Vec<_> = commands.collect();
+    let settings: Vec<_> = small
+        .iter()
+        .map(|setting| format!("net.core.{setting}"))
+        .collect();
+    let commands: Vec<_> = settings
+        .iter()
+        .map(|name| format!("{name}={BUFFER_BYTES}"))
+        .collect();
     Check::warn(name, format!("less than 8 MiB: {}", settings.join(", ")))
         .with_help(format!("sysctl -w {}", commands.join(" ")))
 }

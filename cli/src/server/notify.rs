@@ -37,8 +37,9 @@ impl SystemdNotifier {
                 None
             }
         });
-        let watchdog = env::var("WATCHDOG_USEC").ok();
-        let watchdog = watchdog.and_then(|micros| micros.parse().ok());
+        let watchdog = env::var("WATCHDOG_USEC")
+            .ok()
+            .and_then(|micros| micros.parse().ok());
         Self {
             socket,
             watchdog: watchdog.map(Duration::from_micros),

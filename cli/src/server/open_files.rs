@@ -15,7 +15,8 @@ pub(crate) fn raise_limit() {
     let shown = |limit: Option<u64>| {
         limit.map_or_else(|| "unlimited".to_owned(), |limit| limit.to_string())
     };
-    let (soft, hard) = (shown(current), shown(maximum));
+    let soft = shown(current);
+    let hard = shown(maximum);
     match rustix::process::setrlimit(Resource::Nofile, raised) {
         Ok(()) => tracing::info!(soft, hard, "limit of open files raised from soft to hard"),
         Err(error) => {

@@ -106,7 +106,8 @@ impl Collector {
             match &sent {
                 // Log the first failure only, and the next one after a success.
                 Err(error) if reached => {
-                    let (host, spans) = (&self.host, batch.len());
+                    let host = &self.host;
+                    let spans = batch.len();
                     tracing::warn!(host, %error, spans, "cannot send traces to the collector; will retry");
                 }
                 Ok(()) if !reached => {

@@ -186,9 +186,8 @@ fn open_audit_log(config: &Config) -> Result<Option<Arc<AuditFile>>, Failure> {
     let Some(path) = &config.audit.file else {
         return Ok(None);
     };
-    let opened = AuditFile::open(path, &config.node.name);
-    let opened =
-        opened.map_err(|error| Failure::file("write to `logging.audit_file`", path, &error))?;
+    let opened = AuditFile::open(path, &config.node.name)
+        .map_err(|error| Failure::file("write to `logging.audit_file`", path, &error))?;
     Ok(Some(opened))
 }
 
@@ -226,8 +225,10 @@ async fn serve(
     mode: InitMode,
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let (mut stop, mut hangup) = (Stop::listen()?, Hangup::listen()?);
-    let (id, name) = (config.node.id.get(), config.node.name.clone());
+    let mut stop = Stop::listen()?;
+    let mut hangup = Hangup::listen()?;
+    let id = config.node.id.get();
+    let name = config.node.name.clone();
     let within = config.limits.shutdown_max;
     let notifier = SystemdNotifier::of_environment();
     // Startup waits for other brokers indefinitely, so a signal must be able to cancel it.
@@ -312,7 +313,8 @@ fn announce(
     name: &str,
     output: &Output,
 ) -> Result<(), Failure> {
-    let (client, peer) = (broker.client_address(), broker.peer_address());
+    let client = broker.client_address();
+    let peer = broker.peer_address();
     if output.is_json() {
         let version = env!("CARGO_PKG_VERSION");
         output.object(&Ready {

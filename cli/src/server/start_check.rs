@@ -20,7 +20,8 @@ use tokio::process::Command;
 /// Finds changed settings that are valid but would prevent a restart. Only the running broker knows
 /// which addresses it has bound, and has the privileges of its service.
 pub(crate) fn compare(running: &Config, next: &Config) -> Result<(), String> {
-    let (node, data) = (&next.node, next.node.data_dir.display());
+    let node = &next.node;
+    let data = next.node.data_dir.display();
     if (node.id, &node.cluster) != (running.node.id, &running.node.cluster) {
         return Err("node.id and node.cluster cannot change".to_owned());
     }

@@ -52,7 +52,8 @@ impl<'a> StepReporter<'a> {
     /// Prints one step. `name` identifies it in the JSON form.
     pub(crate) fn step(&self, name: &str, text: &str) -> Result<(), Failure> {
         let t_ms = clock::millis(self.elapsed());
-        let (seconds, tenths) = (t_ms / 1000, t_ms % 1000 / 100);
+        let seconds = t_ms / 1000;
+        let tenths = t_ms % 1000 / 100;
         if self.output.is_json() {
             let event = "step";
             self.output.object(&Step {

@@ -48,7 +48,8 @@ impl Chart {
             self.draw(line, &mut body);
         }
         let legend: String = self.lines.iter().map(ChartLine::legend).collect();
-        let (title, note) = (self.title, self.note);
+        let title = self.title;
+        let note = self.note;
         format!(
             "<format_metric><figcaption><b>{title}</b> {note}</figcaption>\n<ul class=\"legend\">{legend}</ul>\n\
              <svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{title}\">{body}</svg></figure>\n"
@@ -56,7 +57,8 @@ impl Chart {
     }
 
     fn draw_axes(&self, body: &mut String) {
-        let (right, bottom) = (WIDTH - RIGHT, HEIGHT - BOTTOM);
+        let right = WIDTH - RIGHT;
+        let bottom = HEIGHT - BOTTOM;
         for tick in self.y.scale.ticks() {
             let y = self.y_of(tick);
             let label = self.y.unit.show(tick);
@@ -88,7 +90,8 @@ impl Chart {
         let mut path = String::new();
         let mut values = Vec::new();
         for (x, y) in &line.points {
-            let (at, height) = (self.x_of(*x), self.y_of(*y));
+            let at = self.x_of(*x);
+            let height = self.y_of(*y);
             let step = if path.is_empty() { 'M' } else { 'L' };
             put(&mut path, format_args!("{step}{at:.1} {height:.1}"));
             values.push(format!("{}\t{}", self.x_label(*x), self.y.unit.show(*y)));

@@ -52,7 +52,9 @@ pub fn page(report: &Report, old: Option<&Report>) -> Result<String, BenchError>
 
 /// The lines below the title: topic and load, method, machine and build.
 fn subtitle(report: &Report) -> String {
-    let (params, cluster, host) = (&report.params, &report.cluster, &report.host);
+    let params = &report.params;
+    let cluster = &report.cluster;
+    let host = &report.host;
     let number = |name: &str| params.get(name).and_then(serde_json::Value::as_f64);
     let size = number("size_bytes").unwrap_or_default();
     let partitions = number("partitions").unwrap_or(1.0);
@@ -167,8 +169,8 @@ fn tiles(results: &Results) -> String {
         0 => "<li class=\"good\"><b>0</b>lost, duplicate, reordered</li>".to_owned(),
         wrong => format!("<li class=\"bad\"><b>{wrong}</b>lost, duplicate, reordered, failed</li>"),
     };
-    let tiles = tiles.iter();
     let tiles: String = tiles
+        .iter()
         .map(|(name, value)| format!("<li><b>{value}</b>{name}</li>"))
         .collect();
     format!("<ul class=\"tiles\">{tiles}{verdict}</ul>\n")

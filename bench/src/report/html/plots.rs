@@ -78,8 +78,11 @@ fn latencies(series: &[Second]) -> Chart {
         ("delivery p50", 1, |second| second.e2e_p50_us),
         ("delivery p99", 4, |second| second.e2e_p99_us),
     ];
-    let lines = kinds.map(|kind| over_time(series, kind));
-    let lines: Vec<_> = lines.into_iter().flatten().collect();
+    let lines: Vec<_> = kinds
+        .map(|kind| over_time(series, kind))
+        .into_iter()
+        .flatten()
+        .collect();
     Chart {
         title: "Latency over time",
         note: "per second",
@@ -96,8 +99,11 @@ fn rates(series: &[Second]) -> Chart {
         ("delivered", 1, |second| second.received),
         ("read back", 2, |second| second.read_back),
     ];
-    let lines = kinds.map(|kind| over_time(series, kind));
-    let lines: Vec<_> = lines.into_iter().flatten().collect();
+    let lines: Vec<_> = kinds
+        .map(|kind| over_time(series, kind))
+        .into_iter()
+        .flatten()
+        .collect();
     Chart {
         title: "Messages per second",
         note: "answers after the end count in the last second",
@@ -109,10 +115,10 @@ fn rates(series: &[Second]) -> Chart {
 
 /// `None` if the value is always zero.
 fn over_time(series: &[Second], (name, colour, value): SeriesSpec) -> Option<ChartLine> {
-    let points = series
+    let points: Vec<_> = series
         .iter()
-        .map(|second| (second.t_s as f64, value(second) as f64));
-    let points: Vec<_> = points.collect();
+        .map(|second| (second.t_s as f64, value(second) as f64))
+        .collect();
     points
         .iter()
         .any(|(_, value)| *value > 0.0)
@@ -163,12 +169,14 @@ fn by_bytes(title: &'static str, processes: &[Usage], bytes: fn(&Sample) -> u64)
 }
 
 fn by_process(processes: &[Usage], points: impl Fn(&Usage) -> Vec<(f64, f64)>) -> Vec<ChartLine> {
-    let lines = processes.iter().enumerate();
-    let lines = lines.map(|(colour, process)| ChartLine {
-        name: process.name.clone(),
-        colour: colour % 6,
-        dashed: process.name.starts_with("load-"),
-        points: points(process),
-    });
+    let lines = processes
+        .iter()
+        .enumerate()
+        .map(|(colour, process)| ChartLine {
+            name: process.name.clone(),
+            colour: colour % 6,
+            dashed: process.name.starts_with("load-"),
+            points: points(process),
+        });
     lines.collect()
 }

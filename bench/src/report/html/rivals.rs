@@ -75,8 +75,10 @@ pub(super) fn rates(report: &Report) -> Chart {
 
 /// Quorate and then its rivals; empty if there are no rivals.
 fn brokers(report: &Report) -> impl Iterator<Item = (&str, &Results)> {
-    let rivals = report.rivals.iter();
-    let rivals = rivals.map(|rival| (rival.name.as_str(), &rival.results));
+    let rivals = report
+        .rivals
+        .iter()
+        .map(|rival| (rival.name.as_str(), &rival.results));
     let quorate = (!report.rivals.is_empty()).then_some(("quorate", &report.results));
     quorate.into_iter().chain(rivals)
 }

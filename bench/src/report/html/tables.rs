@@ -75,8 +75,8 @@ fn latencies(report: &Report) -> String {
             latency.p99_9,
             latency.p99_99,
             latency.max,
-        ];
-        let values = values.map(|value| ValueUnit::Micros.show(value as f64));
+        ]
+        .map(|value| ValueUnit::Micros.show(value as f64));
         Some(row(name, &values, ""))
     });
     let head = ["min", "p50", "p90", "p99", "p99.9", "p99.99", "max"];

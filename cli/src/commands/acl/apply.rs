@@ -65,7 +65,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         Failure::usage(message).with_help("`quorate acl list --toml` prints an example")
     })?;
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (mode, output) = (arguments.mode, &invocation.output);
+    let mode = arguments.mode;
+    let output = &invocation.output;
     runtime::run(async {
         let changed = settings.with_client(async |client| {
             let present = client.admin().access_rules().await?;
@@ -121,7 +122,8 @@ fn print(
             unchanged,
         });
     }
-    let (new, gone) = (added.len(), removed.len());
+    let new = added.len();
+    let gone = removed.len();
     output.note(format_args!(
         "{new} new rules, {gone} removed, {unchanged} unchanged"
     ));

@@ -117,7 +117,9 @@ pub(super) fn add(
 ) -> Result<Exit, Failure> {
     let rules = arguments.rules().map_err(Failure::usage)?;
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (principals, note, mode) = (arguments.principals, arguments.note, arguments.mode);
+    let principals = arguments.principals;
+    let note = arguments.note;
+    let mode = arguments.mode;
     let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let admin = client.admin();
@@ -141,7 +143,8 @@ pub(super) fn add(
 
 pub(super) fn remove(arguments: RemoveArguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (ids, mode) = (arguments.ids, arguments.mode);
+    let ids = arguments.ids;
+    let mode = arguments.mode;
     runtime::run(async {
         let removed = settings.with_client(async |client| {
             let change = client.admin().change_access();

@@ -45,8 +45,11 @@ impl OpenCluster {
                 && rule.on == "*"
                 && rule.actions.split(',').any(|action| action == "all")
         };
-        let ids = rules.iter().filter(opens).map(|rule| rule.id.to_string());
-        let ids: Vec<_> = ids.collect();
+        let ids: Vec<_> = rules
+            .iter()
+            .filter(opens)
+            .map(|rule| rule.id.to_string())
+            .collect();
         let first = ids.first()?;
         let except = match rules.iter().any(|rule| rule.denies) {
             true => ", unless a rule denies it",

@@ -21,7 +21,9 @@ pub(super) struct RuleLine<'a>(pub(super) &'a AccessRule);
 impl fmt::Display for RuleLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rule = self.0;
-        let (effect, principals, actions) = (effect(rule), &rule.principals, &rule.actions);
+        let effect = effect(rule);
+        let principals = &rule.principals;
+        let actions = &rule.actions;
         write!(f, "rule {}: {effect} {principals} {actions} ", rule.id)?;
         match group_in(&rule.on) {
             Some(group) => write!(f, "--group {}", group.escape_debug())?,
@@ -81,7 +83,8 @@ impl From<&AccessRule> for FileRule {
 pub(super) fn topics_and_groups<'a>(
     all: impl IntoIterator<Item = &'a str>,
 ) -> (Vec<String>, Vec<String>) {
-    let (mut topics, mut groups) = (Vec::new(), Vec::new());
+    let mut topics = Vec::new();
+    let mut groups = Vec::new();
     for on in all {
         match group_in(on) {
             Some(group) => groups.push(group.to_owned()),

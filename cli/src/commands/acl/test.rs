@@ -40,15 +40,18 @@ struct TestOutput<'a> {
 /// Exits with 1 if it is not allowed, so that scripts can use it.
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (principal, action) = (arguments.principal, arguments.action);
+    let principal = arguments.principal;
+    let action = arguments.action;
     let on = arguments.group.unwrap_or(arguments.topic);
     let output = &invocation.output;
     runtime::run(async {
-        let tested = settings.with_client(async |client| {
-            Ok(client.admin().test_access(&principal, &action, &on).await?)
-        });
-        let tested = tested.await?;
-        let (allowed, reason) = (tested.allowed, tested.reason.as_str());
+        let tested = settings
+            .with_client(async |client| {
+                Ok(client.admin().test_access(&principal, &action, &on).await?)
+            })
+            .await?;
+        let allowed = tested.allowed;
+        let reason = tested.reason.as_str();
         if output.is_json() {
             output.object(&TestOutput { allowed, reason })?;
         } else if allowed {

@@ -60,7 +60,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     if let Some(ca_dir) = &arguments.ca_dir {
         return renew_offline(&settings, ca_dir, arguments.ttl, &invocation.output);
     }
-    let (ttl, output) = (arguments.ttl.unwrap_or_default(), &invocation.output);
+    let ttl = arguments.ttl.unwrap_or_default();
+    let output = &invocation.output;
     match arguments.every {
         None => runtime::run(renew(&settings, ttl, output)),
         Some(every) => {
@@ -95,8 +96,9 @@ fn renew_offline(
         Failure::identity(error).with_help("--ca-dir must be the directory with the CAs of the cluster and their keys, which only root may read on a broker's host")
     };
     let authority = Authority::load(ca_dir).map_err(|error| unusable(error.to_string()))?;
-    let renewed = authority.renew_file(file, ttl, clock::wall());
-    let renewed = renewed.map_err(|error| unusable(error.to_string()))?;
+    let renewed = authority
+        .renew_file(file, ttl, clock::wall())
+        .map_err(|error| unusable(error.to_string()))?;
     note_shorter(ttl.unwrap_or_default(), renewed.not_after, output);
     print(file, renewed.not_after, output)
 }

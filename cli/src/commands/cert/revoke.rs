@@ -152,11 +152,13 @@ fn print_tokens(report: &RevocationReport, dry_run: bool, output: &Output) -> Re
         "withdrew"
     };
     for one in &report.withdrawn {
-        let (id, holder) = (token::to_text(one.id), &one.principal);
+        let id = token::to_text(one.id);
+        let holder = &one.principal;
         output.line(format_args!("{verb} the join token {id} for {holder}"))?;
     }
     for one in report.left_open.iter().flatten() {
-        let (id, holder) = (token::to_text(one.id), &one.principal);
+        let id = token::to_text(one.id);
+        let holder = &one.principal;
         output.line(format_args!(
             "the join token {id} for {holder} still works, and {principal} may have created it: \
              quorate cert token --withdraw {id}"

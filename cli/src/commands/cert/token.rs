@@ -160,8 +160,10 @@ async fn create(client: &Client, arguments: &Arguments, output: &Output) -> Resu
     if let Some(rules) = &rules {
         rules.clone().dry_run().await?;
     }
-    let wanted = admin.create_join_token(&principal, &request.request);
-    let wanted = wanted.valid_for(arguments.ttl).uses(arguments.uses);
+    let wanted = admin
+        .create_join_token(&principal, &request.request)
+        .valid_for(arguments.ttl)
+        .uses(arguments.uses);
     let wanted = match arguments.life {
         Some(life) => wanted.lifetime(life),
         None => wanted,

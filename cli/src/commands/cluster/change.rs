@@ -189,8 +189,10 @@ impl Change {
             Self::Remove(of) => admin.remove_broker(find(&of.broker).await?),
             Self::Replace(of) => admin.replace_broker(find(&of.broker).await?),
             Self::Add(add) => {
-                let name = add.name.clone();
-                let name = name.unwrap_or_else(|| format!("broker-{}", add.id));
+                let name = add
+                    .name
+                    .clone()
+                    .unwrap_or_else(|| format!("broker-{}", add.id));
                 admin.add_broker(BrokerId::new(add.id), &name, &add.peer)
             }
             Self::Transfer(transfer) => {

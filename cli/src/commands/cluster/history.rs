@@ -24,7 +24,8 @@ pub(crate) struct Arguments {
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (about, output) = (arguments.about, &invocation.output);
+    let about = arguments.about;
+    let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let history = HistoryView::from(client.admin().history(&about).await?);
         if output.is_json() {

@@ -35,13 +35,15 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     check_files(&config)?;
     quorate_broker::format(&config, &Environment::machine())
         .map_err(|error| start_failed(&error))?;
-    let (node, output) = (&config.node, &invocation.output);
+    let node = &config.node;
+    let output = &invocation.output;
     let peers = config.peers.iter().map(|peer| peer.id.get());
     let brokers = match config.peers.is_empty() {
         true => vec![node.id.get()],
         false => peers.collect(),
     };
-    let (name, data_dir) = (node.name.as_str(), node.data_dir.display().to_string());
+    let name = node.name.as_str();
+    let data_dir = node.data_dir.display().to_string();
     if output.is_json() {
         output.object(&Initialised {
             cluster: &node.cluster,
@@ -52,8 +54,12 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         })?;
         return Ok(Exit::Done);
     }
-    let others = config.peers.iter().filter(|peer| peer.id != node.id);
-    let others: Vec<_> = others.map(|peer| peer.name.as_str()).collect();
+    let others: Vec<_> = config
+        .peers
+        .iter()
+        .filter(|peer| peer.id != node.id)
+        .map(|peer| peer.name.as_str())
+        .collect();
     output.line(format_args!(
         "created the data directory of {name}: {data_dir}"
     ))?;

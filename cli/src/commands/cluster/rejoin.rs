@@ -57,7 +57,9 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         .clone()
         .unwrap_or_else(|| DEFAULT_FILE.into());
     let config = config::load(Some(&file), invocation)?;
-    let (id, name, data) = (config.node.id, &config.node.name, &config.node.data_dir);
+    let id = config.node.id;
+    let name = &config.node.name;
+    let data = &config.node.data_dir;
     // A broker writes this file when its cluster has admitted it.
     if quorate_broker::metadata::ClusterOrigin::path(data).exists() {
         let message = format!(
@@ -80,7 +82,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     if let Some(service) = &service {
         service.start()?;
     }
-    let (output, started) = (&invocation.output, service.is_some());
+    let output = &invocation.output;
+    let started = service.is_some();
     if output.is_json() {
         let id = id.get();
         output.object(&RejoinOutput { id, name, started })?;
@@ -105,7 +108,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 /// Fetches the other brokers from the cluster and appends them to the configuration, for a broker
 /// that has also lost its membership file.
 async fn add_peers(settings: &Settings, config: &Config, file: &Path) -> Result<Exit, Failure> {
-    let (node, shown) = (&config.node, file.display());
+    let node = &config.node;
+    let shown = file.display();
     let unknown = |cause: &str| {
         Failure::usage(format!(
             "{} knows no other broker of its cluster",
@@ -116,8 +120,10 @@ async fn add_peers(settings: &Settings, config: &Config, file: &Path) -> Result<
             "name one with --servers, as an administrator; or list them as [[peers]] in {shown}"
         ))
     };
-    let status = settings.with_client(async |client| Ok(client.admin().cluster_status().await?));
-    let status = status.await.map_err(|failure| unknown(failure.message()))?;
+    let status = settings
+        .with_client(async |client| Ok(client.admin().cluster_status().await?))
+        .await
+        .map_err(|failure| unknown(failure.message()))?;
     let others = status
         .brokers
         .into_iter()

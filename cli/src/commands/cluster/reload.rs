@@ -34,7 +34,8 @@ struct Reloaded {
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (named, output) = (arguments.broker, &invocation.output);
+    let named = arguments.broker;
+    let output = &invocation.output;
     runtime::run(settings.with_client(async |client| {
         let brokers = match &named {
             Some(named) => vec![find(client, named).await?],
@@ -49,7 +50,8 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 
 /// Reloads every broker, and continues after one fails.
 async fn reload(client: &Client, brokers: &[BrokerId], output: &Output) -> Result<Exit, Failure> {
-    let (mut failed, mut reloaded) = (false, false);
+    let mut failed = false;
+    let mut reloaded = false;
     for broker in brokers {
         let result = client.admin().reload_broker(*broker).await;
         // With this code, the reload succeeded, but the settings that need a restart would prevent

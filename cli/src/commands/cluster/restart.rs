@@ -77,7 +77,8 @@ struct StartCheck<'a> {
 
 pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
-    let (output, timeout) = (&invocation.output, arguments.timeout);
+    let output = &invocation.output;
+    let timeout = arguments.timeout;
     runtime::run(settings.with_client(async |client| {
         let status = client.admin().cluster_status().await?;
         let brokers = in_order(client, &status, arguments.broker.as_deref()).await?;
@@ -131,7 +132,8 @@ async fn dry_run(
             Ok(false) => ("not_possible", UNCHECKED.to_owned()),
             Err(error) => ("failed", error.to_string()),
         };
-        let (id, broker) = (broker.id.get(), broker.name.as_str());
+        let id = broker.id.get();
+        let broker = broker.name.as_str();
         checks.push(StartCheck {
             id,
             broker,
@@ -211,7 +213,9 @@ fn with_advice(error: quorate::Error) -> Failure {
 }
 
 async fn restart_one(wait: SyncWait<'_>, broker: &BrokerStatus) -> Result<(), Failure> {
-    let (admin, output, name) = (wait.client.admin(), wait.output, &broker.name);
+    let admin = wait.client.admin();
+    let output = wait.output;
+    let name = &broker.name;
     let checked = admin
         .check_broker_start(broker.id)
         .await

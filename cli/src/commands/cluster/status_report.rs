@@ -122,8 +122,9 @@ fn list(ids: &[u16]) -> String {
 
 /// Only replicas that are behind.
 fn lags(lags: &[LagView]) -> String {
-    let behind = lags.iter().filter(|lag| lag.entries > 0);
-    let behind: Vec<_> = behind
+    let behind: Vec<_> = lags
+        .iter()
+        .filter(|lag| lag.entries > 0)
         .map(|lag| format!("{}:{}", lag.broker, lag.entries))
         .collect();
     match behind.as_slice() {

@@ -118,8 +118,9 @@ pub(super) async fn obstacles(client: &Client, status: &ClusterStatus) -> Vec<St
     let counts = [
         (partitions.leaderless, "without a leader"),
         (partitions.under_replicated, "under-replicated"),
-    ];
-    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+    ]
+    .into_iter()
+    .filter(|(count, _)| *count > 0);
     found.extend(counts.map(|(count, state)| format!("{} {state}", counted(count, "partition"))));
     found
 }

@@ -105,8 +105,10 @@ impl Arguments {
 
 /// The absolute path, as UTF-8.
 fn absolute_path(file: &Path) -> Result<String, Failure> {
-    let path = absolute(file).map_err(|error| Failure::file("find", file, &error))?;
-    let path = path.into_os_string().into_string();
+    let path = absolute(file)
+        .map_err(|error| Failure::file("find", file, &error))?
+        .into_os_string()
+        .into_string();
     path.map_err(|_| Failure::usage(format!("the path {} is not UTF-8", file.display())))
 }
 

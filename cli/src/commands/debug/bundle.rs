@@ -80,8 +80,8 @@ fn write(
     content
         .files
         .insert(0, ("bundle.json".to_owned(), format!("{summary:#}\n")));
-    let packed = archive::pack(&name, &content.files, now);
-    let packed = packed.map_err(|error| Failure::system("cannot pack the bundle", &error))?;
+    let packed = archive::pack(&name, &content.files, now)
+        .map_err(|error| Failure::system("cannot pack the bundle", &error))?;
     if to_stdout {
         output.bytes(&packed)?;
     } else {

@@ -71,7 +71,8 @@ pub(super) async fn collect(admin: &Admin) -> Result<BundleContent, Failure> {
 }
 
 async fn of_cluster(admin: &Admin, status: quorate::Result<ClusterStatus>) -> BundleContent {
-    let (mut content, file) = (BundleContent::default(), "status.json");
+    let mut content = BundleContent::default();
+    let file = "status.json";
     let mut add_missing = |reason| {
         content.missing.push(MissingPart {
             broker: None,

@@ -19,7 +19,8 @@ impl ContextSelection {
     pub(super) fn make(context: &str, layout: &Layout) -> Result<Self, Failure> {
         let mut contexts = Contexts::load()?;
         let previous = contexts.current().map(str::to_owned);
-        let (client, gateway) = (client(layout), gateway(layout));
+        let client = client(layout);
+        let gateway = gateway(layout);
         let gateway = gateway.as_ref().map_or(&[][..], |gateway| gateway);
         let replaced = contexts.put(context, &client, gateway)?;
         contexts.save()?;
@@ -90,14 +91,16 @@ fn show(path: PathBuf) -> String {
 /// contexts. `QUORATE_DEV_CONTEXT` marks these settings, so that they do not apply if the command selects another
 /// context.
 pub(super) fn variables(context: &str, layout: &Layout) -> Vec<(String, String)> {
-    let client = client(layout).into_iter();
-    let client = client.map(|(key, value)| (format!("CLIENT__{}", key.to_uppercase()), value));
-    let gateway = gateway(layout).into_iter().flatten();
-    let gateway = gateway.filter(|(key, _)| ["url", "token_file"].contains(key));
+    let client = client(layout)
+        .into_iter()
+        .map(|(key, value)| (format!("CLIENT__{}", key.to_uppercase()), value));
+    let gateway = gateway(layout)
+        .into_iter()
+        .flatten()
+        .filter(|(key, _)| ["url", "token_file"].contains(key));
     // A single `_`, because names with two are settings of a broker.
     let gateway = gateway.map(|(key, value)| (format!("GATEWAY_{}", key.to_uppercase()), value));
-    let names = ["CONTEXT", "DEV_CONTEXT"];
-    let names = names.map(|name| (name.to_owned(), context.to_owned()));
+    let names = ["CONTEXT", "DEV_CONTEXT"].map(|name| (name.to_owned(), context.to_owned()));
     let all = names.into_iter().chain(client).chain(gateway);
     all.map(|(name, value)| (format!("QUORATE_{name}"), value))
         .collect()

@@ -232,7 +232,8 @@ impl<'a> EventPrinter<'a> {
         };
         self.print(&format!("cluster `{CLUSTER}` is ready after {ready_ms} ms"))?;
         for broker in brokers {
-            let (name, address) = (broker.name(), broker.client_address());
+            let name = broker.name();
+            let address = broker.client_address();
             let pid = broker.pid().unwrap_or_default();
             self.print(&format!("  {name}  {address}  process {pid}"))?;
         }
@@ -256,8 +257,10 @@ impl<'a> EventPrinter<'a> {
         for command in FIRST_COMMANDS {
             self.print(&format!("  {program} {command}"))?;
         }
-        let address = brokers.first().map(BrokerProcess::client_address);
-        let address = address.unwrap_or_default();
+        let address = brokers
+            .first()
+            .map(BrokerProcess::client_address)
+            .unwrap_or_default();
         self.print(&format!(
             "programs in Rust: Client::connect(\"quorate://{address}\"), with the context's certificates"
         ))

@@ -92,8 +92,11 @@ fn between_brokers(reached: &BTreeMap<BrokerId, ReachedBroker>) -> Vec<Check> {
         .iter()
         .filter_map(|(id, answer)| Some((id, answer.status.as_ref()?)))
     {
-        let name = status.brokers.iter().find(|broker| broker.id == *id);
-        let name = name.map_or_else(|| id.to_string(), |broker| broker.name.clone());
+        let name = status
+            .brokers
+            .iter()
+            .find(|broker| broker.id == *id)
+            .map_or_else(|| id.to_string(), |broker| broker.name.clone());
         let silent = |broker: &&BrokerStatus| {
             let is_silent = matches!(broker.state, BrokerState::Down | BrokerState::Suspect);
             is_silent && reached.contains_key(&broker.id)
@@ -226,7 +229,8 @@ fn same_cluster(cluster: Option<&Cluster>, identity: Option<&Identity>) -> Check
     let (Some(cluster), Some(identity)) = (cluster, identity) else {
         return Check::skip("cluster", "skipped because no server was reached");
     };
-    let (theirs, ours) = (&cluster.name, identity.cluster());
+    let theirs = &cluster.name;
+    let ours = identity.cluster();
     if theirs == ours {
         return Check::ok(
             "cluster",

@@ -91,8 +91,11 @@ fn validity(name: &str, path: &Path, report: &CertificateReport) -> Check {
     let now = clock::wall();
     let shown = path.display();
     let until = quorate_json::seconds(report.not_after);
-    let role = report.identity.as_ref().filter(|_| !report.authority);
-    let role = role.map(|identity| identity.role().to_string());
+    let role = report
+        .identity
+        .as_ref()
+        .filter(|_| !report.authority)
+        .map(|identity| identity.role().to_string());
     if report.not_after <= now {
         let help = role.map_or_else(
             || NEW_CA.to_owned(),

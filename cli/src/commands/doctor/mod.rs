@@ -72,8 +72,10 @@ async fn examine(settings: &Settings) -> Vec<Check> {
 }
 
 fn target(settings: &Settings) -> Check {
-    let from = settings.context().map(|name| format!("context `{name}`"));
-    let from = from.unwrap_or_else(|| "no context".to_owned());
+    let from = settings
+        .context()
+        .map(|name| format!("context `{name}`"))
+        .unwrap_or_else(|| "no context".to_owned());
     let servers = settings.get("client.servers");
     match servers.filter(|servers| settings::addresses(servers).next().is_some()) {
         Some(servers) => Check::ok("settings", format!("{from}, servers {servers}")),

@@ -44,11 +44,9 @@ struct LoginOutput {
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), Failure> {
-    let (output, principal, ttl) = (
-        &invocation.output,
-        arguments.principal.as_str(),
-        arguments.ttl,
-    );
+    let output = &invocation.output;
+    let principal = arguments.principal.as_str();
+    let ttl = arguments.ttl;
     let mut context = settings::of_context(&arguments.admin, invocation)?;
     let url = arguments
         .url

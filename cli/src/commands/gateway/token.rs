@@ -80,7 +80,8 @@ impl From<GatewayTokenSummary> for StoredToken {
 }
 
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<(), Failure> {
-    let (output, options) = (&invocation.output, &arguments.admin);
+    let output = &invocation.output;
+    let options = &arguments.admin;
     let principal = arguments.principal.as_deref().unwrap_or_default();
     if let Some(id) = &arguments.withdraw {
         return stored::with_admin(options, invocation, async |admin| {

@@ -49,7 +49,8 @@ async fn pages(
     admin: &Admin,
     arguments: &Arguments,
 ) -> Result<(AsideRecords, Option<quorate::Error>), Failure> {
-    let (name, topic) = (arguments.name.as_str(), arguments.topic.as_deref());
+    let name = arguments.name.as_str();
+    let topic = arguments.topic.as_deref();
     let wanted = arguments.limit.map_or(usize::MAX, NonZeroUsize::get);
     let limit = |listed: usize| (wanted - listed).min(AsideRecords::PAGE_MAX);
     let first = admin.list_aside_page(name, topic, arguments.after.as_ref(), limit(0));

@@ -57,7 +57,8 @@ fn print(group: &GroupDescriptionView, output: &Output) -> Result<(), Failure> {
         } else {
             ", not connected"
         };
-        let (id, client) = (&member.id, &member.client);
+        let id = &member.id;
+        let client = &member.client;
         output.line(format_args!("  member {id}  {client}{state}"))?;
     }
     let mut head = vec![

@@ -47,7 +47,8 @@ async fn redrive(
     settings: &Settings,
     output: &Output,
 ) -> Result<Exit, Failure> {
-    let (name, topic) = (arguments.name.as_str(), arguments.topic.as_deref());
+    let name = arguments.name.as_str();
+    let topic = arguments.topic.as_deref();
     let work = async |client: &Client| {
         let admin = client.admin();
         let letters = admin.redrive_dead_letters(name);

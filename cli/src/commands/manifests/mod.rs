@@ -91,8 +91,11 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
     let closed = arguments
         .closed
         .then_some(("node.initial_access", "closed"));
-    let own = own.into_iter().chain(closed);
-    let own: Settings = own.map(|(key, value)| (key.into(), value.into())).collect();
+    let own: Settings = own
+        .into_iter()
+        .chain(closed)
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect();
     for (key, value) in overrides {
         if own.contains_key(key) || RESERVED.iter().any(|start| key.starts_with(start)) {
             let message = format!("--set cannot change `{key}`: the manifests set it");
@@ -115,8 +118,8 @@ fn check(settings: &Settings, invocation: &Invocation) -> Result<Config, Failure
         ("node.id", "1"),
         ("listeners.advertise_client", "pod:4747"),
         ("listeners.advertise_peer", "pod:4748"),
-    ];
-    let of_pod = of_pod.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    ]
+    .map(|(key, value)| (key.to_owned(), value.to_owned()));
     let flags: Vec<_> = settings.clone().into_iter().chain(of_pod).collect();
     Config::load(None, [], &flags).map_err(|errors| {
         for error in &errors {

@@ -305,7 +305,8 @@ fn print(receipt: &Receipt, sent: Instant, output: &Output) -> Result<(), Failur
     } = receipt;
     let offset = receipt.offset.map(|offset| format!("@{offset}"));
     let term = receipt.term.map(|term| format!(" term {term}"));
-    let (offset, term) = (offset.unwrap_or_default(), term.unwrap_or_default());
+    let offset = offset.unwrap_or_default();
+    let term = term.unwrap_or_default();
     let level = receipt.level.as_str();
     let duplicate = if receipt.duplicate { " duplicate" } else { "" };
     let waited = clock::since(sent).as_secs_f64() * 1000.0;

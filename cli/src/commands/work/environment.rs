@@ -31,7 +31,9 @@ pub(super) fn describe(record: &GroupRecord, command: &mut Command) {
     }
     let omitted = omitted.join(" ");
     if !omitted.is_empty() {
-        let (topic, partition, offset) = (&record.topic, record.partition, record.offset);
+        let topic = &record.topic;
+        let partition = record.partition;
+        let offset = record.offset;
         tracing::warn!(%topic, %partition, %offset, omitted, "key or headers are too long for the environment of the command");
     }
     command

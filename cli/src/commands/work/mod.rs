@@ -189,7 +189,8 @@ impl WorkProgress<'_> {
         let handler = |record| handle(Arc::clone(runner), record, reports.clone());
         let stopping = Arc::clone(&self.stopping);
         let mut working = pin!(group.for_each(parallel, stopping.notified(), handler));
-        let (mut is_signalled, mut exit) = (false, Exit::Done);
+        let mut is_signalled = false;
+        let mut exit = Exit::Done;
         let result = loop {
             let signal = async {
                 match is_signalled {

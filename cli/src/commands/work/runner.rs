@@ -67,8 +67,10 @@ impl Runner {
                 return Err(Failure::system(what, &error));
             }
         };
-        let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        let group = group.ok_or_else(|| Failure::local("the command has no process id"))?;
+        let group = child
+            .id()
+            .and_then(|id| Pid::from_raw(id.try_into().ok()?))
+            .ok_or_else(|| Failure::local("the command has no process id"))?;
         let verdict = match self.watchdog.watch(group) {
             Ok(()) => Ok(self
                 .wait_for_verdict(&mut child, record.value_bytes())

@@ -72,9 +72,10 @@ pub(crate) fn run() -> Result<Exit, Failure> {
         while let Some(line) = lines.next_line().await.map_err(unreadable)? {
             // For kill(2), process group 1 means all processes.
             let number = line.get(1..).and_then(|number| number.parse().ok());
-            let group = number.filter(|number| *number > 1).and_then(Pid::from_raw);
-            let group =
-                group.ok_or_else(|| Failure::usage("only `quorate work` starts this command"))?;
+            let group = number
+                .filter(|number| *number > 1)
+                .and_then(Pid::from_raw)
+                .ok_or_else(|| Failure::usage("only `quorate work` starts this command"))?;
             match line.starts_with('+') {
                 true => groups.insert(group),
                 false => groups.remove(&group),

@@ -72,10 +72,8 @@ impl BrokerHost {
         caller: &Caller,
         question: impl FnOnce(&Authorizer, Requester<'_>) -> Result<(), AccessDenied>,
     ) -> Result<(), String> {
-        let (authorizer, principal) = (
-            self.monitor.authorizer(),
-            &principal(&self.cluster, caller.principal())?,
-        );
+        let authorizer = self.monitor.authorizer();
+        let principal = &principal(&self.cluster, caller.principal())?;
         authorizer
             .check_revocation(credential(caller, principal))
             .map_err(|revoked| revoked.to_string())?;

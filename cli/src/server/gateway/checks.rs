@@ -45,14 +45,16 @@ pub(crate) fn check(config: &Config) -> Result<(), Failure> {
 
 fn check_certificate(config: &Config, gateway: &GatewayConfig) -> Result<(), Failure> {
     let pem = gateway.read(&config.tls).map_err(refused)?;
-    let (certificate, key) = (&gateway.cert_file, &gateway.key_file);
+    let certificate = &gateway.cert_file;
+    let key = &gateway.key_file;
     let matches = match quorate_certs::key_matches(certificate, key) {
         // Only the TLS library knows this kind of key. Public CAs may use such keys.
         Err(InspectError::NotAKey(_)) => true,
         matches => matches.map_err(refused)?,
     };
     if !matches {
-        let (key, certificate) = (key.display(), certificate.display());
+        let key = key.display();
+        let certificate = certificate.display();
         return Err(refused(format!(
             "`gateway.key_file` {key} does not belong to `gateway.cert_file` {certificate}"
         )));
@@ -100,7 +102,8 @@ pub(crate) fn check_for_service(config: &Config, output: &Output) -> Result<(), 
             continue;
         };
         let Ok(file) = path.metadata() else { continue };
-        let (user, group) = (service.uid(), service.gid());
+        let user = service.uid();
+        let group = service.gid();
         if !may_read((user, group), (file.uid(), file.gid()), file.mode()) {
             let path = path.display();
             let message = format!(

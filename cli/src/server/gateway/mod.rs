@@ -141,7 +141,8 @@ fn spawn(
 /// The gateway's client, which uses the certificate of the broker.
 fn client(config: &Config, broker: SocketAddr) -> ClientBuilder {
     let advertised = config.listeners.advertise_client.clone();
-    let (tls, name) = (&config.tls, &config.node.name);
+    let tls = &config.tls;
+    let name = &config.node.name;
     Client::builder()
         .servers(&advertised.unwrap_or_else(|| broker.to_string()))
         .ca_file(&tls.peer_ca_file)

@@ -94,8 +94,9 @@ impl BenchCluster {
         settings: &Settings,
         mtu: Option<u16>,
     ) -> Result<Skeleton, Failure> {
-        let batch = settings.get("producer.batch_bytes_max");
-        let batch = batch.map_or(Ok(BATCH_BYTES), values::bytes);
+        let batch = settings
+            .get("producer.batch_bytes_max")
+            .map_or(Ok(BATCH_BYTES), values::bytes);
         Ok(Skeleton {
             worker_program: worker::skeleton_program()?,
             identity: self.layout.identity(1),

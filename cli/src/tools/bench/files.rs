@@ -21,8 +21,8 @@ pub(super) fn load(path: &Path) -> Result<Report, Failure> {
 }
 
 pub(super) fn save_report(path: &Path, report: &Report) -> Result<(), Failure> {
-    let text = serde_json::to_vec(report);
-    let text = text.map_err(|error| Failure::file("write", path, &error.into()))?;
+    let text =
+        serde_json::to_vec(report).map_err(|error| Failure::file("write", path, &error.into()))?;
     save(path, &text)
 }
 

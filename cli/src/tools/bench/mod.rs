@@ -257,10 +257,12 @@ impl Arguments {
         params: &Params,
         invocation: &Invocation,
     ) -> Result<Vec<Run>, Failure> {
-        let (worker_program, pairs) = (worker::program()?, settings.pairs());
+        let worker_program = worker::program()?;
+        let pairs = settings.pairs();
         let mut runs = Vec::new();
-        let neighbor = cluster.as_ref().filter(|_| params.mode.needs_neighbor());
-        let neighbor = neighbor
+        let neighbor = cluster
+            .as_ref()
+            .filter(|_| params.mode.needs_neighbor())
             .map(|cluster| cluster.neighbor(settings))
             .transpose()?;
         for number in 1..=self.repeat {

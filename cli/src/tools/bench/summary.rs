@@ -41,7 +41,8 @@ pub(super) fn print(report: &Report, output: &Output) -> Result<(), Failure> {
         print_failover(failover, output)?;
     }
     if let Some(recovery) = &results.recovery {
-        let (missed, seconds) = (recovery.missed_bytes as f64 / 1e6, recovery.duration_s);
+        let missed = recovery.missed_bytes as f64 / 1e6;
+        let seconds = recovery.duration_s;
         let speed = missed / seconds;
         output.line(format_args!(
             "the follower caught up {missed:.0} MB in {seconds:.1} s: {speed:.0} MB/s"
@@ -126,9 +127,8 @@ fn print_connections(found: &Connections, output: &Output) -> Result<(), Failure
     let rows = [
         ("idle", found.idle, found.broker_bytes_per_idle),
         ("slow", found.slow, found.broker_bytes_per_slow),
-    ];
-    let rows =
-        rows.map(|(kind, count, bytes)| vec![kind.to_owned(), count.to_string(), memory(bytes)]);
+    ]
+    .map(|(kind, count, bytes)| vec![kind.to_owned(), count.to_string(), memory(bytes)]);
     output.table(
         &["clients", "count", "memory of all brokers, each"],
         rows.into(),
@@ -144,13 +144,15 @@ fn print_connections(found: &Connections, output: &Output) -> Result<(), Failure
 
 fn print_members(found: &MemberCosts, output: &Output) -> Result<(), Failure> {
     if let Some(bytes) = found.broker_bytes_per_idle {
-        let (members, each) = (grouped(f64::from(found.idle)), bytes / 1024.0);
+        let members = grouped(f64::from(found.idle));
+        let each = bytes / 1024.0;
         output.line(format_args!(
             "{members} idle members: {each:.1} KiB of a broker's memory each"
         ))?;
     }
     if let Some(bytes) = found.broker_bytes_in_flight {
-        let (records, all) = (grouped(found.in_flight as f64), bytes as f64 / MIB);
+        let records = grouped(found.in_flight as f64);
+        let all = bytes as f64 / MIB;
         output.line(format_args!("{records} records in flight, half of them acknowledged: {all:.1} MiB of a broker's memory"))?;
     }
     Ok(())
@@ -254,8 +256,8 @@ fn print_processes(processes: &[Usage], output: &Output) -> Result<(), Failure> 
 
 fn print_repeats(repeats: &[Spread], output: &Output) -> Result<(), Failure> {
     let row = |spread: &Spread| {
-        let values = [spread.median, spread.min, spread.max];
-        let values = values.map(|value| format_metric(&spread.metric, value));
+        let values = [spread.median, spread.min, spread.max]
+            .map(|value| format_metric(&spread.metric, value));
         std::iter::once(spread.metric.clone())
             .chain(values)
             .collect()

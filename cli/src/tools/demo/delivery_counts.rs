@@ -48,8 +48,11 @@ impl DeliveryCounts {
 
     /// How many of the first `acked` messages were not delivered.
     pub(super) fn lost(&self, acked: u64) -> u64 {
-        let passed = self.missing.range(..acked);
-        let passed: u64 = passed.map(|(from, to)| (*to).min(acked) - from).sum();
+        let passed: u64 = self
+            .missing
+            .range(..acked)
+            .map(|(from, to)| (*to).min(acked) - from)
+            .sum();
         passed.saturating_add(acked.saturating_sub(self.next))
     }
 

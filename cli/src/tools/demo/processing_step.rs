@@ -48,7 +48,8 @@ pub(crate) struct Arguments {
 /// Reads `50ms..150ms`, or a single duration.
 pub(super) fn busy_time(text: &str) -> Result<RangeInclusive<Duration>, String> {
     let (low, high) = text.split_once("..").unwrap_or((text, text));
-    let (low, high) = (values::duration(low)?, values::duration(high)?);
+    let low = values::duration(low)?;
+    let high = values::duration(high)?;
     match low <= high {
         true => Ok(low..=high),
         false => Err("the first duration must not be longer than the second".to_owned()),
@@ -121,7 +122,8 @@ async fn finished(busy: &mut VecDeque<(Instant, Record)>) -> Record {
 }
 
 fn result(record: &Record, topic: &str) -> Message {
-    let (partition, offset) = (record.partition, record.offset);
+    let partition = record.partition;
+    let offset = record.offset;
     Message::new(record.value_bytes().to_vec())
         .header(SOURCE, offset.to_string())
         .id(MessageId::hash(format!("{topic}/{partition}@{offset}")))

@@ -106,7 +106,8 @@ impl<'a> Scenario<'a> {
         }
         let partition =
             wait_for_partition(client, ORDERS, |one| one.leader == one.preferred).await?;
-        let (leader, term) = (leader(&partition), partition.term);
+        let leader = leader(&partition);
+        let term = partition.term;
         let text = format!(
             "topic `{ORDERS}` has three replicas and is led by broker-{leader} in term {term}; an \
              ack means: fsynced on two of three"
@@ -181,7 +182,8 @@ impl<'a> Scenario<'a> {
         ] {
             line.extend([flag.into(), admin.join(file).into()]);
         }
-        let (low, high) = (values::setting(*busy.start()), values::setting(*busy.end()));
+        let low = values::setting(*busy.start());
+        let high = values::setting(*busy.end());
         line.extend(["demo-step", ORDERS, PROCESSED, "--busy"].map(OsString::from));
         line.push(format!("{low}..{high}").into());
         line.extend(["--parent".into(), std::process::id().to_string().into()]);
@@ -203,7 +205,8 @@ impl<'a> Scenario<'a> {
         let gap = clients.gap(before.term.get(), killed).await?;
         let after =
             wait_for_partition(&clients.client, ORDERS, |one| leader(one) != killed_broker).await?;
-        let (new_leader, term) = (leader(&after), after.term);
+        let new_leader = leader(&after);
+        let term = after.term;
         let gap_ms = clock::millis(gap);
         self.steps.step(
             "failover",

@@ -36,8 +36,8 @@ impl PublisherSummary {
             self.lost,
             self.duplicates,
             self.reordered,
-        ];
-        let counts = counts.map(|count| count.to_string());
+        ]
+        .map(|count| count.to_string());
         std::iter::once(self.name.to_owned())
             .chain(counts)
             .collect()
