@@ -8,11 +8,16 @@ mod failure;
 mod host;
 mod input;
 mod invocation;
+#[cfg_attr(
+    not(feature = "tools"),
+    expect(dead_code, reason = "only the tools kill and restart brokers")
+)]
 mod local;
 mod logging;
 mod output;
 mod process;
 mod server;
+#[cfg(feature = "tools")]
 mod tools;
 
 use std::process::ExitCode;
@@ -75,13 +80,20 @@ fn warn_about_milliseconds(output: &Output) {
 
 fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
     match command {
+        #[cfg(feature = "tools")]
         Command::Bench(arguments) => tools::bench::run(&arguments, invocation),
+        #[cfg(feature = "tools")]
         Command::BenchLoad => tools::bench::run_worker(invocation),
+        #[cfg(feature = "tools")]
         Command::BenchSkeleton => tools::bench::run_skeleton_process(),
+        #[cfg(feature = "tools")]
         Command::Demo(arguments) => tools::demo::run(&arguments, invocation),
+        #[cfg(feature = "tools")]
         Command::DemoStep(arguments) => tools::demo::processing_step::run(&arguments, invocation),
         Command::Dev(arguments) => commands::dev::run(arguments, invocation),
+        #[cfg(feature = "tools")]
         Command::Torture(arguments) => tools::torture::run(&arguments, invocation),
+        #[cfg(feature = "tools")]
         Command::TortureMember(arguments) => {
             tools::torture::member_process::run(&arguments, invocation)
         }

@@ -31,8 +31,11 @@ use crate::commands::topic;
 use crate::commands::work;
 use crate::input::values;
 use crate::server::serve;
+#[cfg(feature = "tools")]
 use crate::tools::bench;
+#[cfg(feature = "tools")]
 use crate::tools::demo;
+#[cfg(feature = "tools")]
 use crate::tools::torture;
 
 /// Quorate, a replicated message broker: an acknowledged message is on the disks of a majority of
@@ -78,22 +81,29 @@ pub(crate) struct Common {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Measure throughput and latency of a cluster
+    #[cfg(feature = "tools")]
     Bench(bench::Arguments),
     /// Generate load for `bench`
     #[command(hide = true)]
+    #[cfg(feature = "tools")]
     BenchLoad,
     /// Run a process of the bare path for `bench --skeleton`
     #[command(hide = true)]
+    #[cfg(feature = "tools")]
     BenchSkeleton,
     /// Show a failover: kill the leader of three brokers under load, and count lost messages
+    #[cfg(feature = "tools")]
     Demo(demo::Arguments),
     /// Run the processing step of `demo --work`
     #[command(hide = true)]
+    #[cfg(feature = "tools")]
     DemoStep(demo::processing_step::Arguments),
     /// Test the guarantees: kill, pause and isolate brokers under load, and check every message
+    #[cfg(feature = "tools")]
     Torture(torture::Arguments),
     /// Run a member of the consumer group of `torture`
     #[command(hide = true)]
+    #[cfg(feature = "tools")]
     TortureMember(torture::member_process::Arguments),
     /// Start a development cluster on this machine, with certificates and a context
     Dev(dev::Arguments),

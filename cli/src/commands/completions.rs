@@ -81,7 +81,8 @@ mod tests {
         let mut command = visible(&command_line::command());
         clap_complete::generate(Shell::Bash, &mut command, NAME, &mut script);
         let script = String::from_utf8(script).unwrap();
-        for shown in ["bench", "server", "--key-file", "--set"] {
+        assert_eq!(script.contains("bench"), cfg!(feature = "tools"));
+        for shown in ["server", "--key-file", "--set"] {
             assert!(script.contains(shown), "no {shown}");
         }
         for hidden in ["bench-load", "bench-skeleton", "demo-step", "--parent"] {

@@ -116,6 +116,7 @@ mod tests {
     use super::*;
     use crate::command_line;
 
+    #[cfg(feature = "tools")]
     #[test]
     fn command_reference_is_fresh() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");

@@ -49,6 +49,7 @@ pub(crate) fn number<N: TryFrom<u64>>(text: &str) -> Result<N, String> {
 }
 
 /// Reads a number such as `0.5`, `500` or `5_000`.
+#[cfg(feature = "tools")]
 pub(crate) fn decimal(text: &str) -> Result<f64, String> {
     // Settings have no fractions, so `quantity` reads none.
     let number = text.replace('_', "").parse();

@@ -10,6 +10,7 @@ pub(crate) use crate::local::broker::signal;
 pub(crate) use crate::local::layout::ADMIN;
 pub(crate) use crate::local::layout::CLUSTER;
 pub(crate) use crate::local::layout::Layout;
+#[cfg(feature = "tools")]
 pub(crate) use crate::local::layout::Renewal;
 pub(crate) use crate::local::layout::name;
 pub(crate) use crate::local::ports::ClusterOptions;

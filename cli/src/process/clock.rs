@@ -25,6 +25,7 @@ pub(crate) fn now() -> Instant {
 }
 
 /// The monotonic clock as a duration that is comparable between all processes of this machine.
+#[cfg(feature = "tools")]
 pub(crate) fn since_boot() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     Duration::try_from(time).unwrap_or_default()

@@ -183,6 +183,7 @@ fn drained_broker_leads_no_partition() {
     );
 }
 
+#[cfg(feature = "tools")]
 #[test]
 fn demo_loses_no_message() {
     let home = Home::new();

@@ -9,6 +9,7 @@
 mod access;
 mod access_walk;
 mod arguments;
+#[cfg(feature = "tools")]
 mod bench;
 mod broker;
 mod browser;
@@ -39,6 +40,7 @@ mod secrets;
 mod service;
 mod streams;
 mod topics;
+#[cfg(feature = "tools")]
 mod torture;
 mod traces;
 mod work;
