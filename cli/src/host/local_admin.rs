@@ -14,6 +14,7 @@ use quorate_certs::Authority;
 use quorate_certs::Role;
 use quorate_certs::SigningRequest;
 
+use crate::client::settings::NO_SERVERS_HELP;
 use crate::client::settings::PrivateKey;
 use crate::client::settings::Settings;
 use crate::client::settings::Target;
@@ -77,10 +78,19 @@ impl AdminOptions {
                     || is_set("QUORATE_CLIENT__SERVERS")
             }
         };
-        match !has_target && Path::new(DEFAULT_FILE).exists() {
-            true => connect_locally(Path::new(DEFAULT_FILE), builder).await,
-            false => settings?.connect_with(builder).await,
+        if has_target {
+            return settings?.connect_with(builder).await;
         }
+        if Path::new(DEFAULT_FILE).exists() {
+            return connect_locally(Path::new(DEFAULT_FILE), builder).await;
+        }
+        let help = format!("{NO_SERVERS_HELP}; on a broker's host, use --config FILE");
+        let with_help = |failure: Failure| failure.with_help(&help);
+        settings
+            .map_err(with_help)?
+            .connect_with(builder)
+            .await
+            .map_err(with_help)
     }
 }
 
@@ -100,7 +110,10 @@ async fn connect_locally(file: &Path, builder: ClientBuilder) -> Result<Client, 
             file.display()
         ))
         .with_cause(reason)
-        .with_help("run this as root, or select an administrator's context: quorate ctx use NAME")
+        .with_help(
+            "run this as root, name another file with --config FILE, or select an administrator's \
+             context: quorate ctx use NAME",
+        )
     };
     let config = read_config(Some(file), &[]).map_err(refused)?;
     let dir = config

@@ -13,6 +13,8 @@ use crate::invocation::Invocation;
 
 /// The configuration file of the Debian package and the container image.
 pub(crate) const DEFAULT_FILE: &str = "/etc/quorate/quorate.toml";
+const UNREADABLE_HELP: &str =
+    "check the path and its permissions, or name another file with --config FILE";
 
 /// Loads the configuration. Prints every problem before it returns an error.
 pub(crate) fn load(file: Option<&Path>, invocation: &Invocation) -> Result<Config, Failure> {
@@ -57,7 +59,11 @@ fn variables() -> Result<Vec<(String, String)>, Failure> {
 
 pub(crate) fn config_failure(error: &ConfigError) -> Failure {
     let failure = Failure::usage(error.to_string());
-    match error.help() {
+    let help = match error {
+        ConfigError::Unreadable { .. } => Some(UNREADABLE_HELP.to_owned()),
+        other => other.help(),
+    };
+    match help {
         Some(help) => failure.with_help(help),
         None => failure,
     }

@@ -19,7 +19,7 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
             "for a new broker add --init; for a broker that lost its disk, instead run `quorate cluster replace`, \
              then `quorate cluster rejoin` on this host",
         ),
-        StartError::Metadata(MetadataStartError::NoPeers) => Failure::local(message)
+        StartError::Metadata(MetadataStartError::NoPeers) => Failure::usage(message)
             .with_help("`quorate cluster rejoin` adds them, with an administrator's context"),
         StartError::LostData { id, file, .. } => Failure::usage(message).with_help(format!(
             "mount its disk; if the data is lost, run `quorate cluster replace {id}`, then `quorate cluster rejoin` on this \
@@ -53,8 +53,8 @@ pub(crate) fn start_failed(error: &StartError) -> Failure {
         error if error.is_temporary() => Failure::local(message)
             .with_help("free some space, or raise the quota or limit in the message, then start again"),
         error if error.is_copied_folder() => Failure::local(message).with_help(
-            "start the broker on the original directory; if that is lost, run `quorate cluster replace` for this broker and start \
-             it with --replace, or with --accept-copy if it acknowledged nothing after the copy was made",
+            "start the broker on the original directory; if that is lost, empty this one and run `quorate cluster replace`, \
+             then `quorate cluster rejoin` on this host; or use --accept-copy if it acknowledged nothing after the copy was made",
         ),
         StartError::DataDir(_) | StartError::Io { .. } => Failure::local(message)
             .with_help("repair the directory in the message, or set another node.data_dir"),

@@ -36,7 +36,8 @@ pub(crate) fn examine(file: Option<&Path>, invocation: &Invocation) -> Vec<Check
         Err(_) if file.is_none() && !path.exists() => return Vec::new(),
         Err(error) if file.is_none() && error.kind() == io::ErrorKind::PermissionDenied => {
             let detail = format!("{} can be read by root only", path.display());
-            return vec![Check::skip(name, detail)];
+            let help = "run this as root, or name another file with --config FILE";
+            return vec![Check::skip(name, detail).with_help(help)];
         }
         _ => {}
     }

@@ -50,6 +50,9 @@ fn usage_error_exits_with_2_as_text_or_json() {
         assert_eq!(ran.code, 2, "{arguments:?}");
         assert_eq!(ran.error()["code"], "QRT-0408");
     }
+    let ran = home.run(&["cluster", "restart"]);
+    assert_eq!(ran.code, 2);
+    assert!(ran.stderr.contains("--rolling"), "{}", ran.stderr);
 }
 
 #[test]
@@ -82,6 +85,9 @@ fn missing_file_is_a_usage_error() {
         assert_eq!((ran.code, &error["code"]), (2, &"QRT-0408".into()));
         assert_eq!(error["retryable"], false);
     }
+    let ran = home.run(&["cluster", "rejoin", "--config", "nothing-here"]);
+    assert_eq!(ran.code, 2);
+    assert!(ran.stderr.contains("--config FILE"), "{}", ran.stderr);
 }
 
 #[test]

@@ -239,7 +239,18 @@ fn first_broker_rejoins_without_its_membership_file() {
         .home
         .run(&[&SERVE[..], &["--init", "--set", "node.bootstrap=false"]].concat());
     assert!(refused.stderr.contains("cluster rejoin"), "{refused:?}");
-    hosts[0].until(&["cluster", "replace", "1", "--yes"], |_| true);
+    assert!(refused.stderr.contains("error[QRT-0408]"), "{refused:?}");
+    assert_eq!(refused.code, 2);
+    hosts[0].until(&["cluster", "replace", "1", "--yes"], |replaced| {
+        assert!(
+            replaced["detail"]
+                .as_str()
+                .unwrap()
+                .contains("cluster rejoin"),
+            "{replaced}"
+        );
+        true
+    });
     hosts[0]
         .home
         .json(&["cluster", "rejoin", "--config", "etc/quorate.toml"]);

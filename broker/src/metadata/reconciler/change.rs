@@ -229,7 +229,7 @@ fn describe_effect(command: &PlanCommand, before: &Topology, after: &Topology) -
             ),
         },
         PlanCommand::ReplaceBroker { id } => format!(
-            "rebuilds {} of {}: start it with an empty data directory and --replace",
+            "rebuilds {} of {}: run `quorate cluster rejoin` on its host, with an empty data directory",
             counted(moved, "replica"),
             name(id)
         ),

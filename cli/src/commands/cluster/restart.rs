@@ -29,9 +29,9 @@ const UNCHECKED: &str = "it, or the broker that forwarded the request, runs an e
 
 /// Arguments of `cluster restart`.
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("brokers").required(true).args(["broker", "rolling"]))]
 pub(crate) struct Arguments {
     /// Id or name of the broker
-    #[arg(required_unless_present = "rolling", conflicts_with = "rolling")]
     broker: Option<String>,
     /// Restart all brokers in turn, each once the previous one is back in sync
     #[arg(long)]
