@@ -153,7 +153,7 @@ pub struct Second {
 }
 
 /// The measured results.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Results {
     /// Whether latency is measured from a fixed schedule.
     pub open_loop: bool,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::schema::Connections;
+use crate::schema::Results;
 use crate::workers::Consumers;
 use crate::workers::PaceConfig;
 use crate::workers::Workers;
@@ -12,7 +13,6 @@ use crate::workload::context::RunContext;
 use crate::workload::context::RunProgress;
 use crate::workload::phase;
 use crate::workload::phase::LoadPlan;
-use crate::workload::results;
 use crate::workload::results::WorkloadResult;
 
 /// How long the topic that slow clients read is filled.
@@ -76,15 +76,17 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let usage = held.usage(started);
     let cpu: f64 = usage.iter().map(|one| one.cpu_s).sum();
     drop((idle, slow));
-    let mut results = results::without_load();
-    results.connections = Some(Connections {
-        idle: params.consumers,
-        slow: params.consumers,
-        handshakes_per_s,
-        broker_bytes_per_idle: each(with_idle, empty),
-        broker_bytes_per_slow: each(with_slow, with_idle),
-        broker_cpu: context.has_local_servers().then_some(cpu / seconds),
-    });
+    let results = Results {
+        connections: Some(Connections {
+            idle: params.consumers,
+            slow: params.consumers,
+            handshakes_per_s,
+            broker_bytes_per_idle: each(with_idle, empty),
+            broker_bytes_per_slow: each(with_slow, with_idle),
+            broker_cpu: context.has_local_servers().then_some(cpu / seconds),
+        }),
+        ..Results::default()
+    };
     Ok(WorkloadResult {
         results,
         processes: usage,

@@ -15,7 +15,6 @@ use crate::schema::MemberCosts;
 use crate::schema::Results;
 use crate::target::GroupOrder;
 use crate::workload::context::RunContext;
-use crate::workload::results;
 
 /// A message that takes longer counts as lost.
 const DELIVERY_MAX: Duration = Duration::from_secs(60);
@@ -73,7 +72,7 @@ pub(super) async fn measure(
             group_confirmation_us: group.confirmations.summary()?,
             ..MemberCosts::default()
         }),
-        ..results::without_load()
+        ..Results::default()
     })
 }
 

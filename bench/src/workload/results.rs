@@ -57,21 +57,13 @@ pub(super) fn compute(
         msgs_per_s,
         mb_per_s: msgs_per_s * params.size_bytes as f64 / 1e6,
         deliveries_per_s: counts.received as f64 / delivered_s,
-        filled_msgs_per_s: None,
         broker_cpu_s_per_million: measurable
             .then(|| brokers.iter().sum::<f64>() * 1e6 / counts.acked as f64),
         first_error: worker_totals.iter().find_map(|one| one.first_error.clone()),
         ack_latency_us: measured.total.acks.summary()?,
         e2e_latency_us: measured.total.deliveries.summary()?,
-        failover: None,
-        connections: None,
-        lookups: None,
-        members: None,
-        recovery: None,
-        fairness: None,
-        quota: None,
-        growth: Vec::new(),
         series: measured.total.series,
+        ..Results::default()
     };
     Ok(WorkloadResult {
         results,
@@ -79,37 +71,4 @@ pub(super) fn compute(
         intervals: measured.total.intervals,
         began: measured.from,
     })
-}
-
-/// The results of a workload without a measured load.
-pub(super) const fn without_load() -> Results {
-    Results {
-        open_loop: false,
-        saturated: false,
-        sent: 0,
-        acked: 0,
-        received: 0,
-        errors: 0,
-        duplicates: 0,
-        lost: 0,
-        reordered: 0,
-        duration_s: 0.0,
-        msgs_per_s: 0.0,
-        mb_per_s: 0.0,
-        deliveries_per_s: 0.0,
-        filled_msgs_per_s: None,
-        broker_cpu_s_per_million: None,
-        first_error: None,
-        ack_latency_us: None,
-        e2e_latency_us: None,
-        failover: None,
-        connections: None,
-        lookups: None,
-        members: None,
-        recovery: None,
-        fairness: None,
-        quota: None,
-        growth: Vec::new(),
-        series: Vec::new(),
-    }
 }

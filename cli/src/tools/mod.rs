@@ -2,5 +2,6 @@
 
 pub(crate) mod bench;
 pub(crate) mod demo;
+mod random;
 mod step_reporter;
 pub(crate) mod torture;

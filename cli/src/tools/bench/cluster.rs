@@ -60,14 +60,8 @@ impl BenchCluster {
                 settings.flag(key, value.clone());
             }
         }
-        settings.flag("client.servers", self.layout.servers());
-        let files = [
-            ("client.ca_file", "ca.pem"),
-            ("client.cert_file", "cert.pem"),
-            ("client.key_file", "key.pem"),
-        ];
-        for (key, file) in files {
-            settings.flag(key, admin.join(file).display().to_string());
+        for (key, value) in settings::of_context(&self.layout.servers(), &admin) {
+            settings.flag(&key, value);
         }
         settings
     }

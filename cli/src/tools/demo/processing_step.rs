@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use std::time::SystemTime;
 
 use quorate::Client;
 use quorate::Message;
@@ -24,6 +23,8 @@ use crate::process::clock;
 use crate::process::clock::Instant;
 use crate::process::runtime;
 use crate::process::signals::stop_with_parent;
+use crate::tools::random;
+use crate::tools::random::Random;
 
 /// The header with the offset of the record that a result came from.
 const SOURCE: &str = "source-offset";
@@ -76,10 +77,14 @@ async fn work(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
         .from(Start::Offset(begin))
         .await?;
     let mut busy = VecDeque::new();
+    let mut random = Random::new(random::fresh_seed());
     loop {
         tokio::select! {
             record = records.next(), if busy.len() < CONCURRENT_MAX => match record {
-                Some(record) => busy.push_back(start_processing(record?, &arguments.busy)),
+                Some(record) => {
+                    let time = random.between(*arguments.busy.start(), *arguments.busy.end());
+                    busy.push_back((clock::now() + time, record?));
+                }
                 None => return Ok(()),
             },
             record = finished(&mut busy) => {
@@ -98,14 +103,6 @@ async fn resume(client: &Client, results: &str) -> Result<u64, Failure> {
     let text = source.and_then(|bytes| std::str::from_utf8(bytes).ok());
     let offset = text.and_then(|text| text.parse::<u64>().ok());
     Ok(offset.map_or(0, |offset| offset.saturating_add(1)))
-}
-
-fn start_processing(record: Record, busy: &RangeInclusive<Duration>) -> (Instant, Record) {
-    let span = busy.end().saturating_sub(*busy.start());
-    let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
-    let drawn = random_number(record.offset.get()) % micros.saturating_add(1);
-    let done = clock::now() + *busy.start() + Duration::from_micros(drawn);
-    (done, record)
 }
 
 /// Waits until the oldest record is processed, so that results keep the order of their records. Cancel-safe.
@@ -127,16 +124,6 @@ fn result(record: &Record, topic: &str) -> Message {
     Message::new(record.value_bytes().to_vec())
         .header(SOURCE, offset.to_string())
         .id(MessageId::hash(format!("{topic}/{partition}@{offset}")))
-}
-
-/// Evenly distributed numbers that differ in each run.
-fn random_number(number: u64) -> u64 {
-    let now = clock::wall().duration_since(SystemTime::UNIX_EPOCH);
-    let seed = now.map_or(0, |now| u64::from(now.subsec_nanos()));
-    let mut mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ seed;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }
 
 #[cfg(test)]

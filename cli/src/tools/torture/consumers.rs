@@ -6,7 +6,7 @@ use quorate::Start;
 
 use crate::failure::Exit;
 use crate::failure::Failure;
-use crate::tools::torture::random::Random;
+use crate::tools::random::Random;
 use crate::tools::torture::topic::TestTopic;
 use crate::tools::torture::topic::is_temporary;
 use crate::tools::torture::topic::retry;

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::tools::random::Random;
 use crate::tools::torture::network::PacketFaults;
-use crate::tools::torture::random::Random;
 
 const FAULT_TIME: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(6)];
 const PAUSE_TIME: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(4)];

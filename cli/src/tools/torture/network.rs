@@ -22,7 +22,7 @@ use crate::local::Layout;
 use crate::local::free_ports::FreePorts;
 use crate::local::free_ports::PortUse;
 use crate::local::ports::ClusterPorts;
-use crate::tools::torture::random::Random;
+use crate::tools::random::Random;
 
 /// The largest UDP packet.
 const PACKET_BYTES_MAX: usize = 65_536;
