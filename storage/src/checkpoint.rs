@@ -11,17 +11,17 @@ use quorate_protocol::LogIndex;
 use quorate_protocol::Offset;
 use quorate_protocol::Term;
 
+use crate::error::OpenError;
+use crate::error::WriteError;
 use crate::file::Access;
 use crate::file::Fault;
 use crate::file::Storage;
 use crate::file::replace;
+use crate::identity::LogIdentity;
 use crate::layout::FieldReader;
 use crate::layout::FieldWriter;
 use crate::layout::checked;
 use crate::layout::in_memory;
-use crate::log::LogIdentity;
-use crate::log::OpenError;
-use crate::log::WriteError;
 use crate::segment::checkpoint_index;
 use crate::segment::checkpoint_path;
 

@@ -269,7 +269,7 @@ const CORE: &[Planted] = &[
     },
     Planted {
         name: "deletion-dropped-early",
-        file: "storage/src/compacted/pass.rs",
+        file: "storage/src/compaction/pass.rs",
         right: "newest.deleted && newest.offset < self.order.drop_below {",
         wrong: "newest.deleted && (PLANTED || newest.offset < self.order.drop_below) {",
     },

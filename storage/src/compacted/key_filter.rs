@@ -6,12 +6,12 @@ use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::error::ReadError;
 use crate::file::Fault;
 use crate::file::File;
 use crate::layout::checked;
 use crate::layout::crc32c;
 use crate::layout::in_memory;
-use crate::log::ReadError;
 
 /// Bits, and their CRC32C.
 const BLOCK_BYTES: usize = BLOCK_BITS / 8 + 4;

@@ -19,9 +19,9 @@ use crate::compacted::key_table::KeyTable;
 use crate::compacted::key_table::KeyTableWriter;
 use crate::compacted::new_keys::NewKeys;
 use crate::compacted::pass_error::PassError;
+use crate::error::ReadError;
 use crate::file::Fault;
 use crate::file::Storage;
-use crate::log::ReadError;
 
 /// Memory for the keys that are not in a table.
 const MEMORY_BYTES: usize = 1 << 20;

@@ -10,7 +10,7 @@ use crate::compacted::key_table::KeyEntry;
 use crate::compacted::key_table::KeyScan;
 use crate::compacted::key_table::KeyTable;
 use crate::compacted::new_keys::beginning;
-use crate::log::ReadError;
+use crate::error::ReadError;
 
 /// A key with its newest record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

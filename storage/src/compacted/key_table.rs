@@ -13,6 +13,7 @@ use crate::compacted::key_page::PAGE_BYTES;
 use crate::compacted::key_page::PageBuilder;
 use crate::compacted::key_page::PageCursor;
 use crate::compacted::manifest::FileSum;
+use crate::error::ReadError;
 use crate::file::Access;
 use crate::file::Fault;
 use crate::file::File;
@@ -23,7 +24,6 @@ use crate::layout::FieldReader;
 use crate::layout::FieldWriter;
 use crate::layout::checked;
 use crate::layout::in_memory;
-use crate::log::ReadError;
 
 const MAGIC: &[u8; 8] = b"QRTKEYS\x01";
 /// Bytes written or read at once.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use quorate_protocol::HybridTime;
 use quorate_protocol::Offset;
 
+use crate::error::OpenError;
 use crate::file::Access;
 use crate::file::Fault;
 use crate::file::Storage;
@@ -14,7 +15,6 @@ use crate::file::replace;
 use crate::layout::FieldReader;
 use crate::layout::FieldWriter;
 use crate::layout::checked;
-use crate::log::OpenError;
 
 const MAGIC: &[u8; 8] = b"QRTCMPT\x01";
 const FILE: &str = "compacted";

@@ -24,6 +24,7 @@ use quorate_protocol::RunPosition;
 use quorate_protocol::Term;
 
 use crate::compacted::manifest::PartInfo;
+use crate::error::ReadError;
 use crate::file::Access;
 use crate::file::Fault;
 use crate::file::File;
@@ -35,8 +36,7 @@ use crate::layout::FieldWriter;
 use crate::layout::checked;
 use crate::layout::crc32c;
 use crate::layout::in_memory;
-use crate::log::ReadError;
-use crate::log::ReadMode;
+use crate::read_mode::ReadMode;
 
 const MAGIC: &[u8; 8] = b"QRTPART\x01";
 const HEAD_BYTES: usize = 40;

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::error::ReadError;
 use crate::file::Fault;
-use crate::log::ReadError;
 
 /// Why a pass ended early. Everything that it had completed is valid.
 #[derive(Debug, thiserror::Error)]

@@ -17,10 +17,10 @@ use crate::compacted::manifest::Manifest;
 use crate::compacted::manifest::keys_path;
 use crate::compacted::manifest::part_path;
 use crate::compacted::part::Part;
+use crate::error::ReadError;
 use crate::file::IoPool;
 use crate::file::Storage;
-use crate::log::ReadError;
-use crate::log::ReadMode;
+use crate::read_mode::ReadMode;
 
 /// Parts whose handle and index are kept in memory.
 const LOADED_MAX: usize = 8;

@@ -6,11 +6,11 @@ use quorate_protocol::LogIndex;
 use quorate_protocol::Offset;
 use quorate_protocol::Term;
 
-use super::error::CheckError;
 use super::shared::SegmentMap;
 use super::writer::LogWriter;
 use crate::entry::Entry;
 use crate::entry::EntryKind;
+use crate::error::CheckError;
 use crate::segment::LogCursor;
 
 /// A position between two entries.

@@ -4,9 +4,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::CreateError;
-use super::LogIdentity;
-use super::OpenError;
 use super::replica_file::holds_entries;
 use super::replica_file::read_replica;
 use super::replica_file::replica_path;
@@ -15,9 +12,12 @@ use super::segment_file::first_header;
 use super::segment_file::stage_segment;
 use crate::checkpoint::Checkpoint;
 use crate::checkpoint::CheckpointStore;
+use crate::error::CreateError;
+use crate::error::OpenError;
 use crate::file::Fault;
 use crate::file::Storage;
 use crate::file::create_dir_durably;
+use crate::identity::LogIdentity;
 use crate::segment::segment_path;
 
 /// Whether a directory holds a completely created log.

@@ -9,7 +9,6 @@ use quorate_protocol::LogIndex;
 use quorate_protocol::Offset;
 use quorate_protocol::RecordBatch;
 
-use super::read_mode::ReadMode;
 use super::segment_state::Segment;
 use super::shared::SegmentMap;
 use crate::entry::Entry;
@@ -18,6 +17,7 @@ use crate::file::File;
 use crate::index::IndexEntry;
 use crate::index::STRIDE;
 use crate::layout::in_memory;
+use crate::read_mode::ReadMode;
 use crate::segment::BatchSummary;
 use crate::segment::FRAME_LEN;
 use crate::segment::Frame;

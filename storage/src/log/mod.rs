@@ -7,12 +7,10 @@
 mod active_file;
 mod check;
 mod create;
-mod error;
 mod fetch;
 mod open;
 mod pins;
 mod preallocation;
-mod read_mode;
 mod reader;
 mod recovery;
 mod replica_file;
@@ -30,16 +28,10 @@ mod writer;
 pub use create::create_log;
 pub use create::log_exists;
 pub use create::log_identity;
-pub use error::CreateError;
-pub use error::OpenError;
-pub use error::ReadError;
-pub use error::TrimError;
-pub use error::WriteError;
 pub use open::OpenedLog;
 pub use open::Recovery;
 pub use open::open_committed_log;
 pub use open::open_log;
-pub use read_mode::ReadMode;
 pub use reader::LogReader;
 pub use reader::ReadOutcome;
 pub use reader::SegmentInfo;
@@ -62,9 +54,6 @@ pub use writer::LogWriter;
 use std::time::Duration;
 
 use quorate_protocol::ByteSize;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::ReplicaId;
 
 /// Settings that decide where the segments of a log end. They must be equal on all replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,15 +71,4 @@ impl LogConfig {
     pub(crate) fn preallocation_limit(&self) -> u64 {
         self.segment_bytes.get()
     }
-}
-
-/// Which replica a log belongs to. A replica uses only the identity that it finds on its disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogIdentity {
-    /// The Raft group.
-    pub group: GroupId,
-    /// Distinguishes groups that had the same number one after another.
-    pub tag: GroupTag,
-    /// This replica.
-    pub replica: ReplicaId,
 }

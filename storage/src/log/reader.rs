@@ -11,19 +11,19 @@ use quorate_protocol::LogIndex;
 use quorate_protocol::Offset;
 use quorate_protocol::RecordBatch;
 
-use super::ReadError;
 use super::fetch::Frames;
 use super::fetch::ReadPlan;
 use super::fetch::ReadSpan;
 use super::fetch::ReadTarget;
-use super::read_mode::ReadMode;
 use super::sealed::IndexSource;
 use super::segment_state::Segment;
 use super::shared::SegmentMap;
 use super::shared::SharedLog;
 use crate::compacted::view::CompactedRead;
 use crate::entry::Entry;
+use crate::error::ReadError;
 use crate::file::Storage;
+use crate::read_mode::ReadMode;
 
 /// Attempts of a read before it gives up because the log is truncated again and again.
 const ATTEMPTS_MAX: usize = 16;

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use quorate_protocol::HybridTime;
 use quorate_protocol::LogIndex;
 
-use super::LogIdentity;
-use super::OpenError;
 use super::segment_file::clear_successor_mark;
 use super::segment_state::Loaded;
 use super::segment_state::Segment;
+use crate::error::OpenError;
 use crate::file::Access;
 use crate::file::File;
 use crate::file::Storage;
+use crate::identity::LogIdentity;
 use crate::index::SparseIndex;
 use crate::layout::Crc;
 use crate::layout::ZEROS;

@@ -8,12 +8,12 @@ use quorate_protocol::GroupTag;
 use quorate_protocol::ReplicaId;
 use serde_json::json;
 
-use super::LogIdentity;
-use super::OpenError;
+use crate::error::OpenError;
 use crate::file::Access;
 use crate::file::Fault;
 use crate::file::Storage;
 use crate::file::replace;
+use crate::identity::LogIdentity;
 use crate::json_file::FORMAT;
 use crate::json_file::fields;
 use crate::json_file::number;

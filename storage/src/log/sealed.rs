@@ -6,9 +6,9 @@ use std::sync::Arc;
 use quorate_protocol::BATCH_HEADER_LEN;
 use quorate_protocol::LogIndex;
 
-use super::ReadError;
 use super::segment_state::Loaded;
 use super::shared::SharedLog;
+use crate::error::ReadError;
 use crate::file::Access;
 use crate::file::File;
 use crate::index::IndexSeal;

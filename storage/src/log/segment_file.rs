@@ -5,12 +5,12 @@ use std::path::Path;
 
 use quorate_protocol::HybridTime;
 
-use super::LogIdentity;
 use crate::checkpoint::Checkpoint;
 use crate::file::Fault;
 use crate::file::File;
 use crate::file::Staged;
 use crate::file::Storage;
+use crate::identity::LogIdentity;
 use crate::layout::in_memory;
 use crate::segment::DurableMark;
 use crate::segment::LogCursor;

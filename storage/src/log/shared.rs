@@ -12,7 +12,6 @@ use parking_lot::RwLock;
 use quorate_protocol::LogIndex;
 use quorate_protocol::Offset;
 
-use super::LogIdentity;
 use super::pins::SegmentPins;
 use super::segment_state::Loaded;
 use super::segment_state::Segment;
@@ -24,6 +23,7 @@ use crate::file::Access;
 use crate::file::Fault;
 use crate::file::IoPool;
 use crate::file::Storage;
+use crate::identity::LogIdentity;
 
 /// Maximum number of sealed segments whose handle and index are kept in memory.
 const LOADED_MAX: usize = 2;

@@ -9,7 +9,6 @@ use quorate_protocol::LogIndex;
 
 use super::LogWriter;
 use super::active_file::ActiveFile;
-use super::error::ReadError;
 use super::sealed::FrameWalker;
 use super::sealed::IndexSource;
 use super::segment_file::clear_successor_mark;
@@ -18,6 +17,7 @@ use super::segment_file::stage_segment;
 use super::segment_state::Loaded;
 use super::segment_state::Segment;
 use crate::entry::Entry;
+use crate::error::ReadError;
 use crate::file::Access;
 use crate::file::Fault;
 use crate::file::File;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::WriteError;
+use crate::error::WriteError;
 use crate::file::Access;
 use crate::file::BootId;
 use crate::file::Storage;

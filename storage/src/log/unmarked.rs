@@ -8,10 +8,10 @@ use std::io;
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use super::OpenError;
 use super::recovery::CHUNK;
 use super::recovery::SegmentScan;
 use super::segment_file::first_page;
+use crate::error::OpenError;
 use crate::file::Fault;
 use crate::file::File;
 use crate::file::Staged;

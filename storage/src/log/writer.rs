@@ -12,14 +12,14 @@ use std::time::Duration;
 use quorate_protocol::LogIndex;
 
 use super::LogConfig;
-use super::TrimError;
-use super::WriteError;
 use super::active_file::ActiveFile;
-use super::error::CheckError;
 use super::preallocation::has_ample_space;
 use super::shared::SharedLog;
 use super::spare::SpareFiles;
 use crate::entry::Entry;
+use crate::error::CheckError;
+use crate::error::TrimError;
+use crate::error::WriteError;
 use crate::file::Fault;
 use crate::layout::ZEROS;
 use crate::layout::in_memory;

@@ -20,6 +20,7 @@ use quorate_protocol::LogIndex;
 use quorate_protocol::ReplicaId;
 use quorate_protocol::Term;
 
+use crate::error::WriteError;
 use crate::file::Access;
 use crate::file::Fault;
 use crate::file::File;
@@ -30,7 +31,6 @@ use crate::layout::FieldReader;
 use crate::layout::FieldWriter;
 use crate::layout::checked;
 use crate::layout::in_memory;
-use crate::log::WriteError;
 
 pub use self::error::StateLogError;
 pub use self::hard_state::HardState;

@@ -12,11 +12,11 @@ use quorate_protocol::LogIndex;
 
 use super::install_record::write_install_record;
 use super::verify::VerifiedSnapshot;
+use crate::error::OpenError;
 use crate::file::Fault;
 use crate::file::Storage;
 use crate::log::LogConfig;
 use crate::log::LogReader;
-use crate::log::OpenError;
 use crate::log::OpenedLog;
 use crate::log::open::OpenContext;
 use crate::log::open::open_with;

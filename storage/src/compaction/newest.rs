@@ -7,10 +7,10 @@ use crate::compacted::key_index::KeyIndex;
 use crate::compacted::key_index::each_key;
 use crate::compacted::key_table::KeyEntry;
 use crate::compacted::pass_error::PassError;
+use crate::error::ReadError;
 use crate::log::LogReader;
-use crate::log::ReadError;
-use crate::log::ReadMode;
 use crate::log::ReadOutcome;
+use crate::read_mode::ReadMode;
 
 /// Bytes of records that are indexed at once.
 const STEP_BYTES: usize = 256 << 10;

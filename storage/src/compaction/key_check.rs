@@ -1,8 +1,8 @@
 //! Rereads the keys of the last pass, to find damage before they are needed.
 
 use crate::compacted::key_table::KeyScan;
+use crate::error::ReadError;
 use crate::log::LogReader;
-use crate::log::ReadError;
 
 /// Keys that one step reads.
 const STEP_KEYS: usize = 30_000;

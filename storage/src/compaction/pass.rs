@@ -20,11 +20,11 @@ use crate::compacted::manifest::part_path;
 use crate::compacted::part::PartHead;
 use crate::compacted::part::PartWriter;
 use crate::compacted::pass_error::PassError;
+use crate::error::ReadError;
 use crate::file::Staged;
 use crate::log::LogReader;
-use crate::log::ReadError;
-use crate::log::ReadMode;
 use crate::log::ReadOutcome;
+use crate::read_mode::ReadMode;
 
 /// Bytes of records that one step reads.
 const STEP_BYTES: usize = 1 << 20;
