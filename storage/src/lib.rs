@@ -47,6 +47,7 @@ pub use error::WriteError;
 pub use file::Access;
 pub use file::BootId;
 pub use file::CheckSpace;
+#[cfg(feature = "simulation")]
 pub use file::Crash;
 pub use file::DirEntry;
 pub use file::DiskStorage;
@@ -54,6 +55,7 @@ pub use file::File;
 pub use file::IoPool;
 pub use file::RamStorage;
 pub use file::ReservedStorage;
+#[cfg(feature = "simulation")]
 pub use file::SimulatedStorage;
 pub use file::Space;
 pub use file::Storage;

@@ -13,6 +13,7 @@ mod fault;
 mod ram;
 mod replace;
 mod reserve;
+#[cfg(feature = "simulation")]
 mod simulated;
 mod thread_pool;
 
@@ -25,7 +26,9 @@ use std::sync::Arc;
 
 pub use disk::DiskStorage;
 pub use ram::RamStorage;
+#[cfg(feature = "simulation")]
 pub use simulated::Crash;
+#[cfg(feature = "simulation")]
 pub use simulated::SimulatedStorage;
 
 pub(crate) use fault::Fault;
