@@ -164,7 +164,7 @@ pub struct IssueRequest {
     pub ttl: Option<Duration>,
     /// A signing request (PKCS#10, PEM) with the public key; without it a key is created.
     pub csr: Option<String>,
-    /// The directory of the new files [default: named after role and name, in the CA folder].
+    /// The directory of the new files [default: named after role and name, in the CA directory].
     pub out: Option<PathBuf>,
     /// The present time.
     pub now: SystemTime,
@@ -339,7 +339,7 @@ impl Authority {
     }
 
     fn describe(&self, request: &IssueRequest, checked: &CheckedRequest, serial: &[u8]) -> Issued {
-        let default = || self.dir.join(request.role.folder()).join(&request.name);
+        let default = || self.dir.join(request.role.dir()).join(&request.name);
         let dir = request.out.clone().unwrap_or_else(default);
         let broker = request.role == Role::Broker;
         Issued {

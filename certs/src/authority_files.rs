@@ -31,17 +31,17 @@ impl AuthorityFiles {
     ///
     /// # Errors
     /// A file exists, or the system refused.
-    pub fn write(&self, folder: &Path) -> Result<(), WriteError> {
+    pub fn write(&self, dir: &Path) -> Result<(), WriteError> {
         let mut files = NewFiles::default();
         for (name, content) in &self.files {
             // The names come from another machine.
             let expected = KINDS.iter().any(|kind| {
-                let paths = [certificate_path, key_path].map(|path| path(folder, *kind));
-                paths.contains(&folder.join(name))
+                let paths = [certificate_path, key_path].map(|path| path(dir, *kind));
+                paths.contains(&dir.join(name))
             });
             match expected {
-                true if name.ends_with(".key") => files.private(&folder.join(name), content),
-                true => files.public(&folder.join(name), content),
+                true if name.ends_with(".key") => files.private(&dir.join(name), content),
+                true => files.public(&dir.join(name), content),
                 // A later version may send more.
                 false => {}
             }
@@ -64,11 +64,11 @@ impl Authority {
                 let name = path.file_name().unwrap_or_default();
                 name.to_string_lossy().into_owned()
             };
-            let folder = Path::new("");
+            let dir = Path::new("");
             let key = self.signing_key(kind, Role::Broker)?;
             let certificate = self.certificate(kind).pem.clone();
-            files.push((name(certificate_path(folder, kind)), certificate));
-            files.push((name(key_path(folder, kind)), key.serialize_pem()));
+            files.push((name(certificate_path(dir, kind)), certificate));
+            files.push((name(key_path(dir, kind)), key.serialize_pem()));
         }
         Ok(AuthorityFiles { files })
     }

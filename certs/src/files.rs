@@ -140,14 +140,14 @@ impl NewFile {
     /// Writes a temporary file, flushes it and links it to the target. So the target is complete or absent, and a file
     /// that another process creates at the same time is not overwritten.
     fn write(&self) -> Result<(), WriteError> {
-        let folder = self.path.parent().unwrap_or_else(|| Path::new("."));
+        let dir = self.path.parent().unwrap_or_else(|| Path::new("."));
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
-        let draft = folder.join(format!(".{name}.{}.new", std::process::id()));
-        let result = create_folder(folder)
+        let draft = dir.join(format!(".{name}.{}.new", std::process::id()));
+        let result = create_dir(dir)
             .and_then(|()| self.write_draft(&draft))
             .map_err(|source| self.failed(source))
             .and_then(|()| fs::hard_link(&draft, &self.path).map_err(|source| self.taken(source)))
-            .and_then(|()| sync_folder(folder).map_err(|source| self.failed(source)));
+            .and_then(|()| sync_dir(dir).map_err(|source| self.failed(source)));
         drop(fs::remove_file(&draft));
         result
     }
@@ -181,23 +181,23 @@ impl NewFile {
     }
 }
 
-fn sync_folder(folder: &Path) -> io::Result<()> {
-    let folder = if folder.as_os_str().is_empty() {
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    let dir = if dir.as_os_str().is_empty() {
         Path::new(".")
     } else {
-        folder
+        dir
     };
-    fs::File::open(folder)?.sync_all()
+    fs::File::open(dir)?.sync_all()
 }
 
-fn create_folder(folder: &Path) -> io::Result<()> {
-    if folder.as_os_str().is_empty() || folder.is_dir() {
+fn create_dir(dir: &Path) -> io::Result<()> {
+    if dir.as_os_str().is_empty() || dir.is_dir() {
         return Ok(());
     }
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
-        .create(folder)
+        .create(dir)
 }
 
 /// Checks that a private key file exists and is private.

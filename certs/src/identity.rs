@@ -40,7 +40,7 @@ impl Role {
     }
 
     /// The directory for certificates of this role, in the CA directory.
-    pub(crate) const fn folder(self) -> &'static str {
+    pub(crate) const fn dir(self) -> &'static str {
         match self {
             Self::Broker => "brokers",
             Self::Client => "clients",

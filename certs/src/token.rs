@@ -57,11 +57,11 @@ impl ClientFiles {
     ///
     /// # Errors
     /// A file exists, or the system refused.
-    pub fn write(&self, folder: &Path) -> Result<(), WriteError> {
+    pub fn write(&self, dir: &Path) -> Result<(), WriteError> {
         let mut files = NewFiles::default();
-        files.private(&folder.join("key.pem"), &self.key);
-        files.public(&folder.join("cert.pem"), &self.certificate);
-        files.public(&folder.join("ca.pem"), &self.ca);
+        files.private(&dir.join("key.pem"), &self.key);
+        files.public(&dir.join("cert.pem"), &self.certificate);
+        files.public(&dir.join("ca.pem"), &self.ca);
         files.write()
     }
 }
@@ -171,11 +171,11 @@ mod tests {
     use crate::init::init;
     use crate::request::SigningRequest;
 
-    fn token(folder: &Path) -> JoinToken {
+    fn token(dir: &Path) -> JoinToken {
         let now = UNIX_EPOCH + Duration::from_secs(20_000 * 86_400);
         let made = init(&InitRequest {
             cluster: "prod".to_owned(),
-            out: folder.join("pki"),
+            out: dir.join("pki"),
             brokers: Vec::new(),
             development: false,
             now,
@@ -196,14 +196,14 @@ mod tests {
 
     #[test]
     fn token_survives_its_text() {
-        let folder = tempfile::tempdir().unwrap();
-        let token = token(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let token = token(dir.path());
         let text = token.to_text().unwrap();
         assert!(text.len() < 1_600, "{} characters", text.len());
         let read = JoinToken::parse(&format!("  {text}\n")).unwrap();
         assert_eq!(read.servers, token.servers);
         assert_eq!(read.cluster().as_deref(), Some("prod"));
-        let out = folder.path().join("out");
+        let out = dir.path().join("out");
         read.files.write(&out).unwrap();
         assert!(crate::key_matches(&out.join("cert.pem"), &out.join("key.pem")).unwrap());
         assert_eq!(read.to_text().unwrap(), text);
@@ -211,8 +211,8 @@ mod tests {
 
     #[test]
     fn damaged_token_is_refused_without_its_text() {
-        let folder = tempfile::tempdir().unwrap();
-        let text = token(folder.path()).to_text().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let text = token(dir.path()).to_text().unwrap();
         for end in [5, 6, 40, text.len() / 2, text.len() - 1] {
             assert_eq!(JoinToken::parse(&text[..end]), Err(TokenError::Damaged));
         }
@@ -227,8 +227,8 @@ mod tests {
 
     #[test]
     fn token_is_read_after_mail_has_wrapped_and_quoted_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let text = token(folder.path()).to_text().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let text = token(dir.path()).to_text().unwrap();
         let (first, rest) = text.split_at(76);
         for copied in [
             format!("{first}\r\n{rest}\r\n"),

@@ -230,11 +230,11 @@ fn invalid_init_request_writes_nothing() {
 }
 
 #[test]
-fn each_role_has_its_own_ca_and_folder() {
+fn each_role_has_its_own_ca_and_directory() {
     let dir = tempfile::tempdir().unwrap();
     let made = cluster(dir.path());
     let authority = Authority::load(dir.path()).unwrap();
-    for (role, name, ca, folder) in [
+    for (role, name, ca, subdir) in [
         (Role::Broker, "broker-2", &made.peer_ca, "brokers/broker-2"),
         (
             Role::Client,
@@ -246,7 +246,7 @@ fn each_role_has_its_own_ca_and_folder() {
         (Role::Gateway, "edge", &made.client_ca, "gateways/edge"),
     ] {
         let issued = authority.issue(&request(role, name)).unwrap();
-        assert_eq!(issued.dir, dir.path().join(folder));
+        assert_eq!(issued.dir, dir.path().join(subdir));
         verify(ca, &issued.cert_file, client(), NOW).unwrap();
         let report = inspect(&issued.cert_file).unwrap();
         assert_eq!(
@@ -268,8 +268,8 @@ fn invalid_issue_request_writes_nothing() {
         let mut asked = request(role, "x");
         change(&mut asked);
         let error = authority.issue(&asked).unwrap_err();
-        let folder = dir.path().join("clients");
-        assert!(!folder.exists());
+        let subdir = dir.path().join("clients");
+        assert!(!subdir.exists());
         error
     };
     let sans = |asked: &mut IssueRequest| asked.sans = vec!["h".to_owned()];

@@ -24,7 +24,7 @@ use crate::json_file::read_small;
 use crate::json_file::text;
 use crate::known_starts::KnownStarts;
 use crate::last_start::LastStart;
-use crate::starts::FolderStart;
+use crate::starts::DirectoryStart;
 use crate::starts::StartHistory;
 use crate::state_log::StateLogExpectation;
 use crate::state_log::StateLogLocation;
@@ -332,7 +332,7 @@ fn take_lock(storage: &dyn Storage, root: &Path) -> Result<Box<dyn Send + Sync>,
 
 impl StorageIdentity {
     /// Continues at the newest start if this identity is of an earlier one, from a backup. `id` is the id of this start.
-    fn continue_after(&mut self, newest: FolderStart, id: u64) {
+    fn continue_after(&mut self, newest: DirectoryStart, id: u64) {
         if newest.number < self.starts.current().number {
             return;
         }

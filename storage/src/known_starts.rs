@@ -23,7 +23,7 @@ use crate::json_file::fields;
 use crate::json_file::number;
 use crate::json_file::read_small;
 use crate::json_file::text;
-use crate::starts::FolderStart;
+use crate::starts::DirectoryStart;
 
 const FILE: &str = "peers.json";
 /// Maximum number of brokers in the file; those with the lowest ids are kept.
@@ -35,7 +35,7 @@ pub struct KnownStart {
     /// The directory.
     pub storage: StorageId,
     /// Its start.
-    pub start: FolderStart,
+    pub start: DirectoryStart,
 }
 
 /// The starts of other brokers' data directories.
@@ -144,7 +144,7 @@ fn decode(broker: &str, value: &Value) -> Option<(BrokerId, KnownStart)> {
     let number = number(value, "start")?;
     let known = KnownStart {
         storage: StorageId::new(storage),
-        start: FolderStart { number, id },
+        start: DirectoryStart { number, id },
     };
     Some((BrokerId::new(broker.parse().ok()?), known))
 }
@@ -158,7 +158,7 @@ mod tests {
     fn start(number: u64) -> KnownStart {
         KnownStart {
             storage: StorageId::new(7),
-            start: FolderStart {
+            start: DirectoryStart {
                 number,
                 id: 40 + number,
             },

@@ -18,7 +18,7 @@ use crate::json_file::fields;
 use crate::json_file::number;
 use crate::json_file::read_small;
 use crate::json_file::text;
-use crate::starts::FolderStart;
+use crate::starts::DirectoryStart;
 
 const FILE: &str = "last_start.json";
 
@@ -27,7 +27,7 @@ const FILE: &str = "last_start.json";
 pub(crate) struct LastStart {
     /// The id of the directory.
     pub(crate) storage_id: u128,
-    pub(crate) start: FolderStart,
+    pub(crate) start: DirectoryStart,
     /// When the lock file was created, if the file system records it. A copied file has another time.
     pub(crate) lock_created: Option<u64>,
     /// The broker has shut down in order after this start.
@@ -91,7 +91,7 @@ impl LastStart {
         let id = hexadecimal("id").and_then(|id| u64::from_str_radix(id, 16).ok());
         Ok(Self {
             storage_id: storage_id.ok_or("it has no valid storage id")?,
-            start: FolderStart {
+            start: DirectoryStart {
                 number: number(&fields, "start").ok_or("it has no start counter")?,
                 id: id.ok_or("it has no valid start id")?,
             },
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn only_copies_of_a_running_original_are_recognised() {
-        let start = FolderStart { number: 3, id: 7 };
+        let start = DirectoryStart { number: 3, id: 7 };
         let running = LastStart {
             storage_id: 1,
             start,

@@ -94,7 +94,7 @@ pub use log::reopen_log;
 pub use read_mode::ReadMode;
 pub use segment::SegmentRoller;
 pub use segment::frame_len;
-pub use starts::FolderStart;
+pub use starts::DirectoryStart;
 pub use starts::StartHistory;
 pub use state_log::HardState;
 pub use state_log::HardStates;

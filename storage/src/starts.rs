@@ -5,7 +5,7 @@
 
 /// One start of a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FolderStart {
+pub struct DirectoryStart {
     /// Number of starts of the directory up to and including this one.
     pub number: u64,
     /// Random number; never zero.
@@ -44,8 +44,8 @@ impl StartHistory {
 
     /// The current start.
     #[must_use]
-    pub fn current(&self) -> FolderStart {
-        FolderStart {
+    pub fn current(&self) -> DirectoryStart {
+        DirectoryStart {
             number: self.last,
             id: self.ids.last().copied().unwrap_or_default(),
         }
@@ -59,7 +59,7 @@ impl StartHistory {
 
     /// Whether `start` is one of this directory's starts; `None` if it is older than the ids that are kept.
     #[must_use]
-    pub fn includes(&self, start: FolderStart) -> Option<bool> {
+    pub fn includes(&self, start: DirectoryStart) -> Option<bool> {
         let Some(ago) = self.last.checked_sub(start.number) else {
             return Some(false);
         };
@@ -78,15 +78,15 @@ mod tests {
     }
 
     #[test]
-    fn copied_folder_shares_only_the_starts_before_the_copy() {
-        let folder = starts(5, &[13, 14, 15]);
+    fn copied_directory_shares_only_the_starts_before_the_copy() {
+        let dir = starts(5, &[13, 14, 15]);
         let copy = starts(9, &[13, 24, 25, 26, 27, 28]);
-        let start = |number, id| FolderStart { number, id };
-        assert_eq!(folder.current(), start(5, 15));
-        assert_eq!(folder.includes(start(5, 15)), Some(true));
-        assert_eq!(folder.includes(start(3, 13)), Some(true));
-        assert_eq!(folder.includes(start(2, 12)), None, "too long ago");
-        assert_eq!(folder.includes(start(6, 16)), Some(false), "not yet");
+        let start = |number, id| DirectoryStart { number, id };
+        assert_eq!(dir.current(), start(5, 15));
+        assert_eq!(dir.includes(start(5, 15)), Some(true));
+        assert_eq!(dir.includes(start(3, 13)), Some(true));
+        assert_eq!(dir.includes(start(2, 12)), None, "too long ago");
+        assert_eq!(dir.includes(start(6, 16)), Some(false), "not yet");
         assert_eq!(
             copy.includes(start(5, 15)),
             Some(false),

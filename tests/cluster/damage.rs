@@ -41,8 +41,8 @@ async fn torn_tail_is_truncated_and_logged_without_loss() {
     let client = two_partitions(&broker, 100).await;
     for tear in [torn_frame, garbage, cut_garbage] {
         broker.kill().await;
-        let folder = LogFolder::holding(broker.data_dir(), topic::text(0).as_bytes());
-        let segment = folder.newest();
+        let dir = LogFolder::holding(broker.data_dir(), topic::text(0).as_bytes());
+        let segment = dir.newest();
         let end = end_of_frames(&segment);
         tear(&segment, end);
         let before = broker.stderr().len();
@@ -81,9 +81,9 @@ async fn damage_in_a_sealed_segment_is_reported_to_readers() {
     let client = two_partitions(&broker, 50_000).await;
     assert_eq!(broker.terminate().await, Some(0));
     let victim = topic::text(30);
-    let folder = LogFolder::holding(broker.data_dir(), victim.as_bytes());
-    let (segment, at) = folder.place_of(victim.as_bytes()).unwrap();
-    assert_ne!(segment, folder.newest());
+    let dir = LogFolder::holding(broker.data_dir(), victim.as_bytes());
+    let (segment, at) = dir.place_of(victim.as_bytes()).unwrap();
+    assert_ne!(segment, dir.newest());
     flip(&segment, at + 20_000);
     broker.restart().await;
     let error = read_all(&client, "orders", 0)
@@ -111,8 +111,8 @@ async fn damage_below_the_durable_mark_closes_only_its_partition() {
     let client = two_partitions(&broker, 100).await;
     assert_eq!(broker.terminate().await, Some(0));
     let victim = topic::text(30);
-    let folder = LogFolder::holding(broker.data_dir(), victim.as_bytes());
-    let (segment, at) = folder.place_of(victim.as_bytes()).unwrap();
+    let dir = LogFolder::holding(broker.data_dir(), victim.as_bytes());
+    let (segment, at) = dir.place_of(victim.as_bytes()).unwrap();
     let before = std::fs::read(&segment).unwrap();
     flip(&segment, at);
     let damaged = std::fs::read(&segment).unwrap();

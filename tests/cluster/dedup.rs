@@ -79,6 +79,6 @@ async fn ids_are_known_after_retention_removed_their_records() {
         let again = topic::publish(&client, 0, 0..200, 100).await;
         assert_same(&first, &again);
     }
-    let folder = LogFolder::holding(broker.data_dir(), topic::text(1039).as_bytes());
-    assert!(folder.place_of(topic::text(0).as_bytes()).is_none());
+    let dir = LogFolder::holding(broker.data_dir(), topic::text(1039).as_bytes());
+    assert!(dir.place_of(topic::text(0).as_bytes()).is_none());
 }

@@ -168,9 +168,9 @@ async fn damage(damage: Damage) {
     let victim = 2;
     assert_eq!(brokers.terminate(victim).await, Some(0));
     let (early, late) = (topic::text(30), topic::text(99));
-    let folder = LogFolder::holding(&brokers.data_dir(victim), early.as_bytes());
-    let place = |text: &str| folder.place_of(text.as_bytes()).unwrap();
-    let segments = folder.segments();
+    let dir = LogFolder::holding(&brokers.data_dir(victim), early.as_bytes());
+    let place = |text: &str| dir.place_of(text.as_bytes()).unwrap();
+    let segments = dir.segments();
     // The path that the broker must log.
     let segment = match damage {
         Damage::Sealed | Damage::Newest => {
@@ -179,7 +179,7 @@ async fn damage(damage: Damage) {
             } else {
                 &late
             });
-            assert_eq!(segment == folder.newest(), damage == Damage::Newest);
+            assert_eq!(segment == dir.newest(), damage == Damage::Newest);
             flip(&segment, at + 20_000);
             segment
         }
@@ -188,7 +188,7 @@ async fn damage(damage: Damage) {
             segments[0].parent().unwrap().to_owned()
         }
         Damage::WithoutNewest => {
-            fs::remove_file(folder.newest()).unwrap();
+            fs::remove_file(dir.newest()).unwrap();
             segments[segments.len() - 1].clone()
         }
     };
@@ -213,7 +213,7 @@ async fn damage(damage: Damage) {
         let aside = |entry: &DirEntry| entry.file_name().to_string_lossy().contains("damaged");
         let groups = fs::read_dir(brokers.data_dir(victim).join("g")).unwrap();
         let set_aside = groups.flatten().any(|entry| aside(&entry));
-        let holds = |text: &str| folder.place_of(text.as_bytes()).is_some();
+        let holds = |text: &str| dir.place_of(text.as_bytes()).is_some();
         (set_aside && holds(&early) && holds(&late)).then_some(())
     })
     .await;

@@ -11,7 +11,7 @@ use crate::topic;
 const REFUSED: &str = "was started on an older copy of its data directory";
 
 #[tokio::test]
-async fn older_copy_of_a_data_folder_is_rejected_at_every_start() {
+async fn older_copy_of_a_data_directory_is_rejected_at_every_start() {
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = brokers.client_at(1, &[]).await;
     topic::create(&client, 1).await;

@@ -52,6 +52,6 @@ async fn follower_gets_a_snapshot_when_it_lacks_removed_records() {
     brokers.kill(third).await;
     topic::publish(&client, 0, 70..80, 1000).await;
     brokers.terminate_all().await;
-    let folders = [leader, behind].map(|id| brokers.data_dir(id));
-    compare_replicas(&[&folders[0], &folders[1]]).assert_same();
+    let dirs = [leader, behind].map(|id| brokers.data_dir(id));
+    compare_replicas(&[&dirs[0], &dirs[1]]).assert_same();
 }

@@ -295,10 +295,10 @@ impl Brokers {
     /// Terminates all brokers and compares their replicas, byte by byte.
     pub async fn compare(&mut self) -> Comparison {
         self.terminate_all().await;
-        let folders: Vec<_> = self.ids().iter().map(|id| self.data_dir(*id)).collect();
-        let made = folders.iter().filter(|folder| folder.join("g").exists());
-        let folders: Vec<_> = made.map(PathBuf::as_path).collect();
-        compare_replicas(&folders)
+        let dirs: Vec<_> = self.ids().iter().map(|id| self.data_dir(*id)).collect();
+        let made = dirs.iter().filter(|dir| dir.join("g").exists());
+        let dirs: Vec<_> = made.map(PathBuf::as_path).collect();
+        compare_replicas(&dirs)
     }
 
     fn signal(&self, id: u16, signal: Signal) {

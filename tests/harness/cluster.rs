@@ -20,7 +20,7 @@ use crate::process::Launch;
 /// A cluster of one broker that is not running.
 #[derive(Debug)]
 pub struct TestCluster {
-    folder: TempDir,
+    dir: TempDir,
     certificates: Initialised,
     settings: Vec<(String, String)>,
     environment: Vec<(String, OsString)>,
@@ -37,10 +37,10 @@ impl TestCluster {
     /// A new cluster with this name and default settings.
     #[must_use]
     pub fn named(name: &str) -> Self {
-        let folder = TempDir::new().unwrap();
+        let dir = TempDir::new().unwrap();
         let request = InitRequest {
             cluster: name.to_owned(),
-            out: folder.path().join("certificates"),
+            out: dir.path().join("certificates"),
             brokers: vec![BrokerRequest {
                 name: "broker-1".to_owned(),
                 hosts: vec!["127.0.0.1".to_owned()],
@@ -52,8 +52,8 @@ impl TestCluster {
             certificates: quorate_certs::init(&request).unwrap(),
             settings: Vec::new(),
             environment: Vec::new(),
-            data: folder.path().join("data"),
-            folder,
+            data: dir.path().join("data"),
+            dir,
         }
     }
 
@@ -93,7 +93,7 @@ impl TestCluster {
     /// A temporary directory for other files of the test.
     #[must_use]
     pub fn folder(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     /// Starts the broker in an empty or existing data directory.
@@ -124,7 +124,7 @@ impl TestCluster {
 
     /// Writes the configuration file; returns how to start the process.
     pub(crate) fn launch(&self, init: bool, address: &str) -> Launch {
-        let file = self.folder.path().join("quorate.toml");
+        let file = self.dir.path().join("quorate.toml");
         fs::write(&file, self.configuration(address)).unwrap();
         let mut arguments: Vec<OsString> = vec!["serve".into(), "--json".into()];
         arguments.extend(["--config".into(), file.into()]);
@@ -145,7 +145,7 @@ impl TestCluster {
 
     /// The file with the standard error of its processes.
     pub(crate) fn log(&self) -> PathBuf {
-        self.folder.path().join("broker.log")
+        self.dir.path().join("broker.log")
     }
 
     fn configuration(&self, address: &str) -> String {

@@ -21,8 +21,8 @@ impl LogFolder {
     #[must_use]
     pub fn holding(data: &Path, bytes: &[u8]) -> Self {
         let groups = fs::read_dir(data.join("g")).unwrap();
-        let folders = groups.map(|entry| Self(entry.unwrap().path()));
-        let mut holding = folders.filter(|folder| folder.place_of(bytes).is_some());
+        let dirs = groups.map(|entry| Self(entry.unwrap().path()));
+        let mut holding = dirs.filter(|dir| dir.place_of(bytes).is_some());
         let found = holding.next().expect("a log contains these bytes");
         assert!(holding.next().is_none(), "two logs contain these bytes");
         found

@@ -19,15 +19,15 @@ impl SmallDisk {
     /// # Errors
     /// This machine does not allow it; the text says why.
     pub fn mount(mebibytes: u32) -> Result<Self, String> {
-        let folder = TempDir::new().unwrap();
+        let dir = TempDir::new().unwrap();
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o"])
             .arg(format!("size={mebibytes}m"))
             .arg("tmpfs")
-            .arg(folder.path())
+            .arg(dir.path())
             .output();
         match mounted {
-            Ok(output) if output.status.success() => Ok(Self(folder)),
+            Ok(output) if output.status.success() => Ok(Self(dir)),
             Ok(output) => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
             Err(error) => Err(format!("mount: {error}")),
         }

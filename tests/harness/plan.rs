@@ -33,7 +33,7 @@ static PORTS_TAKEN: AtomicU32 = AtomicU32::new(0);
 /// The brokers of a cluster, with ids from 1, before they are started.
 #[derive(Debug)]
 pub struct ClusterPlan {
-    folder: TempDir,
+    dir: TempDir,
     certificates: Initialised,
     /// The number of initial brokers.
     initial: u16,
@@ -65,10 +65,10 @@ impl ClusterPlan {
     }
 
     fn make(initial: u16, network: Option<Network>) -> Self {
-        let mut folder = TempDir::new().unwrap();
+        let mut dir = TempDir::new().unwrap();
         if std::env::var_os("KEEP").is_some() {
-            folder.disable_cleanup(true);
-            println!("data and logs are kept in {}", folder.path().display());
+            dir.disable_cleanup(true);
+            println!("data and logs are kept in {}", dir.path().display());
         }
         let host = |id| match network {
             Some(_) => Network::address(id),
@@ -76,7 +76,7 @@ impl ClusterPlan {
         };
         let request = InitRequest {
             cluster: "promises".to_owned(),
-            out: folder.path().join("certificates"),
+            out: dir.path().join("certificates"),
             brokers: (1..=initial)
                 .map(|id| BrokerRequest {
                     name: name(id),
@@ -88,7 +88,7 @@ impl ClusterPlan {
         };
         let certificates = quorate_certs::init(&request).unwrap();
         let mut plan = Self {
-            folder,
+            dir,
             certificates,
             initial,
             hosts: BTreeMap::new(),
@@ -138,7 +138,7 @@ impl ClusterPlan {
     /// A temporary directory for other files of the test.
     #[must_use]
     pub fn folder(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = u16> {
@@ -154,7 +154,7 @@ impl ClusterPlan {
     }
 
     pub(crate) fn log(&self, id: u16) -> PathBuf {
-        self.folder.path().join(format!("{}.log", name(id)))
+        self.dir.path().join(format!("{}.log", name(id)))
     }
 
     pub(crate) fn peer_address(&self, id: u16) -> String {
@@ -213,7 +213,7 @@ impl ClusterPlan {
     }
 
     pub(crate) fn launch(&self, id: u16, more: &[&str]) -> Launch {
-        let file = self.folder.path().join(format!("{}.toml", name(id)));
+        let file = self.dir.path().join(format!("{}.toml", name(id)));
         fs::write(&file, self.configuration(id)).unwrap();
         self.launch_from(file, id, more)
     }
@@ -225,7 +225,7 @@ impl ClusterPlan {
             Some(_) => [5747, 5748],
             None => free_ports(),
         };
-        let data = self.folder.path().join("duplicate");
+        let data = self.dir.path().join("duplicate");
         if data.exists() {
             fs::remove_dir_all(&data).unwrap();
         }
@@ -245,11 +245,11 @@ impl ClusterPlan {
                 &self.data_dir(id).display().to_string(),
                 &data.display().to_string(),
             );
-        let file = self.folder.path().join("duplicate.toml");
+        let file = self.dir.path().join("duplicate.toml");
         fs::write(&file, format!("{own}[[peers]]{peers}")).unwrap();
         let launch = self.launch_from(file, id, more);
         Launch {
-            log: self.folder.path().join("duplicate.log"),
+            log: self.dir.path().join("duplicate.log"),
             ..launch
         }
     }
@@ -310,7 +310,7 @@ impl ClusterPlan {
                 true => [4747, 4748],
                 false => free_ports(),
             },
-            data: self.folder.path().join(name(id)),
+            data: self.dir.path().join(name(id)),
             variables: Vec::new(),
             settings: Vec::new(),
         };

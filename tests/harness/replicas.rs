@@ -72,7 +72,7 @@ struct EntryDigest {
 
 /// The log of one replica.
 struct ReplicaLog {
-    folder: PathBuf,
+    dir: PathBuf,
     first: u64,
     entries: BTreeMap<u64, EntryDigest>,
     /// Checksums of compacted files, by name.
@@ -100,9 +100,9 @@ impl ReplicaLog {
 /// blank entries of a last election, because the load had ended with all replicas in sync. Their logs may
 /// start at different entries, because each replica removes old segments by itself.
 #[must_use]
-pub fn compare_replicas(data_folders: &[&Path]) -> Comparison {
+pub fn compare_replicas(data_dirs: &[&Path]) -> Comparison {
     let storage: Arc<dyn Storage> = Arc::new(DiskStorage::new());
-    let volumes = data_folders.iter();
+    let volumes = data_dirs.iter();
     let volumes: Vec<_> = volumes.map(|data| (Arc::clone(&storage), *data)).collect();
     compare_volumes(&volumes)
 }
@@ -114,15 +114,15 @@ pub fn compare_volumes(volumes: &[(Arc<dyn Storage>, &Path)]) -> Comparison {
     let mut comparison = Comparison::default();
     for (storage, data) in volumes {
         let data = data.join("g");
-        for folder in storage.list(&data).unwrap() {
+        for dir in storage.list(&data).unwrap() {
             // The directory of a damaged replica that was rebuilt is kept under another name.
-            if folder.name.contains('.') {
+            if dir.name.contains('.') {
                 continue;
             }
-            let folder = data.join(folder.name);
-            if let Ok(Some(identity)) = log_identity(storage, &folder) {
+            let dir = data.join(dir.name);
+            if let Ok(Some(identity)) = log_identity(storage, &dir) {
                 let group = (identity.group.get(), identity.tag.get());
-                match read(storage, folder) {
+                match read(storage, dir) {
                     Ok(log) => groups.entry(group).or_default().push(log),
                     Err(unreadable) => comparison.differences.push(unreadable),
                 }
@@ -139,14 +139,14 @@ pub fn compare_volumes(volumes: &[(Arc<dyn Storage>, &Path)]) -> Comparison {
 /// The compacted files of a log. Files with the same name are the same on all replicas.
 fn compacted_files(
     storage: &Arc<dyn Storage>,
-    folder: &Path,
+    dir: &Path,
 ) -> std::io::Result<BTreeMap<String, u32>> {
     let mut files = BTreeMap::new();
-    for entry in storage.list(folder)? {
+    for entry in storage.list(dir)? {
         let name = entry.name;
         let is_index = name.starts_with("newest");
         if !is_index && (name.ends_with(".part") || name.ends_with(".keys")) {
-            let file = storage.open(&folder.join(&name), Access::Read)?;
+            let file = storage.open(&dir.join(&name), Access::Read)?;
             let mut bytes = vec![0; usize::try_from(file.len()?).unwrap()];
             file.read_at(&mut bytes, 0)?;
             files.insert(name, crc32c(&bytes));
@@ -155,9 +155,9 @@ fn compacted_files(
     Ok(files)
 }
 
-fn read(storage: &Arc<dyn Storage>, folder: PathBuf) -> Result<ReplicaLog, String> {
-    let compacted = compacted_files(storage, &folder).map_err(|error| error.to_string())?;
-    let opened = open_log(storage, &folder, CONFIG).map_err(|error| error.to_string())?;
+fn read(storage: &Arc<dyn Storage>, dir: PathBuf) -> Result<ReplicaLog, String> {
+    let compacted = compacted_files(storage, &dir).map_err(|error| error.to_string())?;
+    let opened = open_log(storage, &dir, CONFIG).map_err(|error| error.to_string())?;
     let (mut next, end) = (opened.reader.first_index(), opened.reader.last_index());
     let first = next.get();
     let mut entries = BTreeMap::new();
@@ -184,7 +184,7 @@ fn read(storage: &Arc<dyn Storage>, folder: PathBuf) -> Result<ReplicaLog, Strin
     Ok(ReplicaLog {
         checkpoints: checkpoints.collect(),
         compacted,
-        folder,
+        dir,
         first,
         entries,
     })
@@ -202,9 +202,9 @@ fn compare_checkpoints(logs: &[ReplicaLog], comparison: &mut Comparison) {
             let having = logs
                 .iter()
                 .filter(|log| log.checkpoints.contains_key(entry));
-            let folders: Vec<_> = having.map(|log| &log.folder).collect();
+            let dirs: Vec<_> = having.map(|log| &log.dir).collect();
             let index = entry.0;
-            let what = format!("the checkpoints at {index} differ in {folders:?}: {crcs:?}");
+            let what = format!("the checkpoints at {index} differ in {dirs:?}: {crcs:?}");
             comparison.differences.push(what);
         }
     }
@@ -220,7 +220,7 @@ fn compare(logs: &[ReplicaLog], comparison: &mut Comparison) {
     for (name, crc) in &one.compacted {
         let differs = |log: &&ReplicaLog| log.compacted.get(name).is_some_and(|other| other != crc);
         if let Some(log) = others.iter().find(differs) {
-            let (one, other) = (one.folder.display(), log.folder.display());
+            let (one, other) = (one.dir.display(), log.dir.display());
             comparison
                 .differences
                 .push(format!("{name} differs in {one} and {other}"));
@@ -235,8 +235,8 @@ fn compare(logs: &[ReplicaLog], comparison: &mut Comparison) {
                 let is = log.entries.get(&index);
                 comparison.differences.push(format!(
                     "{} has {expected:?} at {index}, {} has {is:?}",
-                    one.folder.display(),
-                    log.folder.display()
+                    one.dir.display(),
+                    log.dir.display()
                 ));
             }
         }
@@ -258,7 +258,7 @@ mod tests {
             checksum: *checksum,
         };
         ReplicaLog {
-            folder: PathBuf::from("g"),
+            dir: PathBuf::from("g"),
             compacted: BTreeMap::from([("1.keys".to_owned(), 7)]),
             checkpoints: BTreeMap::new(),
             first,

@@ -55,9 +55,9 @@ impl SyncFault {
     ///
     /// # Errors
     /// This machine cannot compile it; the text says why.
-    pub fn prepare(folder: &Path) -> Result<Self, String> {
-        let source = folder.join("sync_fault.c");
-        let library = folder.join("sync_fault.so");
+    pub fn prepare(dir: &Path) -> Result<Self, String> {
+        let source = dir.join("sync_fault.c");
+        let library = dir.join("sync_fault.so");
         fs::write(&source, SOURCE).unwrap();
         let compiled = Command::new("cc")
             .args(["-shared", "-fPIC", "-O1", "-o"])
@@ -67,7 +67,7 @@ impl SyncFault {
         match compiled {
             Ok(output) if output.status.success() => Ok(Self {
                 library,
-                trigger: folder.join("sync_fails"),
+                trigger: dir.join("sync_fails"),
             }),
             Ok(output) => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
             Err(error) => Err(format!("cc: {error}")),

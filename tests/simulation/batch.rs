@@ -65,8 +65,8 @@ fn simulate(options: &Options) -> bool {
     }));
     let began = interpose::processor_nanos();
     let name = format!("quorate-simulation-{:010}", process::id());
-    let folder = std::env::temp_dir().join(name);
-    let ran = panic::catch_unwind(|| run::run(options, &folder));
+    let dir = std::env::temp_dir().join(name);
+    let ran = panic::catch_unwind(|| run::run(options, &dir));
     let Ok(mut outcome) = ran else {
         explain(options, &["the simulator panicked".to_owned()]);
         return false;

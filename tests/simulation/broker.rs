@@ -88,7 +88,7 @@ pub(crate) struct BrokerHost {
 
 /// Real files, for the certificates.
 pub(crate) struct Files<'a> {
-    pub(crate) folder: &'a Path,
+    pub(crate) dir: &'a Path,
     pub(crate) authority: PathBuf,
 }
 
@@ -242,7 +242,7 @@ fn config(
         let entry = format!("[[peers]]\nid = {peer}\nname = '{name}'\naddr = '{address}'\n");
         peers.write_str(&entry).unwrap();
     }
-    let file = files.folder.join(format!("{id}.toml"));
+    let file = files.dir.join(format!("{id}.toml"));
     fs::write(&file, peers).unwrap();
     let path = |path: &Path| path.to_str().unwrap().to_owned();
     let listen = |port| SocketAddr::new(host.address, port).to_string();

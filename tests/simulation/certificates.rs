@@ -42,13 +42,13 @@ pub(crate) struct Identity {
 /// Issues certificates into a directory. One CA is enough for brokers and clients, because the names in
 /// the certificates distinguish their roles.
 pub(crate) struct Authority {
-    folder: PathBuf,
+    dir: PathBuf,
     issuer: Issuer<'static, Key>,
     issued: u8,
 }
 
 impl Authority {
-    pub(crate) fn new(folder: &Path) -> Self {
+    pub(crate) fn new(dir: &Path) -> Self {
         let mut params = params(&format!("spiffe://{CLUSTER}"));
         params
             .distinguished_name
@@ -59,7 +59,7 @@ impl Authority {
         let key = Key::new();
         let certificate = params.self_signed(&key).unwrap();
         let authority = Self {
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             issuer: Issuer::new(params, key),
             issued: 1,
         };
@@ -69,7 +69,7 @@ impl Authority {
 
     /// The certificate of the CA.
     pub(crate) fn file(&self) -> PathBuf {
-        self.folder.join("ca.pem")
+        self.dir.join("ca.pem")
     }
 
     /// A certificate for a role and name, valid at an address.
@@ -88,8 +88,8 @@ impl Authority {
         let key = Key::new();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let identity = Identity {
-            certificate: self.folder.join(format!("{name}.pem")),
-            key: self.folder.join(format!("{name}.key")),
+            certificate: self.dir.join(format!("{name}.pem")),
+            key: self.dir.join(format!("{name}.key")),
         };
         write(&identity.certificate, &certificate.pem());
         write(&identity.key, &key.pem());

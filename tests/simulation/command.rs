@@ -19,7 +19,7 @@ usage: cargo test --config tests/simulation/optimised.toml -p quorate-tests --te
   --jobs N        seeds or tests that run in parallel (1)
   --trace FILE    write every event of the seed to a file
   --scenario NAME replay a known failure instead of random faults
-  --plant FOLDER  write a copy of the source with planted bugs, see planted.rs
+  --plant DIR  write a copy of the source with planted bugs, see planted.rs
   --hunt          in that copy: print how many seeds it takes to detect each bug, or those named by the words
   --aloud         print the logs of brokers, clients and fault injection
   --disasters     run all scenarios and the seeds that once violated a guarantee, each as a test

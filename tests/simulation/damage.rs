@@ -46,10 +46,10 @@ pub(crate) enum Damage {
 pub(crate) fn inflict(
     (damage, of): (Damage, &str),
     volume: &SimulatedStorage,
-    folder: &Path,
+    dir: &Path,
     random: &mut Random,
 ) -> Option<String> {
-    let files = files(volume, folder);
+    let files = files(volume, dir);
     let named = |path: &&PathBuf| path.to_str().unwrap().contains(of);
     let candidates: Vec<_> = files.iter().filter(named).collect();
     for _ in 0..ATTEMPTS.min(candidates.len()) {
@@ -77,8 +77,8 @@ pub(crate) fn inflict(
 }
 
 /// All files in a directory that a start would read, with their content.
-pub(crate) fn copy(volume: &SimulatedStorage, folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let files = files(volume, folder).into_iter();
+pub(crate) fn copy(volume: &SimulatedStorage, dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let files = files(volume, dir).into_iter();
     let copied = files.map(|path| {
         let bytes = volume.contents(&path).unwrap_or_default();
         (path, bytes)
@@ -87,17 +87,17 @@ pub(crate) fn copy(volume: &SimulatedStorage, folder: &Path) -> Vec<(PathBuf, Ve
 }
 
 /// Empties all files in a directory that a start would read.
-pub(crate) fn erase(volume: &SimulatedStorage, folder: &Path) {
-    for path in files(volume, folder) {
+pub(crate) fn erase(volume: &SimulatedStorage, dir: &Path) {
+    for path in files(volume, dir) {
         volume.plant(&path, &[]);
     }
 }
 
 /// All files that a start reads.
-fn files(volume: &SimulatedStorage, folder: &Path) -> Vec<PathBuf> {
+fn files(volume: &SimulatedStorage, dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in volume.list(folder).unwrap_or_default() {
-        let path = folder.join(&entry.name);
+    for entry in volume.list(dir).unwrap_or_default() {
+        let path = dir.join(&entry.name);
         match entry.is_dir {
             // The broker does not read the directories of replicas that were parked.
             true if entry.name.contains('.') => {}

@@ -169,10 +169,10 @@ impl Disk {
         self.replace();
         let volume = self.volume();
         for (path, bytes) in copy {
-            let folders: Vec<_> = path.ancestors().skip(1).collect();
-            for folder in folders.into_iter().rev() {
-                if !volume.exists(folder).unwrap() {
-                    volume.create_dir(folder).unwrap();
+            let dirs: Vec<_> = path.ancestors().skip(1).collect();
+            for dir in dirs.into_iter().rev() {
+                if !volume.exists(dir).unwrap() {
+                    volume.create_dir(dir).unwrap();
                 }
             }
             volume.plant(path, bytes);

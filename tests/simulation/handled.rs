@@ -209,7 +209,7 @@ impl Handled {
         })
     }
 
-    fn may_be_aside(&self, id: RecordId) -> bool {
+    fn may_be_parked(&self, id: RecordId) -> bool {
         let never_delivered = RecordHistory::default();
         let history = self.records.get(&id).unwrap_or(&never_delivered);
         // Records that always fail are held to the exact number, so that one attempt too few is noticed.
@@ -234,9 +234,9 @@ impl Handled {
         if !self.flushed {
             return None;
         }
-        let may_be_aside = |offset: &u64| self.may_be_aside((partition, *offset));
+        let may_be_parked = |offset: &u64| self.may_be_parked((partition, *offset));
         let left = (first..end).filter(|offset| !self.is_done((partition, *offset)));
-        if let Some(offset) = left.clone().find(|offset| !may_be_aside(offset)) {
+        if let Some(offset) = left.clone().find(|offset| !may_be_parked(offset)) {
             let history = self.records.get(&(partition, offset));
             return Some(match history.map_or(0, |history| history.deliveries) {
                 0 => format!("G1 no member got {partition}@{offset}"),
@@ -247,7 +247,7 @@ impl Handled {
         }
         // An answer that was not stored leaves open which of two outcomes a record had.
         let least = left.count() as u64;
-        let most = (0..end).filter(may_be_aside).count() as u64;
+        let most = (0..end).filter(may_be_parked).count() as u64;
         (!(least..=most).contains(&aside)).then(|| {
             format!(
                 "G6 {aside} records of partition {partition} are set aside, not {least} to {most}"

@@ -27,7 +27,6 @@ mod counters;
 mod coverage;
 mod damage;
 mod dates;
-mod deletions;
 mod disasters;
 mod disk;
 mod fault;
@@ -47,6 +46,7 @@ mod run;
 mod scenario;
 mod socket;
 mod tests;
+mod tombstones;
 mod trace;
 mod turn;
 mod workload;
@@ -61,8 +61,8 @@ fn main() -> ExitCode {
     let good = match Command::parse(&arguments) {
         Ok(Command::Tests(words, jobs)) => tests::run(&words, jobs),
         Ok(Command::Batch(batch)) => batch::run(&batch),
-        Ok(Command::Plant(folder)) => {
-            planted::plant(&folder);
+        Ok(Command::Plant(dir)) => {
+            planted::plant(&dir);
             true
         }
         Ok(Command::Hunt(batch, names)) => batch::hunt(&batch, &names),

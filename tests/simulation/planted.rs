@@ -295,7 +295,7 @@ pub fn planted(name: &str) -> bool {
 ";
 
 /// Copies the source of the workspace into a directory and applies all edits.
-pub(crate) fn plant(folder: &Path) {
+pub(crate) fn plant(dir: &Path) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let listed = Command::new("git")
         .args([
@@ -309,16 +309,16 @@ pub(crate) fn plant(folder: &Path) {
         .output();
     let listed = String::from_utf8(listed.unwrap().stdout).unwrap();
     for file in listed.split_terminator('\0') {
-        let to = folder.join(file);
+        let to = dir.join(file);
         fs::create_dir_all(to.parent().unwrap()).unwrap();
         fs::copy(root.join(file), to).unwrap();
     }
     for one in all() {
-        let file = folder.join(one.file);
+        let file = dir.join(one.file);
         let text = fs::read_to_string(&file).unwrap();
         fs::write(&file, one.edit(&text).unwrap()).unwrap();
     }
-    let file = folder.join("protocol/src/lib.rs");
+    let file = dir.join("protocol/src/lib.rs");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text + SWITCH).unwrap();
 }

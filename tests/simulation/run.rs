@@ -32,7 +32,6 @@ use crate::counters;
 use crate::counters::COUNTERS;
 use crate::coverage;
 use crate::dates::Dates;
-use crate::deletions;
 use crate::fault::Fault;
 use crate::host::Host;
 use crate::host::Slot;
@@ -45,6 +44,7 @@ use crate::operator::Operator;
 use crate::operator::Task;
 use crate::scenario::Scenario;
 use crate::scenario::Step;
+use crate::tombstones;
 use crate::trace;
 use crate::trace::Summary;
 use crate::workload;
@@ -134,7 +134,7 @@ impl fmt::Display for Outcome {
 }
 
 /// Simulates one seed. The directory is for certificates; it is removed at the end.
-pub(crate) fn run(options: &Options, folder: &Path) -> Outcome {
+pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
     trace::begin(options.trace.as_deref(), options.aloud);
     let mut plan = Plan::draw(options.seed, options.brokers);
     if let Some(scenario) = options.scenario {
@@ -145,7 +145,7 @@ pub(crate) fn run(options: &Options, folder: &Path) -> Outcome {
     trace::log("plan", &format!("{plan:?}"));
     let hosts = (plan.brokers, plan.spares);
     let mut run = Run {
-        world: World::new(options.seed, folder, hosts, CLIENTS),
+        world: World::new(options.seed, dir, hosts, CLIENTS),
         nemesis: Nemesis::new(&plan),
         stop: watch::Sender::new(false),
         shared: None,
@@ -286,7 +286,7 @@ impl Run {
                     let window = "topic.dedup_window_ms";
                     copies.set(window, copies::REMEMBERED).await?;
                     let counters =
-                        counters.set("topic.retention_time_ms", deletions::kept_ms(&plan));
+                        counters.set("topic.retention_time_ms", tombstones::kept_ms(&plan));
                     counters.set("topic.storage", "compacted").await
                 };
                 match created.await {
@@ -322,7 +322,7 @@ impl Run {
             let counting =
                 counters::raise(client.clone(), format!("counter p{life}"), shared.clone());
             let deleting =
-                deletions::write(client.clone(), format!("writer {life}"), shared.clone());
+                tombstones::write(client.clone(), format!("writer {life}"), shared.clone());
             let producing = workload::produce_all(&client, life, &shared);
             tokio::select! {
                 ((), (), ()) = async { tokio::join!(producing, counting, deleting) } => {}
@@ -352,7 +352,7 @@ impl Run {
                 counters::raise(client.clone(), format!("counter c{life}"), shared.clone());
             let merged = merged::follow(client.clone(), shared.clone());
             let replaying =
-                deletions::replay(client.clone(), format!("replay {life}"), shared.clone());
+                tombstones::replay(client.clone(), format!("replay {life}"), shared.clone());
             tokio::join!(following, merged, reading, members, counting, replaying);
         });
         drop(consuming);
@@ -539,7 +539,7 @@ impl Run {
         let checking = copies::check(client.clone(), self.shared.clone()?, kept);
         let checked = self.world.clients[PROBING].host.spawn(checking);
         self.expect("G8 the copies cannot be read", CALM, &checked)?;
-        let checking = deletions::check(client.clone(), self.shared.clone()?);
+        let checking = tombstones::check(client.clone(), self.shared.clone()?);
         let checked = self.world.clients[PROBING].host.spawn(checking);
         self.expect("C14 the compacted topic cannot be read", CALM, &checked)?;
         self.compare_orders(client)

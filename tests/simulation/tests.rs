@@ -155,9 +155,9 @@ fn scenarios_are_documented() -> Result<(), String> {
 
 /// Compares the traces, which include checksums of the encrypted bytes; reports the first difference.
 fn same_seed_gives_the_same_history() -> Result<(), String> {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let traced = |seed, name: &str| {
-        let file = folder.path().join(name);
+        let file = dir.path().join(name);
         let more = ["--trace", file.to_str().unwrap()];
         let ended = run_apart(seed, &batch(3), &more);
         match ended.good {
@@ -168,7 +168,7 @@ fn same_seed_gives_the_same_history() -> Result<(), String> {
     if let Some((number, first, again)) = difference(traced(1, "first")?, traced(1, "again")?) {
         return Err(format!("line {number} of seed 1:\n  {first}\n  {again}"));
     }
-    let first = BufReader::new(File::open(folder.path().join("first")).unwrap());
+    let first = BufReader::new(File::open(dir.path().join("first")).unwrap());
     match difference(first, traced(2, "other")?) {
         Some(_) => Ok(()),
         None => Err("seeds 1 and 2 give the same history".to_owned()),

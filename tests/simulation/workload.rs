@@ -25,10 +25,10 @@ use tokio::task::JoinSet;
 
 use crate::clock;
 use crate::counters::Counters;
-use crate::deletions::KeyChanges;
 use crate::handled::Handled;
 use crate::operator::Task;
 use crate::random::Random;
+use crate::tombstones::KeyChanges;
 use crate::trace;
 
 pub(crate) const TOPIC: &str = "orders";

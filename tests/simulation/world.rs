@@ -48,7 +48,7 @@ pub(crate) struct World {
     duties: Vec<Duty>,
     /// Brokers that are about to be removed from the cluster, by index.
     leaving: BTreeSet<usize>,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 /// The use of a broker's machine.
@@ -116,17 +116,12 @@ impl Connecting {
 
 impl World {
     /// Creates the machines, without running processes.
-    pub(crate) fn new(
-        seed: u64,
-        folder: &Path,
-        (brokers, spares): (u16, u16),
-        clients: u8,
-    ) -> Self {
-        fs::create_dir_all(folder).unwrap();
+    pub(crate) fn new(seed: u64, dir: &Path, (brokers, spares): (u16, u16), clients: u8) -> Self {
+        fs::create_dir_all(dir).unwrap();
         let network = Network::new(seed);
-        let mut authority = Authority::new(folder);
+        let mut authority = Authority::new(dir);
         let files = Files {
-            folder,
+            dir,
             authority: authority.file(),
         };
         let broker = |id: u16| {
@@ -166,7 +161,7 @@ impl World {
             network,
             brokers,
             clients,
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
         }
     }
 
@@ -284,9 +279,9 @@ impl World {
 
     /// Whether every other running broker has persisted the newest start of this broker's data directory.
     pub(crate) fn all_know_start(&self, at: usize) -> bool {
-        let folder = self.brokers[at].disk.text("storage.json");
-        let folder: serde_json::Value = serde_json::from_str(&folder).unwrap_or_default();
-        let newest = folder["start_ids"]
+        let dir = self.brokers[at].disk.text("storage.json");
+        let dir: serde_json::Value = serde_json::from_str(&dir).unwrap_or_default();
+        let newest = dir["start_ids"]
             .as_array()
             .and_then(|ids| ids.last()?.as_str());
         let knows = |other: &usize| {
@@ -369,6 +364,6 @@ impl Drop for World {
             broker.kill(false);
         }
         // Files that cannot be removed do no harm.
-        drop(fs::remove_dir_all(&self.folder));
+        drop(fs::remove_dir_all(&self.dir));
     }
 }

@@ -175,22 +175,22 @@ mod tests {
 
     use super::*;
 
-    fn files(folder: &Path) -> TlsFiles {
+    fn files(dir: &Path) -> TlsFiles {
         for name in ["peer", "client", "cert", "key"] {
-            fs::write(folder.join(name), name).unwrap();
+            fs::write(dir.join(name), name).unwrap();
         }
         TlsFiles {
-            peer_ca_file: folder.join("peer"),
-            client_ca_file: folder.join("client"),
-            cert_file: folder.join("cert"),
-            key_file: folder.join("key"),
+            peer_ca_file: dir.join("peer"),
+            client_ca_file: dir.join("client"),
+            cert_file: dir.join("cert"),
+            key_file: dir.join("key"),
         }
     }
 
     #[test]
     fn key_that_others_can_access_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = files(folder.path());
+        let dir = tempfile::tempdir().unwrap();
+        let files = files(dir.path());
         for mode in [0o644, 0o604, 0o620, 0o666, 0o601] {
             fs::set_permissions(&files.key_file, fs::Permissions::from_mode(mode)).unwrap();
             let error = files.read().unwrap_err().to_string();
@@ -205,9 +205,9 @@ mod tests {
 
     #[test]
     fn error_names_a_missing_file_and_its_key() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut files = files(folder.path());
-        files.client_ca_file = folder.path().join("nowhere");
+        let dir = tempfile::tempdir().unwrap();
+        let mut files = files(dir.path());
+        files.client_ca_file = dir.path().join("nowhere");
         let error = files.read().unwrap_err().to_string();
         assert!(error.contains("tls.client_ca_file"), "{error}");
         assert!(error.contains("nowhere"), "{error}");
@@ -215,8 +215,8 @@ mod tests {
 
     #[test]
     fn oversized_file_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("big");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("big");
         let file = File::create(&path).unwrap();
         file.set_len(FILE_BYTES_MAX + 1).unwrap();
         assert!(read_text(&path).is_err());

@@ -88,8 +88,8 @@ mod tests {
     }
 
     fn load_text(text: &str) -> Result<Config, Vec<ConfigError>> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("quorate.toml");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("quorate.toml");
         fs::write(&path, text).unwrap();
         Config::load(Some(&path), [], &pairs(&REQUIRED))
     }
@@ -113,8 +113,8 @@ mod tests {
 
     #[test]
     fn stronger_source_overrides_and_is_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("quorate.toml");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("quorate.toml");
         fs::write(
             &path,
             "[raft]\ntick_ms = 10\nheartbeat_ms = 40\n\nelection_ms_min = \"600ms\"\n",
@@ -274,8 +274,8 @@ mod tests {
         assert_eq!(config.limits.memory_topic_records_max, Some(1000));
         let source = config.source("gateway.listen").unwrap();
         assert_eq!(source.to_string(), "env PORT");
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("quorate.toml");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("quorate.toml");
         fs::write(&path, "[gateway]\nlisten = '127.0.0.1:4750'\n").unwrap();
         let config = Config::load(Some(&path), variables, &pairs(&REQUIRED)).unwrap();
         let listen = config.gateway.unwrap().listen;
@@ -489,8 +489,8 @@ mod tests {
             example.clone(),
             example.replace("\n#", "\n").replace("\n ", "\n# "),
         ] {
-            let folder = tempfile::tempdir().unwrap();
-            let path = folder.path().join("quorate.toml");
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("quorate.toml");
             fs::write(&path, text).unwrap();
             let config = Config::load(Some(&path), [], &advertised).unwrap();
             assert_eq!(config.node.cluster, "example");

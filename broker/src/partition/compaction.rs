@@ -22,7 +22,7 @@ const NEW_PERCENT: u64 = 33;
 /// Replaced records are removed after this time at the latest, also in a topic without new ones.
 const COMPACTED_WITHIN: Duration = Duration::from_secs(24 * 3600);
 /// How long deletions stay if `retention_time_ms` is not set.
-const DELETIONS_STAY: Duration = Duration::from_secs(24 * 3600);
+const TOMBSTONE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Earlier passes that are remembered.
 const PASSES_MAX: usize = 64;
 
@@ -65,7 +65,7 @@ impl CompactionHistory {
     }
 
     /// All readers had time to see the deletions below this offset since older values were removed.
-    fn seen_deletions(&self, now_micros: u64, stay: Duration) -> Offset {
+    fn expired_tombstones(&self, now_micros: u64, stay: Duration) -> Offset {
         let since = |pass: &&EarlierPass| {
             Duration::from_micros(now_micros.saturating_sub(pass.micros)) >= stay
         };
@@ -139,13 +139,13 @@ pub(crate) fn plan(
     let many = bytes.saturating_mul(100) >= log.compacted.get().saturating_mul(NEW_PERCENT);
     if until > before.until && (many || overdue) {
         let stay = match settings.retention_time_ms {
-            0 => DELETIONS_STAY,
+            0 => TOMBSTONE_RETENTION,
             millis => Duration::from_millis(millis),
         };
         return Some(RetentionStep::Compact(CompactionOrder {
             pass: before.pass + 1,
             until,
-            drop_below: log.history.seen_deletions(now_micros, stay),
+            drop_below: log.history.expired_tombstones(now_micros, stay),
         }));
     }
     let newest = log.segments.last()?;
@@ -217,12 +217,16 @@ mod tests {
     }
 
     #[test]
-    fn deletions_go_a_day_after_the_pass_that_removed_older_values() {
+    fn tombstones_expire_a_day_after_older_values_are_removed() {
         let mut history = CompactionHistory::default();
         for pass in 1..=3 {
             history.order(order(pass, pass * 100, 0), pass * 10 * HOUR);
         }
-        let seen = |hour| history.seen_deletions(hour * HOUR, DELETIONS_STAY).get();
+        let seen = |hour| {
+            history
+                .expired_tombstones(hour * HOUR, TOMBSTONE_RETENTION)
+                .get()
+        };
         assert_eq!([seen(33), seen(34), seen(43), seen(44)], [0, 100, 100, 200]);
     }
 

@@ -4,7 +4,6 @@
 //! `retention`, `compaction`); [`Partition`] and [`Registry`] connect them to replication.
 
 mod append;
-mod aside;
 mod batch_cache;
 mod checkpoint;
 pub(crate) mod codec;
@@ -18,6 +17,7 @@ mod machine;
 mod maintenance;
 mod open_error;
 mod progress;
+mod quarantine;
 mod reads;
 mod receipt;
 mod recent_keys;

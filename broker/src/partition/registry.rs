@@ -31,7 +31,6 @@ use crate::clock::Clock;
 use crate::clock::settled;
 use crate::metrics::Metrics;
 use crate::metrics::TracedBatches;
-use crate::partition::aside::set_aside;
 use crate::partition::batch_cache::BatchCache;
 use crate::partition::batch_cache::CacheTotal;
 use crate::partition::cursors::SharedCursors;
@@ -42,6 +41,7 @@ use crate::partition::open_error::DeleteError;
 use crate::partition::open_error::PartitionOpenError;
 use crate::partition::progress::LeadershipChanges;
 use crate::partition::progress::Progress;
+use crate::partition::quarantine::quarantine;
 use crate::partition::reads::CommittedReader;
 use crate::partition::retention;
 use crate::partition::retention::Reclaim;
@@ -316,7 +316,7 @@ impl Registry {
         let config = &self.shared.config;
         let dir = group_dir(&config.data_dir, spec.group, spec.tag);
         let label = spec.label();
-        self.check_folder(&spec, &dir).await?;
+        self.check_directory(&spec, &dir).await?;
         let progress = Arc::new(Progress::new(Arc::clone(&self.shared.leadership_changes)));
         let rules = Rules::new(spec.topic, &spec.settings, config.batch_bytes_max)
             .of_partition(spec.partition, spec.partitions);
@@ -423,7 +423,7 @@ impl Registry {
 
     /// Checks that the directory of an existing replica is there, and that a new replica finds none: the directory
     /// of an earlier replica is deleted or set aside.
-    async fn check_folder(
+    async fn check_directory(
         &self,
         spec: &PartitionSpec,
         dir: &Path,
@@ -438,14 +438,14 @@ impl Registry {
             let exists = log_exists(storage, dir).map_err(failed)?;
             let lost = || PartitionOpenError::Lost {
                 partition: spec.label(),
-                folder: path(),
+                dir: path(),
             };
             return exists.then_some(()).ok_or_else(lost);
         }
         match log_identity(storage, dir) {
             Ok(Some(found)) if found.replica > spec.replica => {
                 return Err(PartitionOpenError::Superseded {
-                    folder: path(),
+                    dir: path(),
                     found: found.replica,
                 });
             }
@@ -460,10 +460,10 @@ impl Registry {
             let removed = replication.delete(spec.group, spec.replica, path()).await;
             return removed.map_err(failed);
         }
-        let aside = set_aside(storage.as_ref(), dir).map_err(failed)?;
-        if let Some(folder) = aside {
-            let folder = folder.display();
-            tracing::warn!(%folder, "the directory of an earlier replica of {} was set aside: a new one is copied from its peers", spec.label());
+        let quarantined = quarantine(storage.as_ref(), dir).map_err(failed)?;
+        if let Some(dir) = quarantined {
+            let dir = dir.display();
+            tracing::warn!(%dir, "the directory of an earlier replica of {} was set aside: a new one is copied from its peers", spec.label());
         }
         Ok(())
     }
@@ -521,10 +521,7 @@ impl Registry {
     ///
     /// # Errors
     /// The directory that contains those of all groups cannot be listed.
-    pub fn unknown_folders(
-        &self,
-        known: &BTreeSet<(GroupId, GroupTag)>,
-    ) -> io::Result<Vec<PathBuf>> {
+    pub fn unknown_dirs(&self, known: &BTreeSet<(GroupId, GroupTag)>) -> io::Result<Vec<PathBuf>> {
         let groups = self.shared.config.data_dir.join("g");
         if !self.shared.storage.exists(&groups)? {
             return Ok(Vec::new());

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_name_identifies_its_group() {
+    fn directory_name_identifies_its_group() {
         let (group, tag) = (GroupId::new(17), GroupTag::new(0xabc));
         let dir = group_dir(Path::new("/data"), group, tag);
         assert_eq!(dir, Path::new("/data/g/17-0000000000000abc"));

@@ -86,8 +86,8 @@ async fn greet(hub: &Hub, connection: &PeerConnection) -> Result<GreetedConnecti
         return Err(Fault::violation("the stream ended before PeerHello"));
     };
     let hello = PeerHello::decode_frame(&frame.header, &frame.body)?;
-    let folder = starts::receive(&mut receiver, hello.features).await?;
-    let identity = greeting::identity(&hello, folder);
+    let dir = starts::receive(&mut receiver, hello.features).await?;
+    let identity = greeting::identity(&hello, dir);
     let peer = match identify(hub, connection, &hello, &identity) {
         Ok(peer) => peer,
         Err(rejection) => {

@@ -177,13 +177,13 @@ pub(crate) fn identity(hello: &PeerHello, starts: Option<PeerStarts>) -> Process
         storage: hello.storage,
         incarnation: hello.incarnation,
         count: Some(hello.starts),
-        starts: starts.and_then(folder_starts),
+        starts: starts.and_then(directory_starts),
     }
 }
 
 /// The identity of the process that sent an acknowledgement and the starts after it.
 pub(crate) fn identity_in_ack(ack: &PeerHelloAck, starts: Option<PeerStarts>) -> ProcessIdentity {
-    let starts = starts.and_then(folder_starts);
+    let starts = starts.and_then(directory_starts);
     ProcessIdentity {
         storage: ack.storage,
         incarnation: ack.incarnation,
@@ -192,7 +192,7 @@ pub(crate) fn identity_in_ack(ack: &PeerHelloAck, starts: Option<PeerStarts>) ->
     }
 }
 
-fn folder_starts(starts: PeerStarts) -> Option<StartHistory> {
+fn directory_starts(starts: PeerStarts) -> Option<StartHistory> {
     StartHistory::new(starts.last, starts.ids.into_vec())
 }
 

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn second_data_folder_is_rejected_while_no_record_names_one() {
+    fn second_data_directory_is_rejected_while_no_record_names_one() {
         let mut history = ProcessHistory::default();
         let unrecorded = member(None);
         assert_eq!(history.check(&unrecorded, &shown(7, 1, 1), None), Ok(()));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn older_copy_of_a_folder_is_rejected_at_every_start() {
+    fn older_copy_of_a_directory_is_rejected_at_every_start() {
         let (history, member) = (ProcessHistory::default(), member(Some(7)));
         let newest = started(7, 4, &[11, 12, 13, 14]).known_start();
         let check = |shown: &ProcessIdentity| code(history.check(&member, shown, newest));
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn replaced_data_folder_may_count_its_starts_from_one() {
+    fn replaced_data_directory_may_count_its_starts_from_one() {
         let mut history = ProcessHistory::default();
         history.admit(&shown(7, 1, 30));
         assert!(!history.handle_record(&member(None), &member(Some(7))));
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn unrecorded_data_folder_is_forgotten_when_replaced() {
+    fn unrecorded_data_directory_is_forgotten_when_replaced() {
         let mut history = ProcessHistory::default();
         history.admit(&shown(7, 1, 1));
         let replaced = Member {

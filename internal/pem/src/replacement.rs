@@ -23,7 +23,7 @@ impl Replacement {
     pub fn begin(path: &Path) -> io::Result<Self> {
         let path = fs::canonicalize(path)?;
         let replaced = fs::metadata(&path)?;
-        let draft = NamedTempFile::new_in(folder(&path))?;
+        let draft = NamedTempFile::new_in(directory(&path))?;
         draft.as_file().set_permissions(replaced.permissions())?;
         keep_owner(draft.as_file(), &replaced)?;
         Ok(Self { path, draft })
@@ -37,11 +37,11 @@ impl Replacement {
         self.draft.write_all(content.as_bytes())?;
         self.draft.as_file().sync_all()?;
         self.draft.persist(&self.path)?;
-        sync(folder(&self.path))
+        sync(directory(&self.path))
     }
 }
 
-fn folder(path: &Path) -> &Path {
+fn directory(path: &Path) -> &Path {
     path.parent().unwrap_or_else(|| Path::new("/"))
 }
 
@@ -62,13 +62,13 @@ fn keep_owner(_draft: &fs::File, _replaced: &fs::Metadata) -> io::Result<()> {
 }
 
 #[cfg(unix)]
-fn sync(folder: &Path) -> io::Result<()> {
-    fs::File::open(folder)?.sync_all()
+fn sync(directory: &Path) -> io::Result<()> {
+    fs::File::open(directory)?.sync_all()
 }
 
 /// Directories cannot be opened here.
 #[cfg(not(unix))]
-fn sync(_folder: &Path) -> io::Result<()> {
+fn sync(_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 

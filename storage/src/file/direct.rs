@@ -47,8 +47,8 @@ mod tests {
 
     #[test]
     fn any_range_is_read_exactly_or_not_at_all() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("a");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a");
         let bytes: Vec<u8> = (0..20_001u32).map(|n| (n % 251) as u8).collect();
         std::fs::write(&path, &bytes).unwrap();
         let is_supported = alignment(&std::fs::File::open(&path).unwrap().into()).is_some();

@@ -33,7 +33,7 @@ const FLUSH_THREADS_MAX: usize = 16;
 const READ_THREADS_MAX: usize = 4;
 const BACKGROUND_THREADS_MAX: usize = 1;
 /// Directories that stay open, so that closing one makes it possible to open another.
-const SPARE_FOLDERS_MAX: usize = 8;
+const SPARE_DIRS_MAX: usize = 8;
 /// The file with the kernel's boot id.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Slices that one system call accepts (`IOV_MAX`).
@@ -45,7 +45,7 @@ pub struct DiskStorage {
     flush: ThreadPool,
     read: ThreadPool,
     background: Arc<ThreadPool>,
-    spare_folders: Mutex<Vec<fs::File>>,
+    spare_dirs: Mutex<Vec<fs::File>>,
 }
 
 impl DiskStorage {
@@ -56,7 +56,7 @@ impl DiskStorage {
             flush: ThreadPool::new("quorate-flush", FLUSH_THREADS_MAX),
             read: ThreadPool::new("quorate-read", READ_THREADS_MAX),
             background: Arc::new(ThreadPool::new("quorate-disk", BACKGROUND_THREADS_MAX)),
-            spare_folders: Mutex::default(),
+            spare_dirs: Mutex::default(),
         }
     }
 
@@ -68,10 +68,10 @@ impl DiskStorage {
 
     /// Opens a directory, if necessary instead of a spare one. Without this, a process with too many open files
     /// could not flush the names that it has changed.
-    fn open_folder<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn with_spare_descriptor<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
         loop {
             match open() {
-                Err(error) if lacks_files(&error) && self.spare_folders.lock().pop().is_some() => {}
+                Err(error) if lacks_files(&error) && self.spare_dirs.lock().pop().is_some() => {}
                 opened => return opened,
             }
         }
@@ -105,7 +105,7 @@ impl Storage for DiskStorage {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = self
-            .open_folder(|| fs::read_dir(path))?
+            .with_spare_descriptor(|| fs::read_dir(path))?
             .filter_map(|entry| entry.and_then(|entry| existing(&entry)).transpose())
             .collect::<io::Result<Vec<_>>>()?;
         entries.sort();
@@ -125,11 +125,11 @@ impl Storage for DiskStorage {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let folder = self.open_folder(|| fs::File::open(path))?;
-        folder.sync_all()?;
-        let mut spare = self.spare_folders.lock();
-        if spare.len() < SPARE_FOLDERS_MAX {
-            spare.push(folder);
+        let dir = self.with_spare_descriptor(|| fs::File::open(path))?;
+        dir.sync_all()?;
+        let mut spare = self.spare_dirs.lock();
+        if spare.len() < SPARE_DIRS_MAX {
+            spare.push(dir);
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use quorate_protocol::Term;
 use super::error::StateLogError;
 use super::hard_state::HardState;
 use super::hard_state::HardStates;
-use crate::starts::FolderStart;
+use crate::starts::DirectoryStart;
 use crate::starts::StartHistory;
 
 /// The record of this replica holds the start that opened the state log: its number as the term, its id as
@@ -60,7 +60,7 @@ impl StateLogLocation {
         let Some(expected) = &self.expected else {
             return Ok(());
         };
-        let stamp = states.get(&STAMP).map(|stamp| FolderStart {
+        let stamp = states.get(&STAMP).map(|stamp| DirectoryStart {
             number: stamp.term.get(),
             id: stamp.vote.get(),
         });

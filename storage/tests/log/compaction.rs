@@ -197,7 +197,7 @@ proptest! {
         seed in 0u64..1 << 40,
         keys in 1u64..40,
         cuts in proptest::collection::vec(1usize..60, 1..5),
-        deletions_stay in any::<bool>(),
+        keep_tombstones in any::<bool>(),
     ) {
         let total: usize = cuts.iter().sum();
         let all = history(seed, total + 5, keys);
@@ -208,7 +208,7 @@ proptest! {
             opened.writer.write(&all[written..written + count], true).unwrap();
             written += count;
             let until = opened.reader.log_end();
-            let drop_below = if deletions_stay { 0 } else { before };
+            let drop_below = if keep_tombstones { 0 } else { before };
             before = until.get();
             compact(&opened.reader, order(pass, until, drop_below)).unwrap();
             trim(&memory, &mut opened);

@@ -69,10 +69,10 @@ fn zeros_are_written_only_ahead_of_many_small_flushes() {
     let mut opened = start(&storage, root.path(), 64 << 20);
     let has_zeros = || {
         disk.wait_idle();
-        let folder = root.path().join(DIR);
-        let files = storage.list(&folder).unwrap();
+        let dir = root.path().join(DIR);
+        let files = storage.list(&dir).unwrap();
         let segment = files.iter().find(|file| file.name.ends_with(".seg"));
-        let bytes = std::fs::read(folder.join(&segment.unwrap().name)).unwrap();
+        let bytes = std::fs::read(dir.join(&segment.unwrap().name)).unwrap();
         bytes.ends_with(&[0; 16 << 10])
     };
     let written = entries(1_010, 3_000);

@@ -177,7 +177,7 @@ fn identity() -> StorageIdentity {
 }
 
 #[test]
-fn data_folder_serves_one_process_of_its_own_broker() {
+fn data_directory_serves_one_process_of_its_own_broker() {
     let (_, storage) = memory();
     let root = Path::new("data");
     let broker = identity().broker;
@@ -200,7 +200,7 @@ fn data_folder_serves_one_process_of_its_own_broker() {
 }
 
 #[test]
-fn folder_with_data_but_no_identity_is_never_initialised() {
+fn directory_with_data_but_no_identity_is_never_initialised() {
     let (memory, storage) = memory();
     let root = Path::new("data");
     drop(DataDir::init(&storage, root, identity()).unwrap());

@@ -28,7 +28,7 @@ use quorate_storage::open_log;
 
 use crate::checksums;
 
-const FOLDER: &str = "g/7-0000000000000009";
+const DIR: &str = "g/7-0000000000000009";
 const CONFIG: LogConfig = LogConfig {
     segment_bytes: ByteSize::new(8000),
     segment_age: Duration::ZERO,
@@ -87,9 +87,9 @@ pub fn run(input: &[u8]) {
     }
     let memory = Arc::new(SimulatedStorage::inline());
     let storage: Arc<dyn Storage> = Arc::clone(&memory) as Arc<dyn Storage>;
-    for folder in ["g", FOLDER] {
+    for dir in ["g", DIR] {
         storage
-            .create_dir(Path::new(folder))
+            .create_dir(Path::new(dir))
             .expect("an empty volume");
     }
     for (at, (file, (name, _))) in files.iter_mut().zip(FILES).enumerate() {
@@ -97,7 +97,7 @@ pub fn run(input: &[u8]) {
         if repaired >> at & 1 == 1 {
             repair(name, bytes);
         }
-        memory.plant(&Path::new(FOLDER).join(name), bytes);
+        memory.plant(&Path::new(DIR).join(name), bytes);
     }
     examine(&storage);
 }
@@ -142,11 +142,11 @@ fn repair(name: &str, bytes: &mut [u8]) {
 }
 
 fn open(storage: &Arc<dyn Storage>) -> Option<OpenedLog> {
-    open_log(storage, &PathBuf::from(FOLDER), CONFIG).ok()
+    open_log(storage, &PathBuf::from(DIR), CONFIG).ok()
 }
 
 fn examine(storage: &Arc<dyn Storage>) {
-    drop(log_identity(storage, Path::new(FOLDER)));
+    drop(log_identity(storage, Path::new(DIR)));
     let Some(mut opened) = open(storage) else {
         return;
     };

@@ -92,7 +92,7 @@ impl LocalReplicas {
     async fn follow_topology(&mut self) {
         let mut topology = self.applied.topology.subscribe();
         self.wait_until_caught_up().await;
-        self.report_unknown_folders();
+        self.report_unknown_dirs();
         loop {
             topology.mark_unchanged();
             self.reconcile().await;
@@ -255,7 +255,7 @@ impl LocalReplicas {
         }
     }
 
-    fn report_unknown_folders(&self) {
+    fn report_unknown_dirs(&self) {
         let desired = self.desired();
         let specs = desired.specs.iter().map(|spec| (spec.group, spec.tag));
         let deleted = desired
@@ -265,10 +265,10 @@ impl LocalReplicas {
         let known = specs
             .chain(deleted)
             .chain([(METADATA_GROUP, self.proposer.tag())]);
-        match self.registry.unknown_folders(&known.collect()) {
-            Ok(folders) => {
-                for folder in folders {
-                    tracing::warn!(folder = %folder.display(), "unknown directory in the data directory; ignoring it");
+        match self.registry.unknown_dirs(&known.collect()) {
+            Ok(dirs) => {
+                for dir in dirs {
+                    tracing::warn!(dir = %dir.display(), "unknown directory in the data directory; ignoring it");
                 }
             }
             Err(error) => tracing::warn!(%error, "cannot list the directories of groups"),

@@ -154,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn recorded_data_folder_never_changes(commands in proptest::collection::vec(command(), 0..80)) {
+    fn recorded_data_directory_never_changes(commands in proptest::collection::vec(command(), 0..80)) {
         let mut state = State::default();
         let mut recorded = BTreeMap::new();
         for command in commands {

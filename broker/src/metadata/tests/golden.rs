@@ -43,8 +43,8 @@ use crate::metadata::state::revocations::RevocationCommand;
 use crate::metadata::state::topic_change::TopicChange;
 
 fn stored(name: &str, bytes: &[u8]) -> Vec<u8> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/metadata/tests/golden");
-    let path = folder.join(format!("{name}.bin"));
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/metadata/tests/golden");
+    let path = dir.join(format!("{name}.bin"));
     if std::env::var_os("QUORATE_GENERATE").is_some() && !path.exists() {
         fs::write(&path, bytes).unwrap();
     }

@@ -166,11 +166,11 @@ fn recreated_topic_has_a_new_id_and_no_records() {
             .await
             .unwrap();
         let spec = partition.spec().clone();
-        let folder = group_dir(&machine.root, spec.group, spec.tag);
-        assert!(storage.exists(&folder).unwrap());
+        let dir = group_dir(&machine.root, spec.group, spec.tag);
+        assert!(storage.exists(&dir).unwrap());
         assert_eq!(delete(&broker, "orders").await, Ok(()));
         assert!(
-            !storage.exists(&folder).unwrap(),
+            !storage.exists(&dir).unwrap(),
             "the directory of a deleted topic is removed"
         );
         assert!(broker.registry.get(first, PartitionId::new(0)).is_none());
@@ -204,17 +204,17 @@ fn interrupted_deletion_completes_at_the_next_start() {
         let broker = machine.start().await;
         let topic = broker.create("orders", 1).await.id;
         let spec = broker.partition(topic, 0).spec().clone();
-        let folder = group_dir(&machine.root, spec.group, spec.tag);
+        let dir = group_dir(&machine.root, spec.group, spec.tag);
         broker.stop_following();
         broker
             .metadata
             .propose(Command::DeleteTopic { name: spec.name })
             .await
             .unwrap();
-        assert!(storage.exists(&folder).unwrap());
+        assert!(storage.exists(&dir).unwrap());
         broker.kill();
         let broker = machine.restart().await;
-        assert!(!storage.exists(&folder).unwrap());
+        assert!(!storage.exists(&dir).unwrap());
         assert!(broker.registry.get(topic, PartitionId::new(0)).is_none());
         broker.shutdown().await;
     });
@@ -240,22 +240,22 @@ fn topic_with_many_partitions_accepts_records() {
 }
 
 #[test]
-fn lost_partition_folder_is_never_recreated() {
+fn lost_partition_directory_is_never_recreated() {
     run(async {
         let (storage, machine) = memory();
         let broker = machine.start().await;
         let topic = broker.create("orders", 2).await.id;
         let spec = broker.partition(topic, 0).spec().clone();
         broker.shutdown().await;
-        let folder = group_dir(&machine.root, spec.group, spec.tag);
-        for file in storage.list(&folder).unwrap() {
-            storage.remove(&folder.join(file.name)).unwrap();
+        let dir = group_dir(&machine.root, spec.group, spec.tag);
+        for file in storage.list(&dir).unwrap() {
+            storage.remove(&dir.join(file.name)).unwrap();
         }
-        storage.remove_dir(&folder).unwrap();
+        storage.remove_dir(&dir).unwrap();
         let broker = machine.restart().await;
         assert!(broker.registry.get(topic, PartitionId::new(0)).is_none());
         assert!(broker.registry.get(topic, PartitionId::new(1)).is_some());
-        assert!(!storage.exists(&folder).unwrap());
+        assert!(!storage.exists(&dir).unwrap());
         broker.shutdown().await;
     });
 }
@@ -270,7 +270,7 @@ fn lost_metadata_log_is_never_recreated() {
 }
 
 #[test]
-fn unknown_folder_is_left_alone() {
+fn unknown_directory_is_left_alone() {
     run(async {
         let (storage, machine) = memory();
         let broker = machine.start().await;
@@ -287,7 +287,7 @@ fn unknown_folder_is_left_alone() {
         assert!(
             broker
                 .registry
-                .unknown_folders(&known.into())
+                .unknown_dirs(&known.into())
                 .unwrap()
                 .contains(&stray)
         );

@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn record_set_aside_does_not_hold_back_the_cursor() {
+    fn parked_record_does_not_hold_back_the_cursor() {
         let mut cursor = GroupCursor::new(Offset::ZERO);
         let fail = |attempts, aside| CursorChange::Fail {
             offset: Offset::ZERO,

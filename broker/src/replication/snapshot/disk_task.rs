@@ -32,12 +32,12 @@ pub(super) enum StagingFailure {
 
 /// A value that is here, or lent to work on the disk that returns it.
 #[derive(Debug)]
-pub(super) struct Lendable<T> {
+pub(super) struct Offloaded<T> {
     here: Option<T>,
     lent: Option<oneshot::Receiver<(T, Result<(), SnapshotImportError>)>>,
 }
 
-impl<T: Send + 'static> Lendable<T> {
+impl<T: Send + 'static> Offloaded<T> {
     pub(super) const fn new(value: T) -> Self {
         Self {
             here: Some(value),

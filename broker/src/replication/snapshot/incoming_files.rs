@@ -13,7 +13,7 @@ use quorate_storage::Storage;
 use quorate_storage::VerifiedSnapshot;
 
 use crate::replication::snapshot::disk_task;
-use crate::replication::snapshot::disk_task::Lendable;
+use crate::replication::snapshot::disk_task::Offloaded;
 use crate::replication::snapshot::disk_task::StagingFailure;
 use crate::replication::snapshot::disk_task::WorkerPanicked;
 
@@ -23,8 +23,8 @@ pub(super) struct IncomingFiles {
     storage: Arc<dyn Storage>,
     files: Vec<SnapshotFile>,
     have: Vec<u64>,
-    staging: Lendable<SnapshotImport>,
-    proof: Lendable<SnapshotVerifier>,
+    staging: Offloaded<SnapshotImport>,
+    proof: Offloaded<SnapshotVerifier>,
     /// Files below this number are complete once the current chunk is written; 0 if there is nothing new to verify.
     complete: usize,
 }
@@ -39,8 +39,8 @@ impl IncomingFiles {
             storage: Arc::clone(storage),
             files: staging.files().to_vec(),
             have: staging.received().to_vec(),
-            staging: Lendable::new(staging),
-            proof: Lendable::new(proof),
+            staging: Offloaded::new(staging),
+            proof: Offloaded::new(proof),
             complete: 0,
         }
     }

@@ -48,13 +48,13 @@ enum Reader {
 }
 
 /// Whether deletions stay for so short a time that passes remove them.
-const fn drops_deletions(plan: &Plan) -> bool {
+const fn drops_tombstones(plan: &Plan) -> bool {
     plan.seed % 2 == 1
 }
 
 /// `topic.retention_time_ms`: how long deletions stay.
 pub(crate) const fn kept_ms(plan: &Plan) -> &'static str {
-    match drops_deletions(plan) {
+    match drops_tombstones(plan) {
         true => "5000",
         false => "864000000",
     }
@@ -126,7 +126,7 @@ async fn compare(client: &Client, reader: Reader, shared: &Shared, under_faults:
             return false;
         }
     };
-    let drops = drops_deletions(&shared.plan);
+    let drops = drops_tombstones(&shared.plan);
     let after = shared.keys.lock().clone();
     let wrong = after.iter().find(|(key, changes)| {
         let found = found.get(*key);

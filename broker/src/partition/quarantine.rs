@@ -10,22 +10,22 @@ use quorate_storage::Storage;
 const KEPT_MAX: u32 = 1_000;
 
 /// Renames a directory durably and returns its new path; `None` if there is no such directory.
-pub(crate) fn set_aside(storage: &dyn Storage, dir: &Path) -> io::Result<Option<PathBuf>> {
+pub(crate) fn quarantine(storage: &dyn Storage, dir: &Path) -> io::Result<Option<PathBuf>> {
     if !storage.exists(dir)? {
         return Ok(None);
     }
     for number in 1..=KEPT_MAX {
         let mut name = dir.as_os_str().to_owned();
         name.push(format!(".damaged-{number}"));
-        let aside = PathBuf::from(name);
-        if storage.exists(&aside)? {
+        let quarantined = PathBuf::from(name);
+        if storage.exists(&quarantined)? {
             continue;
         }
-        storage.rename(dir, &aside)?;
+        storage.rename(dir, &quarantined)?;
         if let Some(parent) = dir.parent() {
             storage.sync_dir(parent)?;
         }
-        return Ok(Some(aside));
+        return Ok(Some(quarantined));
     }
     Err(io::Error::new(
         io::ErrorKind::AlreadyExists,
@@ -45,16 +45,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_set_aside_gets_an_unused_name() {
+    fn quarantined_directory_gets_an_unused_name() {
         let storage = Arc::new(SimulatedStorage::inline());
         let dir = Path::new("g/7-0");
         for name in ["g", "g/7-0", "g/7-0.damaged-1"] {
             storage.create_dir(Path::new(name)).unwrap();
         }
-        let aside = set_aside(storage.as_ref(), dir).unwrap();
-        assert_eq!(aside.as_deref(), Some(Path::new("g/7-0.damaged-2")));
+        let quarantined = quarantine(storage.as_ref(), dir).unwrap();
+        assert_eq!(quarantined.as_deref(), Some(Path::new("g/7-0.damaged-2")));
         assert!(!storage.exists(dir).unwrap());
         assert!(storage.exists(Path::new("g/7-0.damaged-2")).unwrap());
-        assert_eq!(set_aside(storage.as_ref(), dir).unwrap(), None);
+        assert_eq!(quarantine(storage.as_ref(), dir).unwrap(), None);
     }
 }
