@@ -1,6 +1,6 @@
 //! Issues certificates with the CAs in one directory.
 //!
-//! Identity and usages come from the request. Of a CSR only the public key is used.
+//! Identity and usages come from the request. Only the public key of a CSR is used.
 
 use std::fs;
 use std::io;
@@ -36,12 +36,12 @@ pub enum LoadError {
     /// A CA certificate does not exist.
     #[error("{} does not exist; create it with `quorate cert init`", .0.display())]
     Missing(PathBuf),
-    /// The system refused.
+    /// An I/O error occurred.
     #[error("cannot read {}: {source}", .path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The file is not the expected CA certificate.
@@ -217,7 +217,7 @@ impl Authority {
     /// Reads the two CA certificates of `dir`.
     ///
     /// # Errors
-    /// A certificate is missing, is no CA, is the other CA, or belongs to another cluster.
+    /// A certificate is missing, is not a CA, is the other CA, or belongs to another cluster.
     pub fn load(dir: &Path) -> Result<Self, LoadError> {
         let (peer_cluster, peer) = load_certificate(dir, AuthorityKind::Peer)?;
         let (client_cluster, client) = load_certificate(dir, AuthorityKind::Client)?;

@@ -30,7 +30,7 @@ impl AuthorityFiles {
     /// Writes the files into a directory. Existing files are never overwritten.
     ///
     /// # Errors
-    /// A file exists, or the system refused.
+    /// A file exists, or an I/O error occurred.
     pub fn write(&self, dir: &Path) -> Result<(), WriteError> {
         let mut files = NewFiles::default();
         for (name, content) in &self.files {

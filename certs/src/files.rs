@@ -25,7 +25,7 @@ pub enum WriteError {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -55,12 +55,12 @@ pub enum KeyFileError {
         /// What is wrong with it, and what to do; nothing of its content.
         why: String,
     },
-    /// The system refused.
+    /// An I/O error occurred.
     #[error("cannot read the private key {}: {source}", .path.display())]
     Io {
         /// The key file.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }

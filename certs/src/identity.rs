@@ -19,12 +19,13 @@ pub enum Role {
     Admin,
     /// A gateway that acts for other principals; issued by the client CA.
     Gateway,
-    /// The holder of a join token, who can only ask for a certificate of another role; issued by the client CA.
+    /// The holder of a join token, which can only ask for a certificate of another role; issued by
+    /// the client CA.
     Join,
 }
 
 impl Role {
-    /// The roles of certificates that people issue, in the order help texts list them.
+    /// The roles of certificates that can be issued manually, in the order help texts list them.
     pub const ALL: [Self; 4] = [Self::Broker, Self::Client, Self::Admin, Self::Gateway];
 
     /// The name of the role in identities and on the command line.

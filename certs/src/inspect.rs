@@ -27,12 +27,12 @@ use crate::template::Host;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InspectError {
-    /// The system refused.
+    /// An I/O error occurred.
     #[error("cannot read {}: {source}", .path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The file has no certificate.
@@ -55,7 +55,8 @@ pub enum InspectError {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CertificateReport {
-    /// The identity; `None` if the certificate has no URI, several URIs, or one that is no identity.
+    /// The identity; `None` if the certificate has no URI, several URIs, or one that is not an
+    /// identity.
     pub identity: Option<Identity>,
     /// All URIs.
     pub uris: Vec<String>,

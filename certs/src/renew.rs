@@ -1,4 +1,5 @@
-//! Issues certificates without a person: a new one for the holder of an earlier one, and the first one of a broker.
+//! Automatic issuance: renews a certificate for its holder, and issues a broker's first
+//! certificate.
 //!
 //! A renewed certificate is for the same public key. Its holder has just proved, in a TLS handshake, that it has the
 //! private key; so no signing request is needed.

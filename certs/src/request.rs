@@ -1,4 +1,5 @@
-//! Signing requests: a program keeps its private key, and only the public one is certified.
+//! Certificate signing requests (CSRs): a program keeps its private key, and only the public one is
+//! certified.
 
 use std::fmt;
 use std::time::Duration;
@@ -48,7 +49,7 @@ impl fmt::Debug for SigningRequest {
 /// A number that identifies the public key in a signing request. It has 128 bits of the key, so it cannot be forged.
 ///
 /// # Errors
-/// The request is not valid, or its key is no P-256 key.
+/// The request is not valid, or its key is not a P-256 key.
 pub fn key_number(request: &str) -> Result<u128, IssueError> {
     let key = csr_public_key(request)?;
     // The first byte of an uncompressed point is its form. The first coordinate follows.

@@ -1,4 +1,5 @@
-//! The text of a join token: a short-lived certificate with its key, the CA of the brokers, and their addresses.
+//! The text format of a join token: a short-lived certificate with its key, the brokers' CA, and
+//! their addresses.
 
 use std::fmt;
 use std::path::Path;
@@ -13,24 +14,25 @@ use crate::identity::Identity;
 use crate::identity::Role;
 use crate::inspect;
 
-/// How every token begins. The digit is the version of the format.
+/// The prefix of every token. The digit is the version of the format.
 const START: &str = "QRT1.";
-/// Marks around a copied token and its lines, and invisible characters. None is part of a token.
+/// Quoting characters that copying adds around a token or its lines, and invisible characters. None
+/// is part of a token.
 const ADDED: &str = "\"'`<>\u{2018}\u{2019}\u{201c}\u{201d}\u{feff}\u{200b}\u{ad}";
 /// Characters in a line of PEM.
 const LINE: usize = 64;
 
-/// Why a text is no join token. Never has a part of the text, because that is secret.
+/// Why a string is not a join token. Never contains any of the string, because it is secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TokenError {
-    /// The text begins in another way.
+    /// The prefix is wrong.
     #[error("this is no join token: it must begin with QRT1.")]
     Start,
     /// Characters are missing or were changed.
     #[error("the join token is incomplete or damaged: copy all of it, and no other text")]
     Damaged,
-    /// A certificate or the key is no PEM text.
+    /// A certificate or the key is not PEM.
     #[error("the certificate, its key or the CA cannot be read")]
     Pem,
 }
@@ -56,7 +58,7 @@ impl ClientFiles {
     /// Writes `ca.pem`, `cert.pem` and `key.pem` into a directory. Existing files are never overwritten.
     ///
     /// # Errors
-    /// A file exists, or the system refused.
+    /// A file exists, or an I/O error occurred.
     pub fn write(&self, dir: &Path) -> Result<(), WriteError> {
         let mut files = NewFiles::default();
         files.private(&dir.join("key.pem"), &self.key);
@@ -81,7 +83,7 @@ impl JoinToken {
     /// The text to hand over. It is secret until the token is used.
     ///
     /// # Errors
-    /// A certificate or the key is no PEM text.
+    /// A certificate or the key is not PEM.
     pub fn to_text(&self) -> Result<String, TokenError> {
         let certificate = |pem: &str| quorate_pem::certificate(pem.as_bytes());
         let ca = certificate(&self.files.ca).map_err(|_| TokenError::Pem)?;
@@ -114,7 +116,7 @@ impl JoinToken {
     /// Reads the text of a token. Ignores what mail, chats and editors add: line breaks, spaces, quotes and a byte-order mark.
     ///
     /// # Errors
-    /// It is no token, or not the whole one.
+    /// The text is not a token, or is truncated.
     pub fn parse(text: &str) -> Result<Self, TokenError> {
         let is_added = |c: &char| c.is_whitespace() || ADDED.contains(*c);
         let text: String = text.chars().filter(|c| !is_added(c)).collect();

@@ -76,7 +76,7 @@ pub enum CheckpointError {
     Io {
         /// The file.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }

@@ -97,12 +97,12 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
-    /// The system lacks space, quota or open files.
+    /// The system is out of disk space, quota or file descriptors.
     #[error("cannot write {} for the moment: {source}", path.display())]
     Temporary {
         /// The file concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The operating system reported an error.
@@ -110,7 +110,7 @@ pub enum DataDirError {
     Io {
         /// The file or directory concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -146,7 +146,7 @@ impl DataDir {
     /// Whether a directory was initialised.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     pub fn exists(storage: &Arc<dyn Storage>, root: &Path) -> io::Result<bool> {
         storage.exists(&root.join(STORAGE_FILE))
     }
@@ -259,10 +259,11 @@ impl DataDir {
         })
     }
 
-    /// Records that everything was written and the broker ends. Copies of the directory are complete from now on.
+    /// Records a clean shutdown: everything was written. Copies of the directory are complete from
+    /// now on.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     pub fn end(&self, storage: &Arc<dyn Storage>) -> Result<(), DataDirError> {
         self.record_start(&**storage, true)
     }
@@ -285,7 +286,7 @@ impl DataDir {
     /// refused.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     pub fn confirm(&self, storage: &Arc<dyn Storage>) -> Result<(), DataDirError> {
         let confirmed = self.identity.starts.current().number;
         let path = self.root.join(STORAGE_FILE);

@@ -19,12 +19,13 @@ pub enum CreateError {
         /// The directory.
         path: PathBuf,
     },
-    /// The system lacks space, quota or open files. A later call completes the creation.
+    /// The system is out of disk space, quota or file descriptors. A later call completes the
+    /// creation.
     #[error("cannot create the log for the moment: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be written.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The volume must not be used until the broker has restarted.
@@ -32,7 +33,7 @@ pub enum CreateError {
     Fatal {
         /// The file or directory concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -57,12 +58,12 @@ pub enum OpenError {
         /// What is wrong with it.
         why: &'static str,
     },
-    /// The system lacks space, quota or open files. A later call may succeed.
+    /// The system is out of disk space, quota or file descriptors. A later call may succeed.
     #[error("cannot open the log for the moment: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be opened or written.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The operating system reported an error.
@@ -70,7 +71,7 @@ pub enum OpenError {
     Io {
         /// The file or directory concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -93,13 +94,13 @@ impl OpenError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WriteError {
-    /// The system lacks space, quota or open files. The log is as before the call, except that entries which
-    /// the call was to replace may be removed. It stays usable.
+    /// The system is out of disk space, quota or file descriptors. The log is as before the call,
+    /// except that entries which the call was to replace may be removed. It stays usable.
     #[error("cannot write to {} for the moment: {source}", path.display())]
     Temporary {
         /// The file that could not be opened or grow.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The volume must not be used until the broker has restarted. The writer refuses all further calls.
@@ -107,7 +108,7 @@ pub enum WriteError {
     Fatal {
         /// The file or directory concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The entries do not fit the log. Nothing was written.
@@ -137,7 +138,7 @@ pub enum TrimError {
     Fatal {
         /// The file or directory concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -179,7 +180,7 @@ pub enum ReadError {
     Io {
         /// The file.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }

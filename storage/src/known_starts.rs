@@ -1,7 +1,8 @@
 //! `peers.json`: the newest start that this broker has seen of the data directory of each other broker.
 //!
-//! The file survives restarts of this broker, so it still recognises an older copy of another broker's
-//! directory. It is a precaution, not a source of truth: if it cannot be read, it is started again.
+//! The file survives restarts of this broker, so it still recognises an older copy of another
+//! broker's directory. It is a precaution, not a source of truth: if it cannot be read, it is
+//! recreated empty.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -85,7 +86,7 @@ impl KnownStarts {
         &self.volume
     }
 
-    /// Records a start. Blocks on the disk; the start is durable if this returns true.
+    /// Records a start. Blocks on disk I/O; the start is durable if this returns true.
     pub fn note(&self, broker: BrokerId, start: KnownStart) -> bool {
         let mut known = self.known.lock();
         if known.get(&broker) == Some(&start) {

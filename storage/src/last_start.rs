@@ -1,8 +1,9 @@
 //! `last_start.json`: the newest start of this data directory, and the lock file that it used.
 //!
-//! With it, an older `storage.json` from a backup continues at the newest start. And a directory that was copied while its
-//! broker ran is recognised: the copy has another lock file, and no orderly end. Such a copy may lack records that the broker
-//! acknowledged afterwards. The file is a precaution: if it cannot be read, the directory is opened without these checks.
+//! It lets an older `storage.json`, restored from a backup, continue at the newest start. It also
+//! detects a directory that was copied while its broker was running: the copy has a different lock
+//! file and no clean shutdown, and may lack records that the broker acknowledged afterwards. The
+//! file is a precaution: if it cannot be read, the directory is opened without these checks.
 
 use std::io;
 use std::path::Path;
@@ -30,7 +31,7 @@ pub(crate) struct LastStart {
     pub(crate) start: DirectoryStart,
     /// When the lock file was created, if the file system records it. A copied file has another time.
     pub(crate) lock_created: Option<u64>,
-    /// The broker has shut down in order after this start.
+    /// The broker shut down cleanly after this start.
     pub(crate) ended: bool,
 }
 
@@ -78,7 +79,8 @@ impl LastStart {
         Ok(())
     }
 
-    /// Whether the directory with this lock file is a copy that was made before the broker had ended.
+    /// Whether the directory with this lock file is a copy that was made before the broker had shut
+    /// down.
     pub(crate) fn is_of_running_original(&self, lock_created: Option<u64>) -> bool {
         let differs = |(then, now)| then != now;
         !self.ended && self.lock_created.zip(lock_created).is_some_and(differs)

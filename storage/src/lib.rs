@@ -1,7 +1,7 @@
 //! The segmented log of one replica: append, flush, read, truncate, recover, retain.
 //!
-//! This crate knows neither network nor async runtime nor topics. Bytes from disk give a value or an error,
-//! never a panic; lengths are checked before they are used.
+//! This crate has no networking, no async runtime and no notion of topics. Bytes from disk give a
+//! value or an error, never a panic; lengths are checked before they are used.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! The starts of a data directory. They distinguish the directory from an older copy of it, or of a file in it.
+//! The start history of a data directory: one entry per broker start. It distinguishes the
+//! directory from an older copy of it, or of a file in it.
 //!
 //! A count of starts is not enough, because a copy of the directory continues counting. So each start also has a
 //! random id: two copies of a directory share the starts before the copy was made, and none after it.

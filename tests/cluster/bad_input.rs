@@ -1,4 +1,5 @@
-//! Impostors, deleted topics in use, and followers that retention has overtaken.
+//! A second process with a broker's identity, topics deleted while in use, and followers that
+//! retention has overtaken.
 
 use quorate_tests::ClusterPlan;
 use quorate_tests::eventually;

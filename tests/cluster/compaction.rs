@@ -1,4 +1,5 @@
-//! A compacted topic keeps the newest message of each key: on all brokers, through kills, and on a replica that was away.
+//! A compacted topic keeps the newest message of each key: on all brokers, across kills, and on a
+//! replica that was down.
 
 use std::collections::BTreeMap;
 use std::fs;

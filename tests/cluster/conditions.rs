@@ -1,4 +1,5 @@
-//! Writers that change one value at the same time lose no change, also while leaders are killed.
+//! Conditional appends: concurrent writers of one value lose no update, even while leaders are
+//! killed.
 
 use quorate::Client;
 use quorate::ErrorKind;

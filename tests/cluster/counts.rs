@@ -1,4 +1,4 @@
-//! The numbers that clients see right after publishing.
+//! Record counts and offsets are current immediately after a publish.
 
 use quorate_tests::ClusterPlan;
 use quorate_tests::within;

@@ -95,7 +95,8 @@ async fn ack_is_confirmed_only_when_a_majority_is_back() {
     within(confirmed).await.unwrap();
 }
 
-/// An earlier leader that is only cut off may confirm the member's session for two more election times.
+/// An earlier leader that is only cut off may confirm the member's session for two more election
+/// timeouts.
 #[tokio::test]
 async fn jobs_wait_when_leader_and_member_end_together() {
     let (session, election) = (Duration::from_secs(2), Duration::from_secs(1));

@@ -1,4 +1,5 @@
-//! Restoring an older copy of a data directory, which lacks records that its broker acknowledged since, or of one of its files.
+//! Restoring a stale copy of a data directory, or of one of its files. The copy lacks records that
+//! its broker has acknowledged since.
 
 use std::fs;
 

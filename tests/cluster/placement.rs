@@ -1,4 +1,4 @@
-//! Where new replicas go, how a replaced broker is refilled, and what keeps a broker from being replaced.
+//! Placement of new replicas, how a replaced broker is rebuilt, and what prevents a replacement.
 
 use std::time::Duration;
 

@@ -333,7 +333,7 @@ async fn expect_rejected(launch: &Launch, reason: &str) {
     })
     .await;
     process.signal(Signal::TERM);
-    // A broker that others reject for good ends by itself with 1 after some seconds.
+    // A broker that the others have fenced exits with status 1 after a few seconds.
     let code = process.wait_for_exit().await.code();
     assert!(matches!(code, Some(0 | 1)), "{code:?}");
 }

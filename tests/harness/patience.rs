@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Far longer than any wait in a passing test.
 const TIMEOUT: Duration = Duration::from_secs(40);
-/// Time between two checks of a condition.
+/// Interval between checks of a condition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Awaits a future, and panics after 40 seconds.

@@ -247,7 +247,7 @@ fn compare(logs: &[ReplicaLog], comparison: &mut Comparison) {
 mod tests {
     use super::*;
 
-    /// A log of data entries; a checksum of 0 stands for a blank entry.
+    /// A log of data entries; a checksum of 0 means a blank entry.
     fn log(first: u64, checksums: &[u32]) -> ReplicaLog {
         let digest = |checksum: &u32| EntryDigest {
             kind: match checksum {

@@ -7,7 +7,7 @@ use toml::Table;
 use crate::Outcome;
 use crate::paths::Path;
 
-/// How much a count may exceed its budget. Counts vary a little with compilers and processors.
+/// How much a count may exceed its budget. Counts vary a little with compilers and CPUs.
 const TOLERANCE_PERCENT: f64 = 5.0;
 
 const HEAD: &str = "\

@@ -45,7 +45,8 @@ pub(crate) struct Path {
     /// The unit of the count.
     pub(crate) unit: &'static str,
     pub(crate) units_per_round: u32,
-    /// So many that timers, which a slow machine runs more often, do not count: they take up to 40,000 instructions.
+    /// Enough rounds that timers, which fire more often on a slow machine, are negligible: they
+    /// take up to 40,000 instructions.
     pub(crate) rounds: u32,
     pub(crate) run: fn(u64) -> Outcome<()>,
 }

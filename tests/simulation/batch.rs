@@ -27,7 +27,7 @@ use crate::trace;
 const STACK_BYTES: usize = 64 << 20;
 /// With this many seeds, every counted event must occur.
 const COVERING: u64 = 100;
-/// A seed that needs more CPU time than this is taken for an endless loop. Most need a few seconds.
+/// A seed that needs more CPU time than this is assumed to loop forever. Most need a few seconds.
 const PROCESSOR_TIME_MAX: Duration = Duration::from_secs(600);
 /// Violations that are printed per seed.
 const PRINTED_MAX: usize = 20;
@@ -41,7 +41,7 @@ pub(crate) fn run_here(options: Options) -> bool {
         current: seconds,
         maximum: seconds,
     };
-    // The kernel ends a process in an endless loop.
+    // The kernel kills a process in an endless loop.
     setrlimit(Resource::Cpu, limit).unwrap();
     interpose::enable(options.seed);
     // Threads that are started from now on get no entropy from the machine.

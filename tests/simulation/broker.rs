@@ -49,11 +49,11 @@ pub(crate) enum Phase {
     Starting,
     /// It serves clients.
     Ready,
-    /// It has ended, by itself or after a drain.
+    /// It has exited, by itself or after a drain.
     Ended(End),
 }
 
-/// Why a broker ended.
+/// Why a broker exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// The start failed.

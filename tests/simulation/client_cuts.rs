@@ -1,5 +1,5 @@
-//! Cuts an application off from all brokers, and sometimes kills a broker at the same moment: then a member of a consumer
-//! group loses both the leader of its partitions and the way to the next one.
+//! Cuts an application off from all brokers, and sometimes kills a broker at the same moment: a
+//! consumer then loses both the leader of its partitions and its route to the next one.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::random::Random;
 use crate::trace;
 use crate::world::World;
 
-/// The cuts, which have their own times, beside the other faults.
+/// The cuts, which are scheduled independently of the other faults.
 pub(crate) struct ClientCuts {
     random: Random,
     /// When the next application is cut off.
@@ -48,7 +48,7 @@ impl ClientCuts {
             self.next = now + Duration::from_millis(self.random.within(2_000..15_000));
             return false;
         }
-        // Those with members of the group.
+        // The applications that run consumers of the group.
         let at = usize::from(self.random.chance(5_000));
         let time = Duration::from_millis(self.random.within(500..12_000));
         let client = world.clients[at].host.address;

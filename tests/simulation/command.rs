@@ -28,7 +28,7 @@ const SECONDS: u64 = 60;
 const BROKERS: u16 = 3;
 /// The seed of a scenario, unless `--seed` names one.
 pub(crate) const SCENARIO_SEED: u64 = 1;
-/// The most seeds for one planted bug, unless `--seeds` names others.
+/// Maximum number of seeds for one planted bug, unless `--seeds` names others.
 const HUNTED_SEEDS: u64 = 500;
 
 /// What the program should do.

@@ -1,4 +1,5 @@
-//! Copies that members of the consumer group publish before they acknowledge a record: each record has exactly one.
+//! Exactly-once processing: consumers publish a copy of a record before they acknowledge it, and
+//! each record must have exactly one copy.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Counters in a compacted topic, which several programs raise while faults are injected: no change may get lost.
+//! Counters in a compacted topic, which several programs increment while faults are injected: no
+//! update may be lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ impl Counters {
     }
 }
 
-/// Raises counters until the workload stops.
+/// Increments counters until the workload stops.
 pub(crate) async fn raise(client: Client, name: String, shared: Shared) {
     let mut random = Random::new(shared.plan.seed, &name);
     while !shared.stopped() {

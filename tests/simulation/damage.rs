@@ -99,7 +99,7 @@ fn files(volume: &SimulatedStorage, dir: &Path) -> Vec<PathBuf> {
     for entry in volume.list(dir).unwrap_or_default() {
         let path = dir.join(&entry.name);
         match entry.is_dir {
-            // The broker does not read the directories of replicas that were parked.
+            // The broker does not read the directories of replicas that were quarantined.
             true if entry.name.contains('.') => {}
             true => found.extend(files(volume, &path)),
             false if is_unfinished(&entry.name) => {}

@@ -34,7 +34,7 @@ use crate::trace;
 use crate::trace::Change;
 use crate::trace::Event;
 
-/// A disk, which is kept when the processes that use it end.
+/// A disk, which is kept when the processes that use it exit.
 #[derive(Debug)]
 pub(crate) struct Disk {
     host: u16,
@@ -81,7 +81,8 @@ impl Disk {
         })
     }
 
-    /// Ends the use by the current process. A power cut keeps only a random part of the unflushed data.
+    /// Crashes the current process's use of the disk. A power cut keeps only a random part of the
+    /// unflushed data.
     pub(crate) fn crash(&self, power_cut: bool) {
         let mut state = self.state.lock();
         (state.changes_left, state.fails_at_append) = (None, false);
@@ -140,8 +141,8 @@ impl Disk {
         self.state.lock().refuses_overwrites = false;
     }
 
-    /// Leaves no space at all, as on a full copy-on-write file system. On any other, a log goes on writing into the blocks
-    /// that it has prepared.
+    /// Leaves no space at all, as on a full copy-on-write file system. On any other, a log keeps
+    /// writing into the blocks that it has preallocated.
     pub(crate) fn fill(&self) {
         self.limit_space(Some(0));
         self.state.lock().refuses_overwrites = true;

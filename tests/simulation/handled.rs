@@ -1,4 +1,5 @@
-//! What the members of the consumer group have done with each record, and the promises that follow from it.
+//! Records what the consumers of the group did with each record, and checks the guarantees against
+//! it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use crate::workload::Plan;
 
 /// `group.retry_attempts_max` of the seeds that have a limit.
 const ATTEMPTS_MAX: u32 = 3;
-/// How many attempts of a record may have failed although no program got it: a member can end between announcing a record and
-/// delivering it.
+/// How many attempts of a record may have failed although no program got it: a member can crash
+/// between announcing a record and delivering it.
 const UNSEEN_ATTEMPTS: u32 = 1;
 
 /// The partition and the offset of a record.
@@ -55,7 +56,8 @@ struct RecordHistory {
     /// Failed attempts that are known to be stored.
     attempts_stored: u32,
     rejected: bool,
-    /// The member that has acknowledged it last. It is gone if the member has ended without closing the group.
+    /// The member that has acknowledged it last. It is gone if the member has exited without
+    /// closing the group.
     acked_by: Option<Weak<str>>,
     /// Whether an acknowledgement is known to be stored.
     confirmed: bool,
@@ -139,7 +141,8 @@ impl Handled {
         ))
     }
 
-    /// Notes that a member has a record. Says who still owns one that must not be handled at the same time.
+    /// Notes that a member has a record. Returns the member that still holds one that must not be
+    /// handled at the same time.
     fn hold(&mut self, member: &str, record: &Arc<GroupRecord>) -> Option<String> {
         let (unit, whole_partition) = (self.unit(record), self.order == "partition");
         let held = self.held.entry(unit).or_default();
@@ -200,7 +203,7 @@ impl Handled {
         history.is_some_and(|history| history.acked_by.is_some())
     }
 
-    /// Whether members have got records of so many partitions since a time.
+    /// Whether members have got records of this many partitions since a time.
     pub(crate) fn moves_since(&self, partitions: u32, since: Duration) -> bool {
         (0..partitions).all(|at| {
             self.delivered_at
@@ -223,8 +226,9 @@ impl Handled {
         !history.confirmed && (history.rejected || failed)
     }
 
-    /// G1 and G6, once the group has no lag: each stored record of a partition was handled or set aside. `aside` is the number
-    /// in the group's description. Returns the promise that is broken.
+    /// G1 and G6, once the group has no lag: each stored record of a partition was handled or
+    /// parked. `parked` is the number in the group's description. Returns the promise that is
+    /// broken.
     pub(crate) fn check_end(
         &self,
         partition: u32,

@@ -78,7 +78,7 @@ impl Host {
             .enable_time()
             .build();
         let (runtime, power) = (runtime.unwrap(), Arc::new(Power::default()));
-        // A runtime without timers would wait for ever.
+        // A runtime without timers would wait forever.
         drop(runtime.spawn(async { tokio::time::sleep(FOR_GOOD).await }));
         self.process = Some(Process {
             runtime,

@@ -1,4 +1,4 @@
-//! Requests from the simulated operator for work on the machines, and reports of lost disks.
+//! The simulated operator's requests to provision and clear machines, and reports of lost disks.
 
 use std::collections::BTreeSet;
 use std::collections::VecDeque;

@@ -67,10 +67,10 @@ struct Member<'a> {
     unanswered: Vec<Arc<GroupRecord>>,
 }
 
-/// How a member ends without closing its group.
+/// How a member exits without closing its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Crash {
-    /// It tells the brokers, as a gateway does whose caller has gone.
+    /// It notifies the brokers, as a gateway does whose caller has gone.
     Reported,
     /// Its connections end, and what it has not sent is lost.
     Killed,
@@ -103,7 +103,7 @@ pub(crate) async fn work(connecting: Connecting, name: String, shared: Shared) {
     let mut random = Random::new(shared.plan.seed, &name);
     let order = shared.handled.lock().order;
     let attempts_max = shared.handled.lock().attempts_max.to_string();
-    // What these members have acknowledged must stay so, as if they still lived.
+    // What these members have acknowledged must stay so, as if they were still running.
     let mut closed = Vec::new();
     for number in 0_u32.. {
         while is_absent(&shared) {

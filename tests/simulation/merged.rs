@@ -1,4 +1,4 @@
-//! Subscribers that get the records of two topics in the order of their times.
+//! Subscribers that merge the records of two topics in timestamp order.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

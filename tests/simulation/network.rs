@@ -1,4 +1,4 @@
-//! The simulated network, which delivers, delays, loses and damages datagrams.
+//! The simulated network, which delivers, delays, loses and corrupts datagrams.
 //!
 //! A datagram arrives at least one tick after it was sent, so that the order in which hosts run within a
 //! tick has no effect.
@@ -101,7 +101,7 @@ impl Network {
         })
     }
 
-    /// Opens a mailbox; port 0 stands for any free port.
+    /// Opens a mailbox; port 0 means any free port.
     pub(crate) fn open(&self, mut address: SocketAddr) -> (SocketAddr, Arc<Mutex<Mailbox>>) {
         let mut state = self.state.lock();
         if address.port() == 0 {

@@ -1,5 +1,5 @@
-//! The simulated operator: transfers leaderships, drains and exchanges brokers, moves partitions, creates and
-//! deletes topics, while faults are injected.
+//! The simulated operator: transfers leaderships, drains and swaps brokers, moves partitions,
+//! creates and deletes topics, while faults are injected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -279,7 +279,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Planted> {
     simulated().chain(TESTED.iter().map(|tested| &tested.bug))
 }
 
-/// The bugs that simulated histories notice.
+/// The bugs that simulated histories detect.
 pub(crate) fn simulated() -> impl Iterator<Item = &'static Planted> {
     CORE.iter().chain(groups::ALL)
 }
@@ -348,7 +348,7 @@ impl Planted {
     }
 }
 
-/// The scenario that notices a bug, if random faults do not.
+/// The scenario that detects a bug, if random faults do not.
 pub(crate) fn scenario_of(name: &str) -> Option<&'static str> {
     match name {
         "clock-unchecked" => Some("yugabyte-31160"),

@@ -1,5 +1,5 @@
-//! Keys of the compacted topic that are set and deleted, and readers that replay the topic from its start: they must find what was
-//! acknowledged.
+//! Tombstones: writers set and delete keys of the compacted topic, and readers that replay it from
+//! the start must find what was acknowledged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const PREFIX: &str = "key of ";
 const KEYS: u64 = 24;
 const CHANGES: u64 = 4;
 
-/// The number in a message; `None` for a deletion.
+/// The number in a message; `None` for a tombstone.
 type Value = Option<u64>;
 /// The changes of each key.
 pub(crate) type KeyChanges = BTreeMap<String, Changes>;
@@ -43,16 +43,16 @@ pub(crate) struct Changes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reader {
     Table,
-    /// It gets deletions too.
+    /// It gets tombstones too.
     Subscription,
 }
 
-/// Whether deletions stay for so short a time that passes remove them.
+/// Whether tombstones are retained so briefly that passes remove them.
 const fn drops_tombstones(plan: &Plan) -> bool {
     plan.seed % 2 == 1
 }
 
-/// `topic.retention_time_ms`: how long deletions stay.
+/// `topic.retention_time_ms`: how long tombstones are retained.
 pub(crate) const fn kept_ms(plan: &Plan) -> &'static str {
     match drops_tombstones(plan) {
         true => "5000",
@@ -131,9 +131,10 @@ async fn compare(client: &Client, reader: Reader, shared: &Shared, under_faults:
     let wrong = after.iter().find(|(key, changes)| {
         let found = found.get(*key);
         let values = &changes.values[..];
-        // A change behind the end of the replay lets a pass remove the messages that it would have found.
+        // A change after the end of the replay lets a pass remove the messages that it would have
+        // found.
         let changing = before.get(*key) != Some(changes) || (changes.open && under_faults);
-        // A reader that takes longer than deletions stay may miss one.
+        // A reader that takes longer than tombstones are retained may miss one.
         let missed = drops && under_faults && values.last() == Some(&None);
         let newest = match changing || missed {
             true => values.len() + 1,

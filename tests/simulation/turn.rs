@@ -1,7 +1,7 @@
 //! Runs one simulated process until it waits.
 //!
-//! At that point the runtime would put the thread to sleep until its next timer is due. Instead the turn of the
-//! process ends, and its caller gets the time of that timer.
+//! At that point the runtime would put the thread to sleep until its next timer is due. Instead the
+//! process's turn ends, and its caller gets the time of that timer.
 
 use std::cell::RefCell;
 use std::task::Poll;

@@ -1,26 +1,26 @@
-//! Decides what to do with certificate files that are read again and again while a program runs.
+//! Detects changes to certificate files by polling them, and decides when to reload them.
 
 use std::time::Duration;
 
 use crate::config::files::FileError;
 use crate::config::files::TlsMaterial;
 
-/// Time between two looks at the files. Their contents are compared, because a change in a mounted directory causes no
-/// event everywhere.
+/// Polling interval. Contents are compared, because file system events are unreliable in mounted
+/// directories.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The wait before files are read again that may be incomplete.
+/// Delay before files that may be incomplete are read again.
 const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// The certificates in use, compared with what the files hold.
+/// The certificates in use, compared with the contents of their files.
 #[derive(Debug)]
 pub struct ChangedFiles {
     in_use: TlsMaterial,
     refused: Option<RefusedFiles>,
-    /// Whether a refusal was reported since the files were as they should be.
+    /// Whether an error was reported since the files were last valid.
     reported: bool,
 }
 
-/// Files that could not be used at the last look.
+/// Files that could not be used at the last poll.
 #[derive(Debug)]
 struct RefusedFiles {
     /// `None` if they could not be read.
@@ -28,17 +28,17 @@ struct RefusedFiles {
     reported: bool,
 }
 
-/// What a look at the files has shown.
+/// The result of polling the files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FileChange {
     /// The files hold what is in use.
     None,
     /// The new certificates are in use.
     Used,
-    /// The files could not be used. They may be incomplete, because they are replaced one after the other: look
-    /// again soon.
+    /// The files could not be used. They may be incomplete, because they are replaced one at a
+    /// time: poll again soon.
     Incomplete,
-    /// The files hold the same as at the look before, and cannot be used for this reason.
+    /// The files are unchanged since the previous poll, and cannot be used for this reason.
     Refused(String),
     /// The files still cannot be used. That was reported before.
     StillRefused,
@@ -47,7 +47,7 @@ pub enum FileChange {
 }
 
 impl FileChange {
-    /// When to look at the files again.
+    /// The delay until the next poll.
     #[must_use]
     pub const fn next_look(&self) -> Duration {
         match self {
@@ -68,7 +68,8 @@ impl ChangedFiles {
         }
     }
 
-    /// Compares the files with what is in use. `replace` begins to use other content, or says why it cannot.
+    /// Compares the files with what is in use. `replace` switches to the new content, or returns
+    /// why it cannot.
     pub fn check<E: ToString>(
         &mut self,
         files: Result<TlsMaterial, FileError>,
@@ -128,7 +129,7 @@ mod tests {
         let mut check = |content| {
             looks += 1;
             files.check(material(content), |new| {
-                // The time in an error differs at each look.
+                // The time in an error differs at each poll.
                 let usable = new.certificate.starts_with(b"ok");
                 usable
                     .then_some(())

@@ -1,4 +1,4 @@
-//! Checks the form and the range of a value.
+//! Validates the type and range of a setting's value.
 
 use std::net::Ipv6Addr;
 use std::net::SocketAddr;

@@ -1,6 +1,7 @@
-//! Environment variables of small in-memory pub/sub servers, and the keys they set here.
+//! Compatibility with the environment variables of small in-memory pub/sub servers, and the keys
+//! that they map to.
 //!
-//! They override only defaults, so that a `PORT` for another program does not change a
+//! They override only defaults, so that a `PORT` meant for another program does not override a
 //! configuration file.
 
 use crate::config::error::ConfigError;
@@ -29,7 +30,8 @@ const ALIASES: [(&str, &[(&str, &str)]); 5] = [
     ),
 ];
 
-/// The settings in these variables that `stronger` does not have. An empty variable is an error if it would be used.
+/// The settings in these variables that the higher-precedence `stronger` does not set. An empty
+/// variable is an error if it would be used.
 pub(crate) fn settings(
     variables: &[(String, String)],
     stronger: &[RawSetting],

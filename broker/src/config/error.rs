@@ -1,10 +1,10 @@
-//! Errors of the configuration: what is wrong, where, and what to do.
+//! Configuration errors: what is wrong, where, and how to fix it.
 
 use thiserror::Error;
 
 use crate::config::source::SettingSource;
 
-/// A problem of the configuration. Loading reports all of them at once.
+/// A configuration error. Loading reports all of them at once.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -36,7 +36,7 @@ pub enum ConfigError {
         /// The existing key with the most similar name.
         nearest: Option<String>,
     },
-    /// An environment variable that sets a key has no text.
+    /// An environment variable that sets a key is empty.
     #[error("the environment variable {name} is empty")]
     EmptyVariable {
         /// The variable.

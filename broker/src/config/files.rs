@@ -1,6 +1,6 @@
 //! Reads the configuration file, certificates and private keys.
 //!
-//! A private key that others may access is refused, not loaded with a warning.
+//! A private key that other users can access is refused, not loaded with a warning.
 
 use std::fmt;
 use std::fs::File;
@@ -33,7 +33,7 @@ pub enum FileError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// Others have access to the file.
+    /// Other users have access to the file.
     #[error("`{key}` {} has mode {mode:04o}: {}", path.display(), why.explained(path.display()))]
     Shared {
         /// The configuration key that names the file.

@@ -18,7 +18,7 @@ pub struct GatewayConfig {
     pub key_file: PathBuf,
     /// The file with the hashes of bearer tokens.
     pub tokens_file: Option<PathBuf>,
-    /// The directory with the one-time links that log browsers in.
+    /// The directory with the one-time login links for browsers.
     pub login_dir: Option<PathBuf>,
     /// Other origins whose web pages may call the gateway.
     pub cors_origins: Vec<String>,

@@ -1,4 +1,4 @@
-//! The text of the file in which a broker keeps the id and the members of its cluster.
+//! The format of the file in which a broker stores its cluster's id and member brokers.
 
 use quorate_protocol::BrokerId;
 use quorate_protocol::ClusterId;

@@ -54,7 +54,8 @@ pub struct Config {
     pub audit: AuditConfig,
     /// The settings of metrics and traces.
     pub metrics: MetricsConfig,
-    /// The brokers of a new cluster; empty: this broker alone. Later only their addresses count.
+    /// The brokers of a new cluster; empty: this broker alone. After bootstrap, only their
+    /// addresses are used.
     pub peers: Vec<PeerSeed>,
     pub(super) peer_list: PeerList,
     pub(super) settings: Settings,

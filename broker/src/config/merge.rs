@@ -1,6 +1,7 @@
 //! Merges default, file, environment and flags into one value per key, each with its source.
 //!
-//! A stronger source overrides a weaker one. The overridden value must be valid all the same.
+//! A source with higher precedence overrides one with lower precedence. The overridden value must
+//! still be valid.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ use crate::config::raw::RawSetting;
 use crate::config::raw::RawValue;
 use crate::config::source::SettingSource;
 
-/// The most characters of an unknown key in an error message.
+/// Maximum number of characters of an unknown key in an error message.
 const SHOWN_CHARACTERS_MAX: usize = 64;
 /// The sections of a client's configuration. Their variables may be in the environment of a broker.
 const CLIENT_SECTIONS: [&str; 6] = ["client", "producer", "subscribe", "group", "read", "topic"];

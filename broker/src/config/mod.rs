@@ -1,4 +1,4 @@
-//! The broker's configuration: file, environment and flags, merged and checked once at the start.
+//! The broker's configuration: file, environment and flags, merged and checked once at startup.
 //!
 //! One table (`key`) defines all keys with their ranges and defaults. The printed configuration and
 //! the example file are generated from it. This module uses no other module of the broker.

@@ -1,10 +1,10 @@
-//! Finds the key that a misspelt one stands for.
+//! Suggests the nearest valid key for a misspelt one.
 
 use quorate_protocol::edit_distance;
 
 use crate::config::key::KEYS;
 
-/// The most edits between a misspelt key and the correct one.
+/// Maximum edit distance between a misspelt key and its suggestion.
 const EDITS_MAX: usize = 3;
 
 /// The existing key most similar to `path`, if there is one. A key of the same name in another

@@ -1,4 +1,5 @@
-//! The `[[peers]]` of the configuration file: the brokers of a new cluster, and where they can be reached later.
+//! The `[[peers]]` of the configuration file: the brokers that bootstrap a new cluster, and their
+//! addresses afterwards.
 //!
 //! Only the file can set them. Environment and flags do not change them.
 
@@ -15,7 +16,7 @@ use crate::config::source::SettingSource;
 use crate::config::value::PrintedValue;
 use crate::config::value::Unit;
 
-/// The most brokers of a cluster.
+/// Maximum number of brokers of a cluster.
 const PEERS_MAX: usize = 64;
 const ID: Form = Form::Number {
     unit: Unit::One,

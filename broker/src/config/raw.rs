@@ -8,7 +8,7 @@ use quorate_net::without_secrets;
 use crate::config::source::SettingSource;
 use crate::config::value::PrintedValue;
 
-/// The most characters of a value in an error message.
+/// Maximum number of characters of a value in an error message.
 const SHOWN_CHARACTERS_MAX: usize = 64;
 
 /// A value as its source wrote it.

@@ -1,4 +1,4 @@
-//! Which settings a running broker takes from a configuration that was read again.
+//! Configuration reload: which changed settings a running broker applies, and which need a restart.
 
 use std::pin::Pin;
 
@@ -25,7 +25,7 @@ pub(crate) const LIVE_KEYS: [&str; 11] = [
 pub struct ReloadReport {
     /// Settings that are in use now.
     pub applied: Vec<String>,
-    /// Settings that the next start uses.
+    /// Settings that take effect at the next restart.
     pub needs_restart: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ pub trait ConfigSource: Send + Sync {
 }
 
 impl Config {
-    /// Takes the changed settings that apply without a restart.
+    /// Applies the changed settings that apply without a restart.
     pub(crate) fn reload(&mut self, new: &Self) -> ReloadReport {
         let mut report = ReloadReport::default();
         let mut settings = self.settings.clone();

@@ -21,11 +21,11 @@ pub struct NodeConfig {
     pub cluster: String,
     /// The directory with the broker's data.
     pub data_dir: PathBuf,
-    /// The directory for what the broker keeps outside `data_dir`.
+    /// The directory for state that the broker keeps outside `data_dir`.
     pub state_dir: PathBuf,
     /// Whether `serve --init` may bootstrap a cluster.
     pub bootstrap: bool,
-    /// Whether a cluster that this broker founds begins without access rules.
+    /// Whether a cluster that this broker bootstraps starts without access rules.
     pub founds_closed: bool,
 }
 
@@ -71,13 +71,13 @@ pub struct StorageConfig {
 pub struct RaftConfig {
     /// The unit in which Raft counts time.
     pub tick: Duration,
-    /// Time between two heartbeats of a leader; a multiple of `tick`.
+    /// Interval between heartbeats of a leader; a multiple of `tick`.
     pub heartbeat: Duration,
     /// Shortest election timeout.
     pub election_min: Duration,
     /// Longest election timeout.
     pub election_max: Duration,
-    /// The most bytes of entries in one replication message.
+    /// Maximum number of bytes of entries in one replication message.
     pub append_bytes_max: ByteSize,
     /// Whether leadership returns to the first replica of a partition.
     pub preferred_leader: bool,
@@ -120,7 +120,7 @@ pub struct LimitsConfig {
     pub auto_create_partitions: Option<u32>,
     /// How long clients are served without contact to the metadata's leader; `None`: without limit.
     pub metadata_silence_max: Option<Duration>,
-    /// The longest time from the signal to stop until the process ends.
+    /// The longest time from the shutdown signal until the process exits.
     pub shutdown_max: Duration,
 }
 
@@ -138,7 +138,7 @@ pub struct LoggingConfig {
 pub struct AuditConfig {
     /// The file; `None`: there is no audit log.
     pub file: Option<PathBuf>,
-    /// Whether it also has the streams that clients open.
+    /// Whether it also records the streams that clients open.
     pub access: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Reads and changes the access rules.
+//! Reads and changes the access rules (ACLs).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,8 @@ impl Metadata {
         self.change_rules(change, Command::Access).await
     }
 
-    /// The same with another command for the change. A dry run returns the rules as they would be.
+    /// As [`Self::change_access_rules`], with the command supplied by the caller. A dry run returns
+    /// the rules as they would be.
     pub(super) async fn change_rules(
         &self,
         change: &ChangeAccessRules,
@@ -95,8 +96,8 @@ impl Metadata {
         Ok(changed(&self.access_rules(), change))
     }
 
-    /// Proposes a command and waits briefly until this broker has applied it. Every broker does so by itself; the wait lets
-    /// the caller see its own change.
+    /// Proposes a command and waits briefly until this broker has applied it. Every broker applies
+    /// it independently; the wait lets the caller see its own change.
     pub(super) async fn propose_and_apply(&self, command: Command) -> Result<(), MetadataError> {
         let Effect::Applied { epoch } = self.propose(command).await? else {
             return Err(unexpected_effect());

@@ -1,4 +1,4 @@
-//! Puts access rules on trial, and restores the earlier ones when the time is over.
+//! Access trials: applies new access rules temporarily, and rolls them back when the trial expires.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use crate::replication::RaftRole;
 
 /// The shortest and the longest trial, in seconds.
 const TRIAL_S: std::ops::RangeInclusive<u32> = 1..=7 * 24 * 3_600;
-/// Time between two looks at the trial.
+/// Interval between checks for an expired trial.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Metadata {
-    /// Changes the access rules for a time.
+    /// Changes the access rules temporarily.
     ///
     /// # Errors
     /// A rule or the time is not valid, rules are on trial already, or the change was not committed.
@@ -51,7 +51,8 @@ impl Metadata {
         Ok(AccessTrialEnded { version })
     }
 
-    /// When the earlier access rules hold again, in microseconds since the Unix epoch; `None`: no rules are on trial.
+    /// When the earlier access rules are restored, in microseconds since the Unix epoch; `None`: no
+    /// rules are on trial.
     #[must_use]
     pub fn access_trial_until(&self) -> Option<u64> {
         let state = self.shared.applied.state.read();
@@ -59,7 +60,7 @@ impl Metadata {
     }
 }
 
-/// While this broker leads group 0, restores the rules from before a trial when its time is over.
+/// While this broker leads group 0, restores the rules from before a trial when it expires.
 pub(super) async fn end_expired_trials(
     proposer: Arc<Proposer>,
     applied: Arc<AppliedMetadata>,
@@ -92,7 +93,7 @@ pub(super) async fn end_expired_trials(
     stop.run_until_cancelled(looks).await;
 }
 
-/// The version of the rules whose trial is over.
+/// The version of the rules whose trial has expired.
 fn expired(applied: &AppliedMetadata, now_us: u64) -> Option<u64> {
     let state = applied.state.read();
     let trial = state.access_trial.as_ref();

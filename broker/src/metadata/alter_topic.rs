@@ -1,4 +1,4 @@
-//! Changes existing topics, and says what a change does besides.
+//! Alters existing topics, and reports the side effects of a change.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ use crate::metadata::state::topology::Topic;
 use crate::metadata::state::validate;
 use crate::partition::needs_smaller_segments;
 
-/// How long another broker may take to say what its partitions would lose.
+/// Timeout for another broker to report how many bytes its partitions would lose.
 const EXPIRED_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Metadata {
@@ -84,7 +84,7 @@ impl Metadata {
         })
     }
 
-    /// Checks what is named against this broker's limits. What stays as it is may exceed them.
+    /// Checks the changed values against this broker's limits. Unchanged values may exceed them.
     fn check_change(&self, topic: &Topic, change: &TopicChange) -> Result<(), MetadataError> {
         let mut limits = self.shared.limits();
         let (old, new) = (topic.settings, change.apply_to(&topic.settings)?);
@@ -125,7 +125,8 @@ impl Metadata {
         let down = self.shared.context.brokers_down();
         let up = brokers.iter().filter(|id| !down.contains(id)).count();
         let (replicas, needed) = (to_usize(replicas), to_usize(replicas / 2 + 1));
-        // Other errors say more if the cluster is too small, or if this broker is the one that is cut off.
+        // Other errors are more informative if the cluster is too small, or if this broker is the
+        // one that is partitioned from the others.
         if up >= needed || replicas > brokers.len() || up < 2 {
             return Ok(());
         }
@@ -158,7 +159,7 @@ impl Metadata {
         Ok(())
     }
 
-    /// What the change does besides changing settings, in sentences for people.
+    /// The side effects of the change, as human-readable sentences.
     async fn effects(&self, before: &Topic, after: &Topic) -> Vec<String> {
         let mut effects = Vec::new();
         if is_stricter(&before.settings, &after.settings) {
@@ -225,7 +226,7 @@ impl Metadata {
 
 /// Whether records can expire that did not before.
 fn is_stricter(before: &TopicSettings, after: &TopicSettings) -> bool {
-    // 0 stands for no limit.
+    // 0 means no limit.
     let lower = |before: u64, after: u64| after != 0 && (before == 0 || after < before);
     lower(before.retention_bytes, after.retention_bytes)
         || lower(before.retention_time_ms, after.retention_time_ms)

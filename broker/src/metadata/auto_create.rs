@@ -1,4 +1,4 @@
-//! Creates topics that producers open.
+//! Auto-creates a topic when a producer first opens it.
 
 use quorate_protocol::CreateTopic;
 use quorate_protocol::TopicSettings;

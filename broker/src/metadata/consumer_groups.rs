@@ -143,7 +143,7 @@ fn check_name(name: &str) -> Result<(), MetadataError> {
     })
 }
 
-/// Refuses a member that expects other settings than the group has.
+/// Refuses a consumer that expects other settings than the group has.
 fn check_settings(group: &ConsumerGroup, expected: &[GroupSetting]) -> Result<(), MetadataError> {
     // `from` matters only when the group is created.
     let lasting = expected

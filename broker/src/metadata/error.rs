@@ -1,4 +1,4 @@
-//! Why a request to the metadata fails.
+//! The error type of metadata requests.
 
 use quorate_protocol::ErrorCode;
 

@@ -1,4 +1,4 @@
-//! The feature level of the cluster, for the rest of the broker and for administrators.
+//! Reads, watches and finalizes the cluster's feature level.
 
 use std::time::Duration;
 

@@ -43,7 +43,7 @@ impl Metadata {
     /// The use was not committed. The link may be used up nevertheless.
     pub async fn use_login_link(&self, hash: &str) -> Result<Option<GatewayToken>, MetadataError> {
         let now_us = self.shared.clock.now_micros();
-        // A stranger's request must not cause a command.
+        // An unauthenticated request must not cause a write to the metadata log.
         let link = self.gateway_token(hash);
         let Some(link) = link.filter(|link| link.login && link.is_valid(now_us)) else {
             return Ok(None);
@@ -56,7 +56,7 @@ impl Metadata {
         }
     }
 
-    /// Ends a login at all gateways. `expires` is the Unix time at which its cookie expires.
+    /// Invalidates a login at all gateways. `expires` is the Unix time at which its cookie expires.
     ///
     /// # Errors
     /// The feature level is below 3, there are too many logouts, or the change was not committed.

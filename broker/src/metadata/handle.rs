@@ -118,7 +118,8 @@ impl Metadata {
         Self { shared, entry }
     }
 
-    /// A handle whose changes are noted in the cluster's history. At feature level 1 there is none.
+    /// A handle whose changes are recorded in the cluster's history. Feature level 1 has no
+    /// history.
     #[must_use]
     pub fn noting(&self, entry: HistoryEntry) -> Self {
         let kept = self.shared.applied.feature_level() > 1;
@@ -146,7 +147,7 @@ impl Metadata {
         &self.shared.leaders
     }
 
-    /// The broker that leads a group, and its term.
+    /// The broker that leads a Raft group, and its term.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<(BrokerId, Term)> {
         self.shared.leaders.leader_of(group)
@@ -199,9 +200,9 @@ impl Metadata {
         lags
     }
 
-    /// Changes the cluster's members, a partition's replicas or its preferred leader. Refuses a
-    /// change that would leave a group without a majority. The leaders of the affected groups carry
-    /// the change out afterwards.
+    /// Changes the cluster's brokers, a partition's replicas or its preferred leader. Refuses a
+    /// change that would leave a Raft group without a majority. The leaders of the affected groups
+    /// carry the change out afterwards.
     ///
     /// # Errors
     /// The change is refused, with the reason, or it was not committed.

@@ -1,7 +1,9 @@
-//! What a broker checks before it issues a certificate, so that none outlasts a revocation.
+//! Orders certificate issuance against revocations, so that no new certificate escapes a
+//! revocation.
 //!
-//! The broker chooses the time of the certificate, commits a command, and applies the log up to it. A revocation before that
-//! command is then known here. One after it covers the time, whatever the clocks of the two brokers say (feature level 3).
+//! The broker chooses the certificate's issue time, commits a command, and applies the log up to
+//! it. A revocation before that command is then known here. A revocation after it covers the issue
+//! time, regardless of clock skew between the two brokers (feature level 3).
 
 use std::time::Duration;
 
@@ -14,9 +16,11 @@ use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::credentials::CredentialCommand;
 
-/// Times of issue are whole seconds, so a new certificate has to wait for the second after a revocation.
+/// Issue times are whole seconds, so a new certificate has to wait for the second after a
+/// revocation.
 const SECOND: Duration = Duration::from_secs(1);
-/// How many seconds it waits at most. The revocation may have the time of a clock that is ahead.
+/// Maximum number of seconds to wait. The revocation may have been timestamped by a clock that is
+/// ahead.
 const WAITS_MAX: usize = 2;
 
 impl Metadata {

@@ -13,12 +13,12 @@ use crate::metadata::state::join_tokens::JoinTokenCommand;
 use crate::metadata::state::join_tokens::refused;
 
 impl Metadata {
-    /// The join tokens, as far as this broker has applied the metadata, ordered by their end.
+    /// The join tokens, as far as this broker has applied the metadata, ordered by expiry.
     pub(crate) fn join_tokens(&self) -> Vec<JoinToken> {
         self.shared.applied.state.read().join_tokens.sorted()
     }
 
-    /// The number of a new token: random, and not 0.
+    /// The id of a new token: random, and not 0.
     pub(crate) fn new_join_token_id(&self) -> u64 {
         let [_, _, _, _, _, _, _, _, low @ ..] = (self.shared.entropy)().to_be_bytes();
         u64::from_be_bytes(low).max(1)

@@ -1,4 +1,4 @@
-//! Reloads of a broker's configuration that an administrator asks for.
+//! Handles an administrator's request to reload a broker's configuration.
 
 use std::sync::Weak;
 
@@ -17,7 +17,7 @@ use crate::metadata::reload_slot::Reload;
 use crate::metadata::state::validate::Limits;
 
 impl Metadata {
-    /// Sets what reloads the configuration of this broker.
+    /// Sets the callback that reloads this broker's configuration.
     pub fn set_reload(&self, reload: Weak<dyn Reload>) {
         // It is set once, at the end of the start.
         let _unset = self.shared.context.reload.0.set(reload);

@@ -1,4 +1,4 @@
-//! Reads or checks the configuration of this broker again, when an administrator asks for it.
+//! Holds the callback that reloads or validates this broker's configuration on request.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::config::ReloadReport;
 use crate::metadata::error::MetadataError;
 use crate::peers::BoxFuture;
 
-/// How long the check may take whether a broker could start.
+/// Timeout of the check whether a broker could restart.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long another broker may take to answer a request that includes that check. Clients wait 5 s by default.
 pub(super) const CHECKED_ANSWER_TIME_MAX: Duration = Duration::from_secs(4);
@@ -44,7 +44,8 @@ impl fmt::Debug for ReloadSlot {
 }
 
 impl ReloadSlot {
-    /// Reloads the configuration of this broker, and describes what came of it. It advises a restart only if that would succeed.
+    /// Reloads the configuration of this broker, and describes the result. It advises a restart
+    /// only if that would succeed.
     pub(crate) async fn reload(&self) -> Result<ClusterChanged, MetadataError> {
         let report = self.get()?.reload().map_err(MetadataError::invalid)?;
         let mut detail = match report.applied.as_slice() {

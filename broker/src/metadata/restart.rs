@@ -1,4 +1,5 @@
-//! Restarts of brokers that an administrator asks for. The broker stops in order; its supervisor starts it again.
+//! Handles an administrator's request to restart a broker. The broker shuts down gracefully; its
+//! supervisor starts it again.
 
 use bytes::Bytes;
 use quorate_protocol::BrokerId;
@@ -63,7 +64,8 @@ impl Metadata {
         Ok(ClusterChanged { changed, detail })
     }
 
-    /// Sends a request to another broker, which begins with the check of its start. This broker only makes the check.
+    /// Sends a request to another broker, which first checks that it could restart. If the target
+    /// is this broker, only the check runs.
     async fn ask_with_check(&self, broker: BrokerId, op: Op) -> Result<(), MetadataError> {
         let directory = self.shared.proposer.directory();
         if broker == directory.own_id {

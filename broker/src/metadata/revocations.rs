@@ -1,4 +1,4 @@
-//! Refuses credentials that have not expired, and lists those that are refused.
+//! Revokes credentials before they expire, and lists the revocations.
 
 use std::sync::Arc;
 
@@ -25,11 +25,11 @@ use crate::metadata::state::join_tokens::JoinTokenCommand;
 use crate::metadata::state::revocations::RevocationCommand;
 use crate::metadata::state::revocations::key;
 
-/// The most digits of a serial number. RFC 5280 allows 40.
+/// Maximum number of digits of a serial number. RFC 5280 allows 40.
 const SERIAL_DIGITS_MAX: usize = 64;
 
 impl Metadata {
-    /// The credentials that are not accepted any more, as far as this broker has applied the metadata.
+    /// The credentials that are no longer accepted, as far as this broker has applied the metadata.
     #[must_use]
     pub fn revocations(&self) -> Arc<Revocations> {
         Arc::clone(self.topology().revocations())
@@ -46,7 +46,8 @@ impl Metadata {
         }
     }
 
-    /// Refuses the credentials that a principal has now and withdraws its join tokens, or accepts the credentials again.
+    /// Revokes a principal's current credentials and withdraws its join tokens, or accepts the
+    /// credentials again.
     ///
     /// # Errors
     /// The principal or serial number is not valid, there is nothing to undo, or the change was not committed.

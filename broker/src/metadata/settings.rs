@@ -1,4 +1,4 @@
-//! What the metadata is started with, and why a start fails.
+//! The configuration and environment of the metadata module, and its startup errors.
 
 use std::fmt;
 use std::io;
@@ -53,7 +53,7 @@ pub struct Config {
     pub first_start: FirstStart,
     /// Whether the log of group 0 may be created: the data directory never held a complete group.
     pub fresh: bool,
-    /// Whether a cluster that this broker founds begins without access rules.
+    /// Whether a cluster that this broker bootstraps starts without access rules.
     pub founds_closed: bool,
     /// Whether leadership returns to the first replica of a partition.
     pub preferred_leader: bool,
@@ -78,9 +78,9 @@ pub enum CertificateState {
     /// Clients accept it.
     #[default]
     Valid,
-    /// Its time is over.
+    /// It has expired.
     Expired,
-    /// Its time has not begun.
+    /// It is not valid yet.
     NotYetValid,
 }
 
@@ -108,13 +108,14 @@ pub struct LocalStatus {
 }
 
 impl LocalStatus {
-    /// Whether other brokers should lead instead of this one: clients cannot publish to it or not connect.
+    /// Whether other brokers should lead instead of this one: clients cannot publish or connect to
+    /// it.
     pub(in crate::metadata) fn is_unfit_to_lead(&self) -> bool {
         self.disk_full || self.certificate != CertificateState::Valid
     }
 }
 
-/// What the metadata needs from outside.
+/// The external dependencies of the metadata module.
 pub struct Environment {
     /// The replication of group 0.
     pub replication: Replication<MetadataMachine>,
@@ -150,7 +151,7 @@ impl fmt::Debug for Environment {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MetadataStartError {
-    /// The data directory was used before, but the log of group 0 or the file `founding` is missing.
+    /// The data directory was used before, but the log of group 0 or the bootstrap file is missing.
     #[error(
         "{} is missing, although the data directory was used before: restore the whole directory, or \
          replace this broker's storage; if the broker was never ready, remove the directory and \
@@ -162,10 +163,10 @@ pub enum MetadataStartError {
     Io {
         /// The path that was accessed.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The file `founding` cannot be read or written.
+    /// The bootstrap file cannot be read or written.
     #[error(transparent)]
     Origin(#[from] OriginError),
     /// The broker has to join a cluster, but its configuration names no member.
@@ -174,7 +175,7 @@ pub enum MetadataStartError {
      [[peers]]"
     )]
     NoPeers,
-    /// The broker has been in a cluster, and no broker that it knows has data of it.
+    /// The broker has been in a cluster, and no broker that it knows has that cluster's data.
     #[error(
         "this broker has been a member of a cluster, but its data directory is empty, and so are those of all other \
          members that {} names", .0.display()
@@ -196,7 +197,7 @@ pub enum MetadataStartError {
          --replace"
     )]
     Halted(Halt),
-    /// Another broker has rejected this process for good.
+    /// Another broker has rejected this process permanently.
     #[error("{0}")]
     Fenced(String),
     /// This broker could not be registered.

@@ -137,7 +137,7 @@ impl Metadata {
     }
 }
 
-/// Starts what the leader of group 0 does for the cluster.
+/// Starts the tasks that the leader of group 0 runs for the cluster.
 fn start_group_tasks(
     (proposer, applied): (&Arc<Proposer>, &Arc<AppliedMetadata>),
     newest_level: u16,

@@ -1,5 +1,5 @@
-//! The format of a partition's checkpoint: the deduplication state, the positions of consumer groups and the passes of
-//! compaction after one log entry.
+//! The format of a partition's checkpoint: the deduplication state, the positions of consumer
+//! groups and the compaction passes, as of one log entry.
 //!
 //! Equal states have equal bytes. Bytes that are not exactly one state are refused.
 
@@ -65,7 +65,7 @@ pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords)
     Bytes::from(writer.into_bytes())
 }
 
-/// Decodes a state; no bytes stand for the state of a new partition.
+/// Decodes a state; no bytes represent the state of a new partition.
 pub(crate) fn decode(
     state: &[u8],
     window: WindowLimits,

@@ -1,7 +1,7 @@
 //! Decides when a compacted topic is compacted, and up to which offset.
 //!
-//! The leader orders each pass in the log, so all replicas do the same ones. Only closed segments are compacted. A record
-//! that deletes a key stays for a time, so that readers see it.
+//! The leader orders each pass in the log, so all replicas do the same ones. Only closed segments
+//! are compacted. Tombstones are retained for a time, so that readers see them.
 
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
 use crate::partition::retention::RetentionStep;
 
-/// A pass begins when the new records have this share of the bytes of the compacted ones.
+/// A pass begins when the new records reach this percentage of the bytes of the compacted ones.
 const NEW_PERCENT: u64 = 33;
-/// Replaced records are removed after this time at the latest, also in a topic without new ones.
+/// Replaced records are removed after this time at the latest, even in a topic without new records.
 const COMPACTED_WITHIN: Duration = Duration::from_secs(24 * 3600);
-/// How long deletions stay if `retention_time_ms` is not set.
+/// How long tombstones are retained if `retention_time_ms` is not set.
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Earlier passes that are remembered.
 const PASSES_MAX: usize = 64;
@@ -34,7 +34,7 @@ struct EarlierPass {
     micros: u64,
 }
 
-/// What the log says about compaction.
+/// The compaction passes recorded in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct CompactionHistory {
     newest: CompactionOrder,
@@ -59,12 +59,13 @@ impl CompactionHistory {
         let until = order.until;
         self.passes.push(EarlierPass { until, micros });
         if self.passes.len() > PASSES_MAX {
-            // The oldest one stays: it is the next whose deletions can go.
+            // The oldest pass is kept: its tombstones are the next to expire.
             self.passes.remove(1);
         }
     }
 
-    /// All readers had time to see the deletions below this offset since older values were removed.
+    /// The offset below which tombstones have expired: all readers have had time to see them since
+    /// the older values were removed.
     fn expired_tombstones(&self, now_micros: u64, stay: Duration) -> Offset {
         let since = |pass: &&EarlierPass| {
             Duration::from_micros(now_micros.saturating_sub(pass.micros)) >= stay

@@ -1,4 +1,5 @@
-//! The compactor: does the passes that the logs of compacted topics order, one at a time, and keeps their indexes of keys.
+//! The compactor: runs the compaction passes recorded in the logs of compacted topics, one at a
+//! time, and maintains their key indexes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use crate::partition::handle::Partition;
 use crate::partition::registry::Registry;
 
-/// Time between two searches for logs with a new pass.
+/// Interval between searches for logs with a new pass.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// A pass reads and writes at most so many bytes per second, so that publishers do not notice it.
+/// A pass reads and writes at most this many bytes per second, so that publishers do not notice it.
 const BYTES_PER_SECOND: u32 = 64 << 20;
 /// The same for an index. It must not fall behind the publishers: the next search for a key would wait for it.
 const INDEX_BYTES_PER_SECOND: u32 = 256 << 20;
@@ -53,7 +54,7 @@ impl Compactor {
                 let stepped = upkeep.step(end);
                 (upkeep, stepped)
             };
-            // Passes wait for the disk again and again, which would delay the index.
+            // Passes often wait for the disk, which would delay the index.
             let Some((returned, stepped)) = self.run_on(IoPool::Read, step).await else {
                 return;
             };
@@ -72,11 +73,11 @@ impl Compactor {
 
     async fn compact(&self, partition: Partition) {
         let log = partition.log();
-        // After a restart the log still has the segments of a pass that had ended.
+        // After a restart the log still has the segments of a pass that had completed.
         partition.discard(log.compacted_until());
         let order = partition.compaction_order();
         let is_done = log.newest_pass() == Some((order, true));
-        // The own disk may lack records that other replicas have committed.
+        // The local disk may lack records that other replicas have committed.
         if order.pass == 0 || is_done || log.log_end() < order.until {
             return;
         }
@@ -108,7 +109,8 @@ impl Compactor {
                 }
             }
         }
-        // A snapshot has replaced the log, or an interrupted pass was completed first: the next search goes on.
+        // A snapshot has replaced the log, or an interrupted pass was completed first: the next
+        // search continues.
         if log.newest_pass() != Some((order, true)) {
             return;
         }

@@ -1,4 +1,4 @@
-//! What a producer demands of the log at the moment of an append.
+//! Conditional appends: what a producer expects of the log at the moment of the append.
 
 use quorate_protocol::DraftBatch;
 use quorate_protocol::ErrorCode;
@@ -17,7 +17,7 @@ pub enum Condition {
     Newest(NewestOfKey),
 }
 
-/// What is known about the key of a batch before the append.
+/// What is known about a batch's key before the append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewestOfKey {
     /// The offset that the producer expects; `None`: the key has no record, or is deleted.

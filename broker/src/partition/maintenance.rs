@@ -1,5 +1,5 @@
-//! Starts the periodic tasks on a broker's partitions, retention, compaction and the scrubber, and says what other retention
-//! limits would do.
+//! Starts the periodic tasks on a broker's partitions (retention, compaction, scrubbing), and
+//! previews the effect of other retention limits.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! Partitions: validation, deduplication, high watermark, reads, retention and checkpoints.
 //!
-//! This module knows topics but no clients. The decisions are made in plain structs (`rules`, `dedup`,
-//! `retention`, `compaction`); [`Partition`] and [`Registry`] connect them to replication.
+//! This module knows about topics but not about clients. The decisions are made in plain structs
+//! (`rules`, `dedup`, `retention`, `compaction`); [`Partition`] and [`Registry`] connect them to
+//! replication.
 
 mod append;
 mod batch_cache;

@@ -1,4 +1,4 @@
-//! Why a replica could not be opened, or its directory not be removed.
+//! Errors of opening a replica and of deleting its directory.
 
 use std::io;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ pub enum PartitionOpenError {
     Io {
         /// The path of the failed operation.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The directory holds a newer replica than the metadata that this broker has applied.
@@ -68,7 +68,7 @@ impl PartitionOpenError {
     }
 }
 
-/// Why the directory of a deleted group still exists.
+/// Why the directory of a deleted Raft group still exists.
 #[derive(Debug, thiserror::Error)]
 #[error("group {group}: its directory could not be removed: {source}")]
 pub struct DeleteError {

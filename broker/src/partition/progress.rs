@@ -25,8 +25,8 @@ pub struct Leadership {
     pub role: RaftRole,
     /// The term of that role.
     pub term: Term,
-    /// Whether this is a leader that has applied the first entry of its term: only then it accepts
-    /// batches.
+    /// Whether this is a leader that has applied the first entry of its term: only then does it
+    /// accept batches.
     pub ready: bool,
     /// The leader, as far as this replica knows.
     pub leader: Option<ReplicaId>,
@@ -74,7 +74,7 @@ impl LeadershipChanges {
         self.notify();
     }
 
-    /// The partitions that this broker leads may be others now.
+    /// Signals that the set of partitions that this broker leads may have changed.
     pub(crate) fn notify(&self) {
         self.count
             .send_modify(|count| *count = count.wrapping_add(1));
@@ -94,7 +94,7 @@ pub(crate) struct Progress {
     leadership: watch::Sender<Leadership>,
     /// The records below this offset were deleted by a request.
     deleted_below: AtomicU64,
-    /// What the log says about compaction.
+    /// The compaction passes recorded in the log.
     pub(crate) compactions: RwLock<CompactionHistory>,
 }
 

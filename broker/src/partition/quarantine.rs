@@ -1,4 +1,5 @@
-//! Renames the directory of a damaged or superseded replica, so that operators can still inspect it.
+//! Quarantines the directory of a damaged or superseded replica by renaming it, so that operators
+//! can still inspect it.
 
 use std::io;
 use std::path::Path;
@@ -6,7 +7,7 @@ use std::path::PathBuf;
 
 use quorate_storage::Storage;
 
-/// Renamed directories that may exist per group.
+/// Maximum number of quarantined directories per Raft group.
 const KEPT_MAX: u32 = 1_000;
 
 /// Renames a directory durably and returns its new path; `None` if there is no such directory.

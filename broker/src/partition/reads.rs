@@ -73,7 +73,7 @@ pub enum ReadEnd {
     /// Before the first record that is appended at this time or later, in microseconds since the Unix epoch. No
     /// such record is committed yet.
     Time(u64),
-    /// Nowhere.
+    /// The read has no end.
     Never,
 }
 
@@ -90,7 +90,8 @@ pub(crate) struct CommittedReader {
 }
 
 impl CommittedReader {
-    /// The newest committed record of a key, unless that deletes the key or has expired; and the end of what was searched.
+    /// The newest committed record of a key, unless it is a tombstone or has expired; and the end
+    /// of what was searched.
     pub(crate) async fn newest(
         &self,
         key: Bytes,

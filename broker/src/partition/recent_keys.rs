@@ -1,4 +1,4 @@
-//! The keys of the records that a leader has appended last to a compacted topic.
+//! The keys that a leader has most recently appended to a compacted topic.
 //!
 //! Between the search for the newest record of a key and the append of a batch that depends on it, other batches may be
 //! appended. Only this table knows their keys at that moment.
@@ -12,7 +12,7 @@ use quorate_protocol::Offset;
 use quorate_protocol::RecordView;
 use quorate_protocol::records;
 
-/// The most keys, in 256 KiB.
+/// Maximum number of keys, in 256 KiB.
 const KEYS_MAX: usize = 16_384;
 
 /// The keys of one partition, as hashes of 64 bits. Two keys with the same hash count as the same: a batch may then be refused
@@ -21,7 +21,7 @@ const KEYS_MAX: usize = 16_384;
 pub(crate) struct RecentKeys {
     /// The records from this offset on are known. `None`: this leader has appended none.
     first: Option<Offset>,
-    /// The lowest bit of a hash says whether the record deletes the key.
+    /// The lowest bit of a hash says whether the record is a tombstone.
     keys: VecDeque<(Offset, u64)>,
 }
 
@@ -59,8 +59,8 @@ impl RecentKeys {
         *self = Self::default();
     }
 
-    /// The newest record of a key from the offset `from` on, if the next record gets the offset `next`. `Some(None)`: it deletes the
-    /// key.
+    /// The newest record of a key from the offset `from` on, if the next record gets the offset
+    /// `next`. `Some(None)`: it is a tombstone.
     pub(crate) fn newest_of(
         &self,
         key: &[u8],
@@ -128,7 +128,7 @@ mod tests {
         })
     }
 
-    /// 0: it deletes the key.
+    /// 0: a tombstone.
     fn newest(
         recent: &RecentKeys,
         key: &str,

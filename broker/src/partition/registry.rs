@@ -1,6 +1,6 @@
 //! [`Registry`]: opens, finds, trims and deletes the partitions of this broker.
 //!
-//! It never changes the directory of a group that the caller has not named.
+//! It never changes the directory of a Raft group that the caller has not named.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -60,7 +60,7 @@ use crate::replication::Halt;
 use crate::replication::Inspection;
 use crate::replication::Replication;
 
-/// Brokers of this feature level understand that records are hidden before their segment is removed.
+/// Brokers of this feature level support hiding records before their segment is removed.
 const HIDING_LEVEL: u16 = 2;
 /// Brokers of this feature level close a segment whenever the leader asks for it.
 const CLOSING_LEVEL: u16 = 3;
@@ -212,7 +212,7 @@ impl Registry {
         self.shared.config.segment_bytes
     }
 
-    /// Which disks are low, and what keeps space from being freed.
+    /// Which disks are low on space, and what blocks freeing it.
     pub(crate) fn space(&self) -> &SpaceReports {
         &self.shared.space
     }
@@ -421,8 +421,8 @@ impl Registry {
             .collect()
     }
 
-    /// Checks that the directory of an existing replica is there, and that a new replica finds none: the directory
-    /// of an earlier replica is deleted or set aside.
+    /// Checks that the directory of an existing replica is there, and that a new replica finds
+    /// none: the directory of an earlier replica is deleted or quarantined.
     async fn check_directory(
         &self,
         spec: &PartitionSpec,
@@ -480,7 +480,7 @@ impl Registry {
         let mut open = self.shared.open.write();
         let before = open.published.insert(key, partition.clone());
         drop(open);
-        // If it became the leader before, nobody could see that.
+        // A leadership gained before now was not visible to sessions.
         let replica = partition.spec().replica;
         if before.is_none_or(|before| before.spec().replica != replica) {
             self.shared.leadership_changes.notify();
@@ -517,10 +517,10 @@ impl Registry {
             .retain(|_, partition| partition.spec().group != group);
     }
 
-    /// Directories that belong to none of the given groups. The registry never removes them.
+    /// Directories that belong to none of the given Raft groups. The registry never removes them.
     ///
     /// # Errors
-    /// The directory that contains those of all groups cannot be listed.
+    /// Their parent directory cannot be listed.
     pub fn unknown_dirs(&self, known: &BTreeSet<(GroupId, GroupTag)>) -> io::Result<Vec<PathBuf>> {
         let groups = self.shared.config.data_dir.join("g");
         if !self.shared.storage.exists(&groups)? {
@@ -532,7 +532,7 @@ impl Registry {
         Ok(unknown.map(|entry| groups.join(entry.name)).collect())
     }
 
-    /// Lets retention do what needs a feature level once the cluster has it.
+    /// Enables the retention features that need a feature level once the cluster reaches it.
     pub fn follow_feature_level(&self, level: watch::Receiver<u16>) {
         // The level of a broker has one source.
         let _known = self.shared.feature_level.set(level);

@@ -1,8 +1,8 @@
 //! Decides which segments of a log exceed the topic's retention limits.
 //!
-//! Pure. Only whole segments are removed, and never the newest one. The entry after a trimmed segment
-//! must be applied and begin the next segment: while it is uncommitted, that segment may still vanish. Expired records of the
-//! segments that stay are hidden from readers.
+//! No I/O. Only whole segments are removed, and never the newest one. The entry after a trimmed
+//! segment must be applied and begin the next segment: while it is uncommitted, that segment may
+//! still vanish. Expired records of the segments that stay are hidden from readers.
 
 use std::time::Duration;
 
@@ -23,12 +23,13 @@ const SEGMENTS_KEPT: u64 = 4;
 /// Only closed segments are compacted, so those of compacted topics are small.
 const COMPACTED_SEGMENT_BYTES: ByteSize = ByteSize::new(8 << 20);
 
-/// Readers may find records for this part of the retention time after they have expired.
+/// Expired records may stay readable for this fraction of the retention time.
 const OVERTIME_SHARE: u32 = 64;
 const OVERTIME_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// A segment with deleted records is closed at this age, so that it can be removed when the rest of them is deleted. A work queue
-/// that releases records all the time begins a segment no more often for this reason.
+/// A segment with deleted records is closed at this age, so that it can be removed when the rest of
+/// them is deleted. A work queue that releases records all the time rolls a segment at most this
+/// often because of it.
 const DELETED_AGE_MAX: Duration = Duration::from_secs(30);
 /// While a disk is low, a segment of this size is closed as soon as all its records are deleted.
 const URGENT_BYTES_MIN: u64 = 1 << 20;
@@ -103,8 +104,8 @@ impl Limits {
         }
     }
 
-    /// The time before which records have expired, if the oldest record has and none were hidden up to a similar time, `hidden`.
-    /// All times are microseconds since the Unix epoch.
+    /// The expiry cutoff, if the oldest record has expired and the previous cutoff, `hidden`, is
+    /// not recent. All times are microseconds since the Unix epoch.
     pub(crate) fn hides_before(
         &self,
         segments: &[SegmentInfo],
@@ -199,7 +200,7 @@ pub(crate) fn plan(
         trim = Some(RetentionStep::Trim(segment.last_index));
     }
     let holds_records = |segment: &&SegmentInfo| segment.next_offset > segment.base_offset;
-    // Only `last_time` is corrected if a wrong clock dated the records.
+    // Only `last_time` is corrected if a wrong clock timestamped the records.
     let age = |segment: &SegmentInfo| age_since(segment.first_time.min(segment.last_time));
     let roll = || {
         segments

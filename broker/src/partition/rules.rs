@@ -1,6 +1,7 @@
 //! Validates a batch before deduplication: topic, sizes, sequence numbers.
 //!
-//! Pure. Takes constant time, unless the topic is compacted or the batch is larger than the topic's limit for one record.
+//! No I/O. Takes constant time, unless the topic is compacted or the batch is larger than the
+//! topic's limit for one record.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

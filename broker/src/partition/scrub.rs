@@ -22,9 +22,9 @@ use crate::partition::registry::Registry;
 
 /// Bytes read in one step.
 const STEP_BYTES: usize = 1 << 20;
-/// Time between two steps: with the above, at most about 32 MiB/s.
+/// Interval between steps: with the above, at most about 32 MiB/s.
 const STEP_INTERVAL: Duration = Duration::from_millis(30);
-/// Time between two searches for replicas to read.
+/// Interval between searches for replicas to read.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum time between two reads of the same replica.
 const REPEAT_AFTER: Duration = Duration::from_secs(3_600);

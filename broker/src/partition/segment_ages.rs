@@ -1,8 +1,9 @@
-//! The ages of a log's segments, for retention; correct even where a wrong clock dated the records.
+//! The ages of a log's segments, for retention; correct even if a wrong clock timestamped the
+//! records.
 //!
-//! Records keep the append times that a wrong clock gave them. The leader therefore measures the age of
-//! entries that arrived during its leadership with the monotonic clock. For entries that are dated in
-//! the future it counts from when it first saw them.
+//! Records keep the append times that a wrong clock gave them. The leader therefore measures the
+//! age of entries that arrived during its leadership with the monotonic clock. For entries that
+//! have timestamps in the future it counts from when it first saw them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What upper modules report about disk space: the disks that are low, and the records that `group.release` cannot delete.
+//! Disk space reports from higher layers: which disks are low, and which records `group.release`
+//! cannot delete.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -47,7 +48,7 @@ impl SpaceReports {
         members.brokers().any(|broker| low.contains(&broker))
     }
 
-    /// The pause of a task that frees space: its usual one, or a short one while a disk is low.
+    /// The interval of a task that frees space: its usual one, or a short one while a disk is low.
     pub(crate) fn pause(&self, usual: Duration) -> Duration {
         match self.low_disks.read().is_empty() {
             true => usual,

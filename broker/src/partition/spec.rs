@@ -1,4 +1,4 @@
-//! The specification of a partition on one broker, and the names of the directories.
+//! The specification of a partition on one broker, and the name of its directory.
 
 use std::path::Path;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! Accepts connections from other brokers: checks each greeting, then serves the connection.
+//! Accepts connections from other brokers: checks each greeting (`PeerHello`), then serves the
+//! connection.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

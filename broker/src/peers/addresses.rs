@@ -1,8 +1,8 @@
 //! Dials a peer at the address in its member record and at the one in this broker's configuration.
 //!
-//! After a move, the records name the old addresses until each broker has registered its new one. For
-//! that the brokers must connect first. Both addresses are safe to try: the certificate shows who
-//! answers.
+//! After the brokers' addresses change, the records name the old addresses until each broker has
+//! registered its new one. For that the brokers must connect first. Both addresses are safe to try:
+//! the certificate shows which broker answers.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::transport::Traffic;
 /// How long the recorded address is dialled alone.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Connects to a peer at the first address that leads to it.
+/// Connects to a peer at the first address that reaches it.
 pub(crate) async fn dial(
     hub: &Hub,
     member: &Member,

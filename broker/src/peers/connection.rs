@@ -1,4 +1,4 @@
-//! A connection that this broker dialled and greeted, and the reasons why there is none.
+//! An outgoing connection that has completed its greeting, and the reasons for being disconnected.
 
 use quorate_protocol::ErrorCode;
 

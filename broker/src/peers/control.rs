@@ -1,4 +1,5 @@
-//! The control stream of a dialled connection: sends requests and periodic probes, receives responses.
+//! The control stream of a dialled connection: sends requests and periodic probes (heartbeats with
+//! clock samples), receives responses.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -41,7 +42,7 @@ struct Probe {
     sent: Duration,
 }
 
-/// Runs until the connection ends, or another process has become the peer.
+/// Runs until the connection ends, or the peer is replaced by a new process.
 pub(crate) async fn run(
     hub: &Arc<Hub>,
     peer: &Arc<Peer>,

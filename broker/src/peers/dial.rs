@@ -239,7 +239,7 @@ fn handle_disconnect(hub: &Hub, peer: &Peer, disconnect: Disconnect, retry: &mut
         }
     }
     hub.update_reach(peer);
-    // The reason may be new although the reach is not.
+    // The reason may have changed even if the reachability has not.
     hub.publish_states();
 }
 

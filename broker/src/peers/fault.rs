@@ -1,4 +1,4 @@
-//! Why this broker ends a connection that a peer dialled, with the code it is closed with.
+//! Why this broker closes an incoming peer connection, and the error code that it sends.
 
 use quorate_protocol::DecodeError;
 use quorate_protocol::ErrorCode;

@@ -1,4 +1,5 @@
-//! The greeting between brokers: `PeerHello`, its acknowledgement, and the checks of both. No I/O.
+//! The greeting, the application-level handshake between brokers: `PeerHello`, its acknowledgement,
+//! and the checks of both. No I/O.
 
 use std::ops::RangeInclusive;
 
@@ -158,7 +159,7 @@ pub(crate) fn reject(rejection: &Rejection) -> HelloReject {
     }
 }
 
-/// The starts of this broker's data directory, for a peer with [`STARTS_FEATURE`].
+/// The start history of this broker's data directory, for a peer with [`STARTS_FEATURE`].
 pub(crate) fn starts(config: &Config) -> PeerStarts {
     PeerStarts {
         last: config.starts.current().number,

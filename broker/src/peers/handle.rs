@@ -37,7 +37,7 @@ use crate::transport::FrameReceiver;
 use crate::transport::FrameSender;
 use crate::transport::PeerEndpoint;
 
-/// The other brokers of the cluster. Cloning gives another handle to the same.
+/// The other brokers of the cluster. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Peers(Arc<Hub>);
 
@@ -72,7 +72,7 @@ impl Peers {
     }
 
     /// Sets whether the member list is known to be up to date. While it is not, a broker that is
-    /// missing from it is refused with a code that does not say that it is no member.
+    /// missing from it is refused with a code that does not imply that it was removed.
     pub fn set_members_current(&self, current: bool) {
         self.0.members_current.store(current, Ordering::Relaxed);
     }

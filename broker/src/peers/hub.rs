@@ -1,4 +1,4 @@
-//! The state that all tasks of this module share: the peers, and the receivers of their messages.
+//! The state shared by all tasks of this module: the peers, and the receivers of their messages.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -184,8 +184,9 @@ impl Hub {
         peers.iter().for_each(|peer| peer.disconnect(code, text));
     }
 
-    /// Notifies each channel's receiver of the peers whose messages may be lost. Replicas then send them again, so a peer
-    /// whose queue is still filled with earlier copies has to wait. True: there is such a peer.
+    /// Notifies each channel's receiver of the peers whose messages may be lost. Replicas then send
+    /// them again, so a peer whose queue is still filled with earlier copies has to wait. Returns
+    /// whether there is such a peer.
     pub(crate) fn report_losses(&self) -> bool {
         let peers: Vec<_> = self.peers.read().values().cloned().collect();
         let mut has_waiting = false;
@@ -221,7 +222,8 @@ impl Hub {
         self.publish_states();
     }
 
-    /// Publishes the peers' states; notifies watchers only if the reach of a peer has changed.
+    /// Publishes the peers' states; notifies watchers only if the reachability of a peer has
+    /// changed.
     pub(crate) fn publish_states(&self) {
         let peers = self.peers.read();
         let states = peers.iter().map(|(id, peer)| {

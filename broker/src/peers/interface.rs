@@ -17,19 +17,19 @@ use crate::transport::FrameSender;
 /// A future behind a trait.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// The groups whose messages an envelope holds.
+/// The class of Raft groups whose messages an envelope holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Channel(u8);
 
 impl Channel {
     /// Group 0.
     pub const METADATA: Self = Self(0);
-    /// All other groups.
+    /// All other Raft groups.
     pub const PARTITIONS: Self = Self(1);
     /// Both channels.
     pub(crate) const ALL: [Self; 2] = [Self::METADATA, Self::PARTITIONS];
 
-    /// The number that stands in envelopes.
+    /// The channel's number on the wire.
     #[must_use]
     pub const fn get(self) -> u8 {
         self.0

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::peers::hub::Hub;
 
-/// Detects peers that have stopped responding. Other changes of a peer's reach are noticed where they
-/// occur.
+/// Detects peers that have stopped responding. Other changes of a peer's reachability are noticed
+/// where they occur.
 pub(crate) async fn watch_reach(hub: Arc<Hub>) {
     let ended = hub.ended.clone();
     let mut ticks = hub.ticker(hub.config.timings.suspect / 4);

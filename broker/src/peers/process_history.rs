@@ -1,8 +1,9 @@
-//! Decides which process may act as a broker, from the processes seen before. No I/O, no clock.
+//! Fencing: decides which process may act as a broker, based on the processes seen before. No I/O,
+//! no clock.
 //!
-//! Invariant: of two processes that claim to be the same broker, at most one is accepted. A process stays rejected once
-//! another one has replaced it. So does a data directory that lacks a start which this broker has seen: it is an older
-//! copy, however often the copy itself was started.
+//! Invariant: of two processes that claim to be the same broker, at most one is accepted. A process
+//! stays fenced once another one has replaced it. So does a data directory that lacks a start which
+//! this broker has seen: it is a stale copy, however often the copy itself was started.
 
 use std::collections::VecDeque;
 
@@ -87,8 +88,8 @@ impl ProcessHistory {
         self.storage = Some(storage);
     }
 
-    /// Makes this process the broker's current one and rejects the previous one from now on. True: there was a previous
-    /// one.
+    /// Makes this process the broker's current one and rejects the previous one from now on.
+    /// Returns whether there was a previous one.
     pub(crate) fn admit(&mut self, identity: &ProcessIdentity) -> bool {
         self.set_storage(identity.storage);
         self.count = self.count.max(identity.count.unwrap_or_default());
@@ -108,8 +109,8 @@ impl ProcessHistory {
         self.incarnation
     }
 
-    /// The member record has changed. True: the broker's data directory was replaced, so that its current connections must be
-    /// closed.
+    /// The member record has changed. Returns whether the broker's data directory was replaced, so
+    /// that its current connections must be closed.
     pub(crate) fn handle_record(&mut self, old: &Member, new: &Member) -> bool {
         // A directory may be replaced before any record named it.
         let abandoned = old.replica.is_some() && old.replica != new.replica;

@@ -77,7 +77,7 @@ impl<T> Queue<T> {
         taken
     }
 
-    /// Whether more than a quarter of the allowed bytes waits.
+    /// Whether more than a quarter of the allowed bytes is queued.
     pub(crate) fn is_backed_up(&self) -> bool {
         self.state.lock().bytes > self.bytes_max / 4
     }

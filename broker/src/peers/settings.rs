@@ -48,7 +48,7 @@ pub struct Config {
     /// The feature level of the cluster, as far as it is known, and the newest one that this broker
     /// supports.
     pub feature_levels: RangeInclusive<u16>,
-    /// The members at first; this broker may be among them.
+    /// The initial members; this broker may be among them.
     pub members: Vec<Member>,
     /// The addresses in this broker's configuration, by broker. A member that does not answer at its
     /// recorded address is dialled there as well: its address may have changed while this broker was

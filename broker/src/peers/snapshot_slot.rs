@@ -26,7 +26,8 @@ struct Current {
 }
 
 impl SnapshotSlot {
-    /// Releases the connection if no transfer began for `idle`. Transfers under way continue on it.
+    /// Releases the connection if no transfer began for `idle`. Transfers in progress continue on
+    /// it.
     pub(crate) fn close_if_idle(&self, now: Duration, idle: Duration) {
         let mut current = self.current.lock();
         let is_idle =
@@ -34,7 +35,7 @@ impl SnapshotSlot {
         current.kept.take_if(is_idle);
     }
 
-    /// Closes the connection, and with it the transfers under way.
+    /// Closes the connection, and with it the transfers in progress.
     pub(crate) fn close(&self, code: ErrorCode, text: &str) {
         let Current { kept, weak } = std::mem::take(&mut *self.current.lock());
         if let Some(connection) = weak.and_then(|weak| weak.upgrade()) {

@@ -1,4 +1,4 @@
-//! Opens streams for snapshot transfers, on a connection apart from that of the Raft messages.
+//! Opens streams for snapshot transfers, on a connection separate from that of the Raft messages.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Receives the starts of a peer's data directory and persists the newest.
+//! Receives the start history of a peer's data directory and persists its newest start.
 
 use std::sync::Arc;
 
@@ -38,6 +38,6 @@ pub(crate) async fn remember(known: &Arc<KnownStarts>, broker: BrokerId, start: 
         let _sent = sender.send(known.note(broker, start)).is_ok();
     };
     volume.submit(IoPool::Flush, Box::new(note));
-    // `note` logs a failure, and remembers the start until this broker ends.
+    // `note` logs a failure, and remembers the start until this broker exits.
     let _persisted = receiver.await.unwrap_or(false);
 }

@@ -50,8 +50,8 @@ pub struct PeerState {
     pub feature_level_max: u16,
     /// The peer rejects this broker because its member list does not contain it.
     pub denies_membership: bool,
-    /// The peer rejects this process for good: a newer one has replaced it, or its data directory is an older
-    /// copy.
+    /// The peer rejects this process permanently: a newer one has replaced it, or its data
+    /// directory is an older copy.
     pub fences: bool,
 }
 
@@ -106,7 +106,7 @@ impl PeerHealth {
         }
     }
 
-    /// An attempt to connect has failed, or the connection has ended.
+    /// An attempt to connect has failed, or the connection was lost.
     pub(crate) fn handle_loss(&mut self, reason: String) {
         self.state.lost = Some(reason);
     }

@@ -1,8 +1,10 @@
-//! The latency that the acks of a stream have when nothing delays them, and which acks are much slower. No clock: time is an argument.
+//! Estimates the base latency of a stream's acks (their latency without queueing), and detects acks
+//! that are much slower. No clock: time is an argument.
 //!
-//! A stream that begins beside a heavy identity sees only full queues, and would take their latency for its base. So for its first
-//! seconds it assumes at most the base that earlier streams of the broker have found. If that is too low, heavy identities are paced
-//! for these seconds without need, and the broker remembers the higher base.
+//! A stream that starts while a heavy identity is publishing sees only full queues, and would
+//! mistake their latency for its base. So for its first seconds it assumes at most the base that
+//! earlier streams on this broker have measured. If that is too low, heavy identities are paced
+//! needlessly for those seconds, and the broker remembers the higher base.
 
 use std::time::Duration;
 
@@ -10,17 +12,18 @@ use parking_lot::Mutex;
 
 /// The latency of larger batches depends on their size.
 const SAMPLE_BYTES_MAX: u64 = 32 << 10;
-/// A base is the median of so many acks in a row.
+/// A base is the median of this many acks in a row.
 const SAMPLES: usize = 5;
-/// Differences below this are noise of the scheduler.
+/// Differences below this are scheduler noise.
 const NOISE: Duration = Duration::from_micros(200);
 /// A stream forgets a base after one to two such periods, because replicas move.
 const BASE_PERIOD: Duration = Duration::from_secs(300);
-/// After so much steady traffic a stream relies on its own base. Pacing empties the queues within this time.
+/// After this much steady traffic a stream relies on its own base. Pacing empties the queues within
+/// this time.
 const PROBE_TIME: Duration = Duration::from_secs(5);
-/// Acks that are further apart are no steady traffic.
+/// Acks that are further apart do not count as steady traffic.
 const GAP_MAX: Duration = Duration::from_millis(400);
-/// What a broker assumes before a stream has found a higher base.
+/// The base that a broker assumes until a stream has measured a higher one.
 const ASSUMED_BASE: Duration = Duration::from_millis(1);
 /// For how long a broker remembers a higher base.
 const KNOWN_FOR: Duration = Duration::from_secs(1_800);
@@ -61,7 +64,8 @@ pub(super) struct BaseLatency {
 }
 
 impl BaseLatency {
-    /// Adds an ack. Returns whether it was much slower than the base; `None` if it says nothing.
+    /// Adds an ack. Returns whether it was much slower than the base; `None` if it is not a usable
+    /// sample.
     pub(super) fn is_slow(
         &mut self,
         now: Duration,

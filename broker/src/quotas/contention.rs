@@ -1,22 +1,22 @@
-//! Decides when an identity with little traffic is delayed, and how fast heavy identities may publish then. No clock: time is an
-//! argument.
+//! Detects when a low-traffic identity is being delayed, and chooses the rate limit for heavy
+//! identities. No clock: time is an argument.
 //!
-//! The signal is the latency of acks, because it includes every queue that identities share: processors, the connections between
-//! brokers, and the disks of all replicas.
+//! The signal is ack latency, because it includes every queue that identities share: CPUs, the
+//! connections between brokers, and the disks of all replicas.
 
 use std::time::Duration;
 
-/// Rates and latencies are judged once in this time.
+/// Interval at which rates and latencies are evaluated.
 pub(super) const INTERVAL: Duration = Duration::from_millis(100);
 /// An identity below this rate on a broker is protected, in bytes per second.
 const LIGHT_RATE_MAX: u64 = 1 << 20;
 /// An identity above this rate on a broker may be paced.
 const HEAVY_RATE_MIN: u64 = 4 << 20;
-/// A paced identity keeps this part of its highest rate.
+/// A paced identity keeps this fraction of its highest rate.
 const KEPT_PART: u64 = 5;
-/// So many acks are needed for a verdict.
+/// Minimum number of acks for a verdict.
 const SAMPLES: usize = 5;
-/// Fewer than `SAMPLES` acks in this time are no steady traffic.
+/// Fewer than `SAMPLES` acks in this time do not count as steady traffic.
 const SAMPLES_WITHIN: Duration = Duration::from_secs(2);
 
 /// The traffic of one identity on this broker.
@@ -114,7 +114,8 @@ impl IdentityLoad {
         is_slow
     }
 
-    /// The limit falls by 15 % in each interval with a delayed identity. In the others it rises, the faster the longer that lasts.
+    /// The limit falls by 15 % in each interval with a delayed identity. Otherwise it rises, at an
+    /// increasing rate.
     fn next_pacing(&self, delays_other: bool, took: Duration, millis: u64) -> Option<Pacing> {
         let begins = delays_other && self.rate >= HEAVY_RATE_MIN;
         let Pacing {
@@ -150,7 +151,7 @@ impl IdentityLoad {
     }
 }
 
-/// A rate with the bytes of the last `millis`. The earlier rate counts like `memory_millis`.
+/// A rate with the bytes of the last `millis`. The earlier rate has the weight `memory_millis`.
 const fn smoothed(rate: u64, memory_millis: u64, bytes: u64, millis: u64) -> u64 {
     let earlier = rate.saturating_mul(memory_millis);
     earlier.saturating_add(bytes.saturating_mul(1_000)) / millis.saturating_add(memory_millis)

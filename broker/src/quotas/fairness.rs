@@ -1,4 +1,5 @@
-//! Shares a broker between identities without any setting: while one with little traffic is delayed, the heavy ones are paced.
+//! Automatic fair sharing of a broker between identities: while a low-traffic identity is delayed,
+//! the heavy ones are paced.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::quotas::contention::IdentityLoad;
 use crate::quotas::pacer::Pacer;
 use crate::quotas::pacer::QueueNumber;
 
-/// For how long an unused rate is saved. A burst would fill the queues that the pacing keeps short.
+/// Burst size, as time at the full rate. A burst would fill the queues that the pacing keeps short.
 const BURST: Duration = Duration::from_millis(5);
 
 /// The identities that publish to one broker.
@@ -149,7 +150,7 @@ impl StreamShare {
         self.queued.is_some()
     }
 
-    /// Whether batches have to ask for their turn.
+    /// Whether batches must go through the pacer.
     #[inline]
     pub(super) fn is_paced(&self) -> bool {
         self.queued.is_some() || self.share.is_paced.load(Ordering::Relaxed)

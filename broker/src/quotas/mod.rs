@@ -1,4 +1,5 @@
-//! Quotas: how many bytes per second and how many connections the principals of a pattern get on this broker.
+//! Quotas: limits on bytes per second and on connections, per broker, for the principals that match
+//! a pattern.
 //!
 //! `table` is what the metadata stores, `usage` what this broker counts against it. `pacer` decides when bytes may pass, and a
 //! `throttle` asks it for one stream. `fairness` paces heavy identities in the same way, at the rates that `contention`

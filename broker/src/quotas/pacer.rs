@@ -1,17 +1,19 @@
-//! Lets bytes pass at a rate, in the order in which they asked. No clock: time is an argument.
+//! A token bucket with a FIFO queue, which limits a byte rate. No clock: time is an argument.
 //!
-//! It is a token bucket with a queue. Bytes pass when they are paid for in full, so in any period no more pass than the rate and
-//! one burst allow, however large the batches are. Nothing is scheduled ahead: a new rate applies to the queue at once.
+//! Bytes pass once they are fully covered by tokens, so in any period no more pass than the rate
+//! and one burst allow, however large the batches are. Nothing is scheduled ahead: a new rate
+//! applies to the queue immediately.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::metrics::Counter;
 
-/// Amounts are in billionths of a byte, which is what a rate of 1 byte per second pays in a nanosecond.
+/// Amounts are in billionths of a byte, which is what a rate of 1 byte per second accrues in a
+/// nanosecond.
 const UNITS_PER_BYTE: u128 = 1_000_000_000;
 
-/// A place in the queue of a pacer.
+/// A position in the queue of a pacer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct QueueNumber(u64);
 
@@ -19,7 +21,7 @@ pub(super) struct QueueNumber(u64);
 struct QueuedBytes {
     number: QueueNumber,
     amount: u128,
-    /// They pass when so much is paid.
+    /// The bytes pass when `paid` reaches this amount.
     due: u128,
 }
 
@@ -28,7 +30,7 @@ struct QueuedBytes {
 pub(super) struct Pacer {
     /// Bytes per second; 0: no limit.
     rate: u64,
-    /// For how long an unused rate is saved.
+    /// Burst size, as time at the full rate.
     burst: Duration,
     /// The total that has passed or waits.
     asked: u128,
@@ -119,7 +121,7 @@ impl Pacer {
         Some(self.time_to_pay(queued.due))
     }
 
-    /// Removes bytes from the queue. What was paid for them goes to the next ones.
+    /// Removes bytes from the queue. Their tokens go to the next ones.
     pub(super) fn cancel(&mut self, number: QueueNumber) {
         let Some(index) = self.index(number) else {
             return;
@@ -131,7 +133,7 @@ impl Pacer {
         }
     }
 
-    /// How long it takes until everything that was asked for is paid.
+    /// The time until all queued bytes have passed.
     pub(super) fn backlog(&mut self, now: Duration) -> Duration {
         self.advance(now);
         self.time_to_pay(self.asked)
@@ -182,7 +184,7 @@ mod tests {
         Duration::from_millis(milliseconds)
     }
 
-    /// A pacer with 250 ms of its rate saved.
+    /// A pacer with a burst of 250 ms.
     fn pacer(rate: u64) -> Pacer {
         let mut pacer = Pacer::new(ms(250));
         pacer.set_rate(ms(0), rate);

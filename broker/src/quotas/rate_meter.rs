@@ -1,8 +1,9 @@
-//! Bytes per second over the last seconds. No clock: time is an argument.
+//! Measures bytes per second as a moving average over the last few seconds. No clock: time is an
+//! argument.
 
 use std::time::Duration;
 
-/// The whole seconds that a rate is the mean of.
+/// The averaging window, in whole seconds.
 const SECONDS: usize = 3;
 
 /// Measures a rate.

@@ -6,7 +6,7 @@ use quorate_protocol::Text;
 /// The lowest rate of a quota, in bytes per second. A batch of 1 MiB waits 17 minutes at it.
 pub(crate) const RATE_MIN: u64 = 1_024;
 
-/// The way that bytes go.
+/// The direction of traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     /// From a client to the broker.
@@ -26,10 +26,10 @@ impl Direction {
     }
 }
 
-/// The limits that the principals of a pattern share on each broker. 0 stands for no limit.
+/// The limits that the principals of a pattern share on each broker. 0 means no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Quota {
-    /// A principal, a beginning such as `client/team-a/*`, or `*`. It is the name of the quota.
+    /// A principal, a prefix such as `client/team-a/*`, or `*`. It is the name of the quota.
     pub principals: String,
     /// Bytes per second.
     pub publish: u64,
@@ -53,7 +53,7 @@ impl Quota {
 /// All quotas of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QuotaTable {
-    /// How often they have changed.
+    /// Incremented on each change.
     pub version: u64,
     /// Ordered by name; each name once.
     pub list: Vec<Quota>,
@@ -71,7 +71,8 @@ impl QuotaTable {
         self.list.get(self.position(name).ok()?)
     }
 
-    /// The quota of a principal such as `client/billing`: the one with its name, or else with the longest beginning.
+    /// The quota of a principal such as `client/billing`: the one with its name, or else with the
+    /// longest matching prefix.
     pub(super) fn of(&self, principal: &str) -> Option<&Quota> {
         let matches = |quota: &&Quota| {
             let beginning = quota.principals.strip_suffix('*');

@@ -1,4 +1,5 @@
-//! The turns of one stream: when its next bytes may pass, and what its client is told meanwhile.
+//! Throttles one stream: decides when its next bytes may pass, and which `Throttled` notices its
+//! client gets meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +17,13 @@ use crate::quotas::usage::limited_name;
 
 /// A stream that waits asks again after this time at the latest, and so follows a change of the quotas.
 const DELAY_MAX: Duration = Duration::from_millis(250);
-/// A notice covers this much more than the delay, so that the next one arrives before it is over.
+/// A notice covers this much more than the delay, so that the next one arrives before it expires.
 const NOTICE_MARGIN: Duration = Duration::from_millis(250);
-/// A page has at most the bytes of this part of a second, so that the streams of a quota take short turns.
+/// A page holds at most this fraction of one second's bytes, so that the streams of a quota
+/// interleave finely.
 const PAGES_PER_SECOND: u64 = 10;
 
-/// Bytes may not pass yet.
+/// The bytes must wait.
 #[derive(Debug)]
 pub struct Delay {
     /// When to ask again.
@@ -44,7 +46,7 @@ pub struct Throttle {
     traffic: Option<Arc<QuotaTraffic>>,
     queued: Option<QueueNumber>,
     share: Option<Box<StreamShare>>,
-    /// The end of the delay that the client was told.
+    /// The end of the delay that was reported to the client.
     noticed_until: Duration,
 }
 
@@ -83,8 +85,8 @@ impl Throttle {
         })
     }
 
-    /// Asks for the turn of `bytes`. `None`: they are counted and may pass. After a delay the caller asks again for the same
-    /// bytes, which keep their place in the queue.
+    /// Requests permission to send `bytes`. `None`: they are counted and may pass. After a delay
+    /// the caller asks again for the same bytes, which keep their place in the queue.
     #[inline]
     pub fn poll(&mut self, bytes: u64) -> Option<Delay> {
         self.follow_table();
@@ -135,14 +137,14 @@ impl Throttle {
         self
     }
 
-    /// Notes a batch that was acknowledged `took` after its turn.
+    /// Notes a batch that was acknowledged `took` after it passed the throttle.
     pub(crate) fn note_ack(&mut self, now: Duration, bytes: u64, took: Duration) {
         if let Some(share) = &mut self.share {
             share.note_ack(now, bytes, took);
         }
     }
 
-    /// The most bytes to read for one turn.
+    /// Maximum number of bytes to read per poll.
     #[inline]
     pub(crate) fn page_bytes_max(&mut self) -> u64 {
         self.follow_table();

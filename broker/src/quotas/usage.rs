@@ -1,4 +1,4 @@
-//! What the principals of each quota use of this broker.
+//! Tracks the usage of each quota on this broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::quotas::rate_meter::RateMeter;
 use crate::quotas::table::Direction;
 use crate::quotas::table::QuotaTable;
 
-/// For how long an unused rate is saved.
+/// Burst size, as time at the full rate.
 const BURST: Duration = Duration::from_millis(250);
 /// How far requests that do not wait may be ahead of the rate. It is the unit of HTTP's `Retry-After`: a caller that waits for
 /// whole seconds then loses nothing of its rate.
@@ -208,7 +208,7 @@ impl Quotas {
         }
     }
 
-    /// Checks a request that does not wait for its turn. [`Self::charge`] counts its bytes afterwards.
+    /// Checks a request that cannot be queued. [`Self::charge`] counts its bytes afterwards.
     ///
     /// # Errors
     /// The principal's quota is used up.
@@ -233,7 +233,7 @@ impl Quotas {
         })
     }
 
-    /// Counts bytes that have passed without waiting for their turn.
+    /// Counts bytes that have passed without being queued.
     pub fn charge(&self, principal: &Principal, direction: Direction, bytes: u64) {
         let traffic = limited_name(principal).and_then(|name| self.traffic(&name, direction));
         if let Some(traffic) = traffic {

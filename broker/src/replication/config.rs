@@ -1,4 +1,4 @@
-//! Settings of replication and of one group.
+//! Settings of replication and of one Raft group.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use quorate_protocol::ReplicaId;
 use quorate_storage::LogConfig;
 use quorate_storage::LogIdentity;
 
-/// One group as this broker holds it.
+/// One Raft group as this broker holds it.
 #[derive(Clone, Debug)]
 pub struct GroupSpec {
-    /// The group's number.
+    /// The group's id.
     pub group: GroupId,
     /// Its incarnation.
     pub tag: GroupTag,
@@ -74,7 +74,7 @@ pub struct ReplicationConfig {
     pub inflight_appends_max: usize,
     /// Proposals that are not committed yet. Default: 16 MiB.
     pub uncommitted_bytes_max: ByteSize,
-    /// The same over all groups. Default: 256 MiB.
+    /// The same limit over all Raft groups. Default: 256 MiB.
     pub uncommitted_bytes_total_max: ByteSize,
     /// Entries applied in one step. Default: 4 MiB.
     pub apply_bytes_max: ByteSize,
@@ -149,8 +149,8 @@ impl ElectionWindow {
         }
     }
 
-    /// The same window, moved behind those of all members. For a replica that may have lost entries, so that the
-    /// others can lead first.
+    /// The same window, moved after those of all members. For a replica that may have lost entries,
+    /// so that the others can lead first.
     pub fn behind(self, config: &ReplicationConfig) -> Self {
         Self {
             min: self.min + config.election_spread_ticks,

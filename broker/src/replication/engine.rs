@@ -1,7 +1,9 @@
-//! Converts entries, members and messages to the types of the Raft engine, and back.
+//! Converts entries, memberships and messages to and from the types of the engine, the `raft`
+//! crate.
 //!
-//! Blank and membership entries have other bytes in the engine than on disk: a blank entry is empty there, and
-//! a membership change is the engine's own protobuf. The sizes that the engine counts depend on it.
+//! Blank and membership entries have different bytes in the engine than on disk: a blank entry is
+//! empty there, and a membership change is the engine's own protobuf. The sizes that the engine
+//! counts depend on this.
 
 use protobuf::Message as _;
 use quorate_protocol::LogIndex;
@@ -237,8 +239,8 @@ fn context_of(message: &eraftpb::Message) -> u64 {
     context.map_or(0, u64::from_le_bytes)
 }
 
-/// A message of the engine as it travels, with `entries` in place of its own. None if peers have no message for
-/// it.
+/// A message of the engine in its wire form, with `entries` in place of its own. None if peers have
+/// no message for it.
 pub(super) fn outbound(message: &eraftpb::Message, entries: Vec<PeerEntry>) -> Option<PeerBody> {
     let (index, commit) = (LogIndex::new(message.index), LogIndex::new(message.commit));
     let log_term = Term::new(message.log_term);

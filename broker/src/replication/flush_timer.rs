@@ -1,4 +1,4 @@
-//! When logs are to be flushed that no write flushes: one timer for all groups.
+//! Schedules deferred flushes of logs whose writes do not flush: one timer for all Raft groups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_protocol::GroupId;
 
-/// Groups whose logs are to be flushed, and the tick at which each is due.
+/// The Raft groups with a pending flush, and the tick at which each is due.
 #[derive(Debug)]
 pub(super) struct FlushTimer {
     tick: Duration,

@@ -1,4 +1,4 @@
-//! The handle of one group, for other modules.
+//! The handle of one Raft group, for other modules.
 
 use std::fmt;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ impl ProposalBudget {
     }
 }
 
-/// A group on this broker. Cheap to clone.
+/// A Raft group on this broker. Cheap to clone.
 pub struct Group<M: StateMachine> {
     pub(super) id: GroupId,
     pub(super) inbox: Arc<Inbox<Input<M>>>,
@@ -74,7 +74,7 @@ pub struct Group<M: StateMachine> {
 }
 
 impl<M: StateMachine> Group<M> {
-    /// The group's number.
+    /// The group's id.
     pub const fn id(&self) -> GroupId {
         self.id
     }
@@ -107,14 +107,15 @@ impl<M: StateMachine> Group<M> {
         self.request(GroupRequest::Discard { group, below });
     }
 
-    /// Starts an election now instead of after an election timeout. Without effect while there is a leader, while this
-    /// replica waits for votes, or if it has no vote.
+    /// Starts an election now instead of after an election timeout. Has no effect while there is a
+    /// leader, while this replica waits for votes, or if it is not a voter.
     pub fn campaign(&self) {
         self.request(GroupRequest::Campaign(self.id));
     }
 
-    /// Changes the members. Two or more changes together are one joint change, which the leader leaves by itself. Only
-    /// one call can be under way. The ticket is settled once the change is applied here.
+    /// Changes the members. Two or more changes together are one joint change, which the leader
+    /// leaves by itself. Only one call can be in progress. The ticket is settled once the change is
+    /// applied here.
     pub fn change(&self, changes: Vec<Change>) -> Ticket<()> {
         let (responder, ticket) = Responder::new(Vec::new());
         self.request(GroupRequest::Change {

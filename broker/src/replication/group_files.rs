@@ -1,4 +1,4 @@
-//! The open files of one group, and the queue of work on them.
+//! The open files of one Raft group, and their I/O queue.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ use crate::replication::recovered::ReplicaFiles;
 use crate::replication::shard::action::CheckpointJob;
 use crate::replication::shard::action::WriteJob;
 
-/// Why the work on a group's files stopped.
+/// Why I/O on a group's files stopped.
 pub(super) enum IoFailure {
     /// The disk is full. The work is retried later.
     Full,
@@ -44,7 +44,7 @@ pub(super) struct GroupFiles {
     pub(super) reader: LogReader,
     pub(super) checkpoints: CheckpointStore,
     pub(super) durability: Durability,
-    /// The directory has the mark that the log may have unflushed writes.
+    /// The directory has the marker file which says that the log may have unflushed writes.
     marked_unflushed: AtomicBool,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct WriteQueue {
     pub(super) writes: VecDeque<WriteJob>,
     /// Remove the segments up to here.
     pub(super) trim: Option<LogIndex>,
-    /// Count one interval for the spare files, and remove those that have expired.
+    /// Advance the age of the spare files, and remove those that have expired.
     pub(super) expire_spares: bool,
     /// Flush the log.
     pub(super) flush: bool,
@@ -62,7 +62,7 @@ pub(super) struct WriteQueue {
     pub(super) close: Option<oneshot::Sender<()>>,
     /// Checkpoints that the disk had no space for.
     pub(super) checkpoints: Vec<CheckpointJob>,
-    /// A thread works through the queue.
+    /// A thread is draining the queue.
     pub(super) running: bool,
     /// The disk had no space for the first write.
     pub(super) full: bool,
@@ -167,7 +167,7 @@ impl GroupFiles {
 }
 
 impl WriteQueue {
-    /// The oldest write, merged with those behind it up to `bytes_max`.
+    /// The oldest write, merged with those after it up to `bytes_max`.
     pub(super) fn next_write(&mut self, bytes_max: usize) -> Option<WriteJob> {
         let mut job = self.writes.pop_front()?;
         let bytes = |job: &WriteJob| {

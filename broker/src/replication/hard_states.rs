@@ -10,9 +10,9 @@ use quorate_storage::WriteError;
 /// The state log of a shard. Concurrent writers share its flushes.
 #[derive(Debug)]
 pub(super) struct HardStateLog {
-    /// Records that are not written yet, and how many there ever were.
+    /// Records that are not written yet, and the total number ever queued.
     waiting: Mutex<(Vec<(ReplicaId, HardState)>, u64)>,
-    /// The file, how many records it ever held durably, and the newest one of each replica.
+    /// The file, the total number of records made durable, and the newest one of each replica.
     log: Mutex<(StateLog, u64, HardStates)>,
 }
 

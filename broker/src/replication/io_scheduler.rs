@@ -1,8 +1,9 @@
-//! Schedules a shard's reads and writes on the threads of the disk.
+//! Schedules a shard's reads and writes on the I/O threads.
 //!
-//! Each group has one queue of writes and at most one thread that works through it, so that jobs which arrive during a
-//! flush are written together. The first error poisons the volume: nothing is reported durable after it. A full disk is
-//! not an error. Its jobs stay queued and are retried, because the engine cannot take back what it has asked for.
+//! Each Raft group has one write queue and at most one thread that drains it, so that jobs which
+//! arrive during a flush are written together (group commit). The first error poisons the volume:
+//! nothing is reported durable after it. A full disk is not an error. Its jobs stay queued and are
+//! retried, because the engine cannot retract a write that it has requested.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -55,7 +56,7 @@ const IDLE: Duration = Duration::from_secs(10);
 /// How often a log with spare files checks whether they have expired.
 const SPARE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Logs that become idle together are not flushed together.
+/// Staggers the flushes of logs that become idle together.
 fn mark_wait(group: GroupId) -> Duration {
     IDLE + Duration::from_millis(u64::from(group.get() % 64) * 100)
 }
@@ -132,7 +133,7 @@ impl<M: StateMachine> IoScheduler<M> {
         self.states.newest(replica)
     }
 
-    /// Makes the hard state of a replica durable. Blocks on the disk.
+    /// Makes the hard state of a replica durable. Blocks on disk I/O.
     pub(super) fn save(&self, replica: ReplicaId, hard: HardState) -> Result<(), WriteError> {
         self.states.save(replica, hard)
     }
@@ -263,7 +264,7 @@ impl<M: StateMachine> IoScheduler<M> {
         }
     }
 
-    /// Starts to work through a group's queue, unless a thread does so already.
+    /// Starts draining a group's queue, unless a thread does so already.
     fn wake(self: &Arc<Self>, files: &Arc<GroupFiles>) {
         {
             let mut queue = files.queue.lock();
@@ -407,7 +408,8 @@ impl<M: StateMachine> IoScheduler<M> {
                 let mut queue = files.queue.lock();
                 queue.writes.push_front(job);
                 (queue.running, queue.full) = (false, true);
-                // A group closes without waiting for space: what is lost by that was never acknowledged.
+                // A group closes without waiting for space: the writes that are lost was never
+                // acknowledged.
                 queue.close = None;
                 drop(queue);
                 tracing::warn!(path = %path.display(), error = %source, "writes wait for space or open files");

@@ -1,6 +1,6 @@
-//! Where log indexes meet record offsets.
+//! The end of a log, as both a log index and a record offset.
 //!
-//! Only data entries have offsets, so that an entry's index is usually higher than its offset.
+//! Only data entries have offsets, so an entry's index is usually higher than its offset.
 
 use quorate_protocol::HybridTime;
 use quorate_protocol::LogIndex;
@@ -8,7 +8,7 @@ use quorate_protocol::Offset;
 use quorate_storage::Entry;
 use quorate_storage::EntryKind;
 
-/// The end of a log, which its next entry must fit.
+/// The end of a log, which its next entry must continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LogEnd {
     /// The last entry.
@@ -48,7 +48,7 @@ impl LogEnd {
     }
 }
 
-/// The offset behind an entry.
+/// The offset after an entry.
 pub(super) fn end_offset(entry: &Entry) -> Offset {
     match entry.kind {
         EntryKind::Data => entry.batch.next_offset(),

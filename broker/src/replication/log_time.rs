@@ -1,9 +1,9 @@
-//! Append times: the clock's time, but never earlier than the entry before.
+//! Monotonic append times: the clock's time, but never earlier than the previous entry's.
 
 use quorate_protocol::HybridTime;
 
-/// Limit of the step from one entry to the next while the log is ahead of the clock. It keeps a clock that
-/// is set forward from moving the log further ahead.
+/// Limit on the step from one entry to the next while the log is ahead of the clock. It keeps a
+/// clock that is set forward from moving the log further ahead.
 const STEP_MICROS_MAX: u64 = 300_000_000;
 
 /// Sets the append times of one log.

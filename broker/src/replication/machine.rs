@@ -1,4 +1,4 @@
-//! The state machine of a group: the trait through which replication calls upper modules.
+//! The state machine of a Raft group: the trait through which replication calls higher layers.
 //!
 //! Replication orders and stores entries; only the state machine knows what is in them.
 
@@ -13,11 +13,12 @@ use quorate_protocol::Stamp;
 use quorate_protocol::Term;
 use quorate_storage::Entry;
 
-/// The rules of one group. One task makes all calls, never two at a time.
+/// The state machine of one Raft group. One task makes all calls, never two at a time.
 ///
-/// On a leader, `admit` is called in log order. On every replica, `apply` is called once for each committed
-/// entry, in order, and `committed` after the commit index or the applied index has moved. State that only
-/// `admit` has set is void as soon as `role_changed` names another role or term.
+/// On a leader, `admit` is called in log order. On every replica, `apply` is called once for each
+/// committed entry, in order, and `committed` after the commit index or the applied index has
+/// moved. State that only `admit` has set is invalid as soon as `role_changed` names another role
+/// or term.
 pub trait StateMachine: Send + 'static {
     /// A request to the leader.
     type Proposal: Send + 'static;
@@ -74,7 +75,7 @@ pub struct EntrySlot {
 }
 
 impl EntrySlot {
-    /// What the header of the entry's batch says of its position.
+    /// The position fields for the header of the entry's batch.
     pub const fn stamp(&self) -> Stamp {
         Stamp {
             base_offset: self.next_offset,

@@ -1,17 +1,18 @@
-//! The members of a group and their changes, with their encoding in checkpoints and control entries.
+//! The membership of a Raft group and its changes, with their encoding in checkpoints and control
+//! entries.
 
 use bytes::Bytes;
 use quorate_protocol::ControlRecord;
 use quorate_protocol::ReplicaId;
 use quorate_storage::Entry;
 
-/// The members of a group.
+/// The members (replicas) of a Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     /// Replicas that vote and count for commits.
     pub voters: Vec<ReplicaId>,
-    /// The voters before a joint change; empty unless one is under way. Until it is left, elections and commits
-    /// need a majority of both lists.
+    /// The voters before a joint change; empty unless one is in progress. Until it is left,
+    /// elections and commits need a majority of both lists.
     pub outgoing: Vec<ReplicaId>,
     /// Replicas that receive entries and do not vote.
     pub learners: Vec<ReplicaId>,
@@ -55,7 +56,7 @@ impl Membership {
         }
     }
 
-    /// Whether a joint change is under way.
+    /// Whether a joint change is in progress.
     pub fn joint(&self) -> bool {
         !self.outgoing.is_empty()
     }

@@ -1,7 +1,9 @@
-//! Raft groups: shards, logs, elections, members and snapshots. Knows no topics and no records.
+//! Raft replication: shards, logs, elections, membership and snapshots. Knows nothing about topics
+//! or records.
 //!
-//! Other modules use [`Replication`], its [`Group`]s and the [`StateMachine`] that they give them. The decisions are in
-//! [`shard`], a plain struct without clock, files or tasks.
+//! Other modules use [`Replication`], its [`Group`]s and the [`StateMachine`] that they supply. The
+//! decisions are in [`shard`], a plain struct without clock, files or tasks. In this module,
+//! "group" means a Raft group, "member" one of its replicas, and "the engine" the `raft` crate.
 
 mod config;
 mod engine;

@@ -1,4 +1,4 @@
-//! Why a group's replica cannot be opened.
+//! Errors of opening a replica of a Raft group.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ pub enum OpenError {
         group: GroupId,
         /// Its directory.
         dir: PathBuf,
-        /// The error of the storage.
+        /// The storage error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The directory holds another replica.

@@ -1,4 +1,5 @@
-//! Messages to other brokers: collected over several turns, then sent at once per broker and lane.
+//! Outgoing messages to other brokers: collected over several turns, then sent in one batch per
+//! broker and lane.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

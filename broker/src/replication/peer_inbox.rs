@@ -1,4 +1,5 @@
-//! Messages of other brokers: checked by sender, bounded in bytes, then queued for the shard.
+//! Incoming messages from other brokers: validated against their sender, bounded in bytes, then
+//! queued for the shard.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::replication::routes::Routes;
 use crate::replication::shard::input::Input;
 use crate::replication::shard::input::PeerEvent;
 
-/// Limit of the bytes of messages that wait for the shard.
+/// Limit on the bytes of messages that wait for the shard.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 
 /// Receives the messages of other brokers.

@@ -1,4 +1,4 @@
-//! The failure of a volume.
+//! Poisoning: the permanent failure of a volume after an I/O error.
 
 use std::path::PathBuf;
 

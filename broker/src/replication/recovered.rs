@@ -1,4 +1,4 @@
-//! A replica as recovery found it on disk.
+//! The state of a replica after recovery from disk.
 
 use quorate_protocol::GroupId;
 use quorate_protocol::LogIndex;
@@ -20,7 +20,7 @@ pub struct Recovered<M> {
     pub(super) store: Store,
     pub(super) machine: M,
     pub(super) membership: Membership,
-    /// The end of the part of the log that is applied again.
+    /// The end of the replayed part of the log.
     pub(super) applied: LogEnd,
     pub(super) log_start: Offset,
     /// The newest checkpoint on disk.
@@ -50,7 +50,7 @@ impl<M> Recovered<M> {
         self.identity.group
     }
 
-    /// The last entry that was applied again.
+    /// The last replayed entry.
     pub const fn applied(&self) -> LogIndex {
         self.applied.index
     }

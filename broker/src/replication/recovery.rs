@@ -32,7 +32,7 @@ const UNSAVED: HardState = HardState {
     commit: LogIndex::new(0),
 };
 
-/// Opens a replica, creating its log if there is none. Blocks on the disk.
+/// Opens a replica, creating its log if there is none. Blocks on disk I/O.
 ///
 /// `saved` is the replica's hard state in the state log, `tail_bytes_max` the limit of memory for entries that
 /// cannot be applied yet.
@@ -79,7 +79,7 @@ pub fn recover<M: StateMachine>(
     restore(spec, opened, saved, machine, tail_bytes_max)
 }
 
-/// Restores a replica from an open log. Blocks on the disk.
+/// Restores a replica from an open log. Blocks on disk I/O.
 pub(super) fn restore<M: StateMachine>(
     spec: &GroupSpec,
     opened: OpenedLog,

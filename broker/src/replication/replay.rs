@@ -1,7 +1,7 @@
-//! Applies the committed entries behind a checkpoint again when a replica is opened.
+//! Replays the committed entries after a checkpoint when a replica is opened.
 //!
-//! The replay ends at the first entry that may not be committed, and before the first membership entry. The
-//! engine delivers the entries from there on.
+//! The replay stops at the first entry that may not be committed, and before the first membership
+//! entry. The engine delivers the entries from there on.
 
 use std::collections::BTreeMap;
 
@@ -65,9 +65,9 @@ pub(super) struct Replay<'a, M> {
     removable: LogIndex,
     /// The newest checkpoint on disk.
     checkpoint: LogIndex,
-    /// Holds the entries that are not applied. Made for the first one of them.
+    /// Holds the entries that are not applied. Created for the first of them.
     store: Option<Store>,
-    /// Membership entries behind the checkpoint.
+    /// Membership entries after the checkpoint.
     changes: Vec<LogIndex>,
     /// Bytes of entries that may still be kept in memory.
     tail_bytes_left: usize,
@@ -137,8 +137,9 @@ impl<'a, M: StateMachine> Replay<'a, M> {
         Ok(self.finish())
     }
 
-    /// Checks that the oldest records were removed by retention: the newest checkpoint or an entry behind it must
-    /// say so. Files that came from another replica begin with their only checkpoint, which need not know of it.
+    /// Checks that the oldest records were removed by retention: the newest checkpoint or an entry
+    /// after it must say so. Files that came from another replica begin with their only checkpoint,
+    /// which need not know of it.
     fn check_start(&self) -> Result<(), OpenError> {
         let recovery = &self.recovery;
         let before_first = recovery.first_index.prev();
@@ -213,8 +214,8 @@ impl<'a, M: StateMachine> Replay<'a, M> {
         if committed && !change && self.store.is_none() {
             return self.apply(&entry);
         }
-        // The first membership change of a sole voter is committed too. The entries behind it may need a majority
-        // of more voters.
+        // The first membership change of a sole voter is committed too. The entries after it may
+        // need a majority of more voters.
         if self.sole {
             self.commit = self.commit.max(entry.index);
             self.sole = false;
@@ -237,7 +238,7 @@ impl<'a, M: StateMachine> Replay<'a, M> {
         Ok(())
     }
 
-    /// Keeps the roller as full as the segment that the entry is in.
+    /// Keeps the roller in step with the segment that holds the entry.
     fn note_stored(&mut self, entry: &Entry) {
         let begins = self.bases.contains_key(&entry.index);
         let (len, time) = (frame_len(entry.batch.len()), entry.batch.append_time());
@@ -257,7 +258,7 @@ impl<'a, M: StateMachine> Replay<'a, M> {
         }
     }
 
-    /// Saves a checkpoint that the last run of the broker did not get to.
+    /// Saves a checkpoint that the last run of the broker did not write.
     fn save(&mut self) -> Result<(), OpenError> {
         let index = self.applied.index;
         let segments = self.files.reader.segments();

@@ -1,4 +1,5 @@
-//! Which broker holds which replica: from the metadata, or from the replica's own messages.
+//! Routing table from replicas to brokers: from the metadata, or learned from a replica's own
+//! messages.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use quorate_protocol::GroupId;
 use quorate_protocol::PeerMessage;
 use quorate_protocol::ReplicaId;
 
-/// Limit of the replicas per group that are only known from their messages.
+/// Limit on the replicas per group that are only known from their messages.
 const LEARNED_MAX: usize = 16;
 
 /// The replicas of one group and their brokers.

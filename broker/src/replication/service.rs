@@ -1,4 +1,4 @@
-//! Replication as other modules see it: opens, closes and deletes groups.
+//! The replication service, as other modules see it: opens, closes and deletes Raft groups.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -66,7 +66,7 @@ use crate::replication::status::Inspection;
 use crate::replication::volumes::Volumes;
 use crate::replication::volumes::remove_all;
 
-/// The outside world, as replication needs it.
+/// The external dependencies of replication.
 #[derive(Clone)]
 pub struct Environment {
     /// The disk.
@@ -97,7 +97,7 @@ impl fmt::Debug for Environment {
 pub struct StateLogOpenError {
     /// The state log.
     pub path: PathBuf,
-    /// The error of the storage.
+    /// The storage error.
     source: Box<dyn std::error::Error + Send + Sync>,
 }
 
@@ -145,7 +145,7 @@ impl<M: StateMachine> fmt::Debug for Replication<M> {
 }
 
 impl<M: StateMachine> Replication<M> {
-    /// Opens the state log and starts the shard's task. Needs a tokio runtime; blocks on the disk.
+    /// Opens the state log and starts the shard's task. Needs a tokio runtime; blocks on disk I/O.
     ///
     /// # Errors
     /// If the state log cannot be read.
@@ -282,7 +282,7 @@ impl<M: StateMachine> Replication<M> {
     /// Closes a group's replica and removes its files.
     ///
     /// # Errors
-    /// The error of the system. Another call removes the remaining files.
+    /// The underlying I/O error. Another call removes the remaining files.
     pub async fn delete(
         &self,
         group: GroupId,
@@ -313,7 +313,7 @@ impl<M: StateMachine> Replication<M> {
         self.0.routes.update(group, holders);
     }
 
-    /// Says whether the disk has little free space. While it has, logs keep no files of removed segments.
+    /// Sets whether the disk is low on space. While it is, logs keep no files of removed segments.
     pub fn set_disk_low(&self, low: bool) {
         self.0.io.set_disk_low(low);
     }
@@ -338,7 +338,7 @@ impl<M: StateMachine> Replication<M> {
         for (group, closed) in closing {
             self.0.finish_close(group, closed).await;
         }
-        // This lane works in order, so that everything before is written when this is done.
+        // This pool runs work in order, so all earlier writes are done when this completes.
         let (done, written) = oneshot::channel();
         let last = move || done.send(()).unwrap_or_default();
         self.0
@@ -378,19 +378,19 @@ impl<M: StateMachine> Replication<M> {
         self.0.halted.subscribe()
     }
 
-    /// Whether a replica ever had a hard state on this broker, even if its log does not exist any more.
+    /// Whether a replica ever had a hard state on this broker, even if its log no longer exists.
     pub fn remembers(&self, replica: ReplicaId) -> bool {
         self.0.io.saved(replica).is_some()
     }
 
-    /// The failure of the volume, once there is one. The process must end then.
+    /// The failure of the volume, once there is one. The process must then exit.
     pub fn poisoned(&self) -> watch::Receiver<Option<Poison>> {
         self.0.io.poisoned()
     }
 }
 
 impl<M: StateMachine> ReplicationCore<M> {
-    /// Opens a group. Blocks on the disk.
+    /// Opens a group. Blocks on disk I/O.
     fn open_now(&self, spec: &GroupSpec, machine: M) -> Result<Group<M>, OpenError> {
         let budget = self.claim(spec.group)?;
         let recovered = self.recover(spec, machine).inspect_err(|_| {
@@ -469,7 +469,7 @@ impl<M: StateMachine> ReplicationCore<M> {
     }
 
     async fn close(&self, group: GroupId) {
-        // First, because a swap of files that is under way would open the group again.
+        // First, because a swap of files that is in progress would open the group again.
         self.transfers.close(group).await;
         let (group, closed) = self.begin_close(group);
         self.finish_close(group, closed).await;

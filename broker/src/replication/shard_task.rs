@@ -1,7 +1,8 @@
-//! The task that gives a shard its inputs and does what it asks for.
+//! The task that feeds a shard its inputs and performs its actions.
 //!
-//! It runs on the caller's runtime, beside the client sessions, so that no thread has to wake between a session, the
-//! shard and back. Only disks have threads of their own. After some turns the task yields, however much is left to do.
+//! It runs on the caller's runtime, next to the client sessions, so that no thread has to wake
+//! between a session and the shard. Only disk I/O has its own threads. The task yields after a
+//! bounded number of turns, however much work is left.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

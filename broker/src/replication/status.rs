@@ -1,4 +1,4 @@
-//! What a replica reports of itself: its status all the time, more on request.
+//! The status that a replica publishes continuously, and the details that it reports on request.
 
 use quorate_protocol::LogIndex;
 use quorate_protocol::ReplicaId;

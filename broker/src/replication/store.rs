@@ -1,7 +1,8 @@
-//! The engine's view of a log: new entries from memory, older ones by reads from disk.
+//! The engine's `Storage`: recent entries come from memory, older ones from asynchronous disk
+//! reads.
 //!
-//! Nothing here blocks on a disk. If the engine can wait for entries, a read is started. Otherwise it gets
-//! them without their content: index, term and kind.
+//! Nothing here blocks on a disk. If the engine can wait for entries, a read is started. Otherwise
+//! it gets them without their content: index, term and kind.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ use crate::replication::membership::Membership;
 use crate::replication::tail::Tail;
 use crate::replication::term_runs::TermRuns;
 
-/// Limit of the pages that one group holds for its followers.
+/// Limit on the pages that one group holds for its followers.
 const PAGES_MAX: usize = 8;
 
 /// The retention point: the entry before the log's first one.
@@ -142,7 +143,7 @@ impl Store {
         found.map(|(base, _)| *base)
     }
 
-    /// Appends an entry. It replaces the entry at its index and all behind it.
+    /// Appends an entry. It replaces the entry at its index and all after it.
     pub(super) fn append(
         &mut self,
         entry: Entry,
@@ -203,8 +204,8 @@ impl Store {
         !self.fetches.borrow().unread.is_empty()
     }
 
-    /// The next read to start, as first index and exclusive end. None if there is none, or if all pages of the
-    /// group are taken by reads under way.
+    /// The next read to start, as first index and exclusive end. None if there is none, or if all
+    /// pages of the group are taken by reads in progress.
     pub(super) fn next_fetch(&mut self) -> Option<(LogIndex, LogIndex)> {
         let until = self.last().next();
         let fetches = self.fetches.get_mut();

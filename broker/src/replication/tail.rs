@@ -20,9 +20,9 @@ use crate::replication::log_end::LogEnd;
 struct Slot {
     kind: EntryKind,
     bytes: usize,
-    /// The end of the log behind this entry.
+    /// The end of the log after this entry.
     end: LogEnd,
-    /// How full the segment is behind this entry.
+    /// How full the segment is after this entry.
     roller: SegmentRoller,
     /// None if the entry is on disk only.
     entry: Option<Entry>,
@@ -62,7 +62,7 @@ impl Tail {
         self.bytes
     }
 
-    /// Bytes of the entries in memory that are behind `index`.
+    /// Bytes of the entries in memory that come after `index`.
     pub(super) fn bytes_behind(&self, index: LogIndex) -> usize {
         let newest = self.slots.iter().rev();
         let newest = newest.take_while(|slot| slot.end.index > index);
@@ -91,7 +91,7 @@ impl Tail {
         self.slot(index).map(|slot| slot.kind)
     }
 
-    /// The offset behind the entry at `index`.
+    /// The offset after the entry at `index`.
     pub(super) fn end_offset_of(&self, index: LogIndex) -> Option<Offset> {
         self.slot(index).map(|slot| slot.end.next_offset)
     }
@@ -106,7 +106,7 @@ impl Tail {
         end
     }
 
-    /// Drops the entry at `index` and all behind it.
+    /// Drops the entry at `index` and all after it.
     pub(super) fn truncate(&mut self, index: LogIndex) {
         assert!(
             index >= self.first(),

@@ -1,4 +1,4 @@
-//! The term of every index of a log, kept as runs of equal terms, so that no lookup reads the disk.
+//! The term of every index of a log, run-length encoded, so that no lookup reads the disk.
 
 use quorate_protocol::LogIndex;
 use quorate_protocol::Term;
@@ -39,7 +39,7 @@ impl TermRuns {
         self.runs.get(after.checked_sub(1)?).map(|run| run.1)
     }
 
-    /// Appends one entry. It replaces the entry at its index and all behind it.
+    /// Appends one entry. It replaces the entry at its index and all after it.
     pub(super) fn append(&mut self, index: LogIndex, term: Term) {
         assert!(index <= self.last.next(), "the log has no holes");
         if index <= self.last {

@@ -1,4 +1,4 @@
-//! Tickets: futures of what becomes of a request to a group.
+//! Tickets: futures that resolve to the outcome of a request to a Raft group.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use quorate_protocol::Term;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::oneshot;
 
-/// Why a group did not do what it was asked for, or does not know whether it did.
+/// Why a request to a Raft group failed, or has an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupError {
@@ -38,7 +38,7 @@ pub enum GroupError {
     /// Nothing was appended: the group was closed.
     #[error("the group is closed")]
     Closed,
-    /// Nothing was appended: another change of the members, or of the leader, is under way.
+    /// Nothing was appended: another change of the members, or of the leader, is in progress.
     #[error("another change of the group's members or leader is under way; try again later")]
     ChangePending,
     /// Nothing was appended: this change of the members is not possible.
@@ -54,14 +54,14 @@ impl<R> Future for Ticket<R> {
     type Output = Result<R, GroupError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        // Without a responder the shard has ended. It may have appended the proposal before.
+        // Without a responder the shard has stopped. It may have appended the proposal before.
         Pin::new(&mut self.0)
             .poll(context)
             .map(|outcome| outcome.unwrap_or(Err(GroupError::Unknown)))
     }
 }
 
-/// The other end of a ticket. It also holds the memory that is reserved for the request.
+/// The sending end of a ticket. It also holds the memory that is reserved for the request.
 #[derive(Debug)]
 pub struct Responder<R> {
     sender: oneshot::Sender<Result<R, GroupError>>,

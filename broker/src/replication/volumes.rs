@@ -113,8 +113,8 @@ fn context(spec: &GroupSpec) -> Context<'_> {
 /// The file without which a directory holds no log.
 const IDENTITY: &str = "replica.json";
 
-/// Removes a directory with its files, if it exists. The identity goes first, so that a crash leaves a directory without a
-/// log, not a damaged log.
+/// Removes a directory with its files, if it exists. The identity file is removed first, so that a
+/// crash leaves a directory without a log, not a damaged log.
 pub(super) fn remove_all(storage: &dyn Storage, dir: &Path) -> std::io::Result<()> {
     if !storage.exists(dir)? {
         return Ok(());

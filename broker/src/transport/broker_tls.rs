@@ -1,4 +1,4 @@
-//! This broker's certificates and CAs, which can be replaced while it runs.
+//! This broker's certificates and CAs, which can be reloaded at runtime.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -34,7 +34,7 @@ pub struct BrokerTls {
     peers: Arc<OpenConnections>,
 }
 
-/// What new connections are made with.
+/// The TLS configuration for new connections.
 pub(crate) struct TlsSet {
     client: AcceptTls,
     peer: AcceptTls,
@@ -42,7 +42,7 @@ pub(crate) struct TlsSet {
     validity: RangeInclusive<Duration>,
 }
 
-/// What the connections to one port are made with, and judged by.
+/// The TLS configuration and the verifier of one port.
 pub(crate) struct AcceptTls {
     pub(crate) config: Arc<QuicServerConfig>,
     pub(crate) verifier: Arc<ClientVerifier>,
@@ -99,7 +99,7 @@ impl BrokerTls {
         Ok(())
     }
 
-    /// Closes the open connections whose certificates are not accepted any more.
+    /// Closes the open connections whose certificates are no longer accepted.
     pub(crate) fn close_untrusted(&self) {
         let set = self.current();
         let now = UnixTime::since_unix_epoch(Duration::from_micros(self.clock.now_micros()));

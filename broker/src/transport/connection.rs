@@ -1,4 +1,4 @@
-//! One authenticated client connection.
+//! An authenticated client connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -166,7 +166,8 @@ impl Connection {
         self.shared.quinn.closed().await.into()
     }
 
-    /// The figures so far. Adds the packets lost since the last call to the broker's metrics.
+    /// The connection's statistics. Adds the packets lost since the last call to the broker's
+    /// metrics.
     pub fn stats(&self) -> ConnectionStats {
         self.shared.record_stats()
     }

@@ -26,7 +26,7 @@ pub enum ConnectionLost {
     /// The other side lost its state, or an error of QUIC or TLS occurred.
     #[error("{reason}")]
     Transport {
-        /// The QUIC engine's message.
+        /// quinn's message.
         reason: String,
     },
 }
@@ -64,7 +64,7 @@ pub(crate) fn to_varint(code: ErrorCode) -> VarInt {
     VarInt::from_u32(u32::from(code.get()))
 }
 
-/// A code from the other side. One that is no error code of Quorate counts as a protocol violation.
+/// A code from the other side. One that is not a Quorate error code counts as a protocol violation.
 pub(crate) fn code_from(raw: VarInt) -> ErrorCode {
     u16::try_from(raw.into_inner()).map_or(ErrorCode::PROTOCOL_VIOLATION, ErrorCode::new)
 }

@@ -35,7 +35,7 @@ pub struct EndpointParts {
     pub clock: Arc<dyn Clock>,
     /// Tracks the tasks of the endpoint and its connections.
     pub tracker: TaskTracker,
-    /// Cancels the tasks of the QUIC engine, which frees the socket.
+    /// Cancels the tasks of quinn, which frees the socket.
     pub cancel: CancellationToken,
     /// The metrics of connections, handshakes and the socket.
     pub metrics: Arc<Metrics>,
@@ -69,7 +69,8 @@ pub(crate) struct EndpointSpec<'a> {
     pub(crate) datagram_bytes_max: u16,
 }
 
-/// The configurations of accepted connections. They are made anew after the certificates have changed.
+/// The configurations of accepted connections. They are rebuilt after the certificates have
+/// changed.
 pub(crate) struct AcceptConfigs {
     plane: Plane,
     tls: Arc<BrokerTls>,
@@ -77,7 +78,7 @@ pub(crate) struct AcceptConfigs {
     datagram_bytes_max: u16,
     clock: Arc<dyn Clock>,
     closing: EndpointClosing,
-    /// What the two configurations were made with.
+    /// The certificates that the two configurations were built from.
     made_with: Arc<TlsSet>,
     loopback: Arc<ServerConfig>,
     network: Arc<ServerConfig>,

@@ -16,7 +16,7 @@ use quorate_protocol::Kind;
 use quorate_protocol::Limits;
 use thiserror::Error;
 
-/// The capacity a buffer may have however little has arrived.
+/// The capacity that a buffer may have regardless of how many bytes have arrived.
 const UNPROVEN_BYTES: usize = 64 * 1024;
 /// The capacity a buffer grows to, as a multiple of what has arrived.
 const GROWTH: usize = 4;

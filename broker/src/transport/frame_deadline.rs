@@ -1,4 +1,4 @@
-//! How long the next frame of a stream may take to arrive. No clock: time is an argument.
+//! Deadlines for receiving the next frame of a stream. No clock: time is an argument.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Why a handshake did not lead to a connection, and what the other side is sent.
+//! Why a handshake failed, and the error that the other side receives.
 
 use quinn::ConnectionError;
 use quorate_protocol::ErrorCode;

@@ -1,4 +1,5 @@
-//! The open connections of one port, so that those can be closed whose certificates are not accepted any more.
+//! Tracks the open connections of one port, to close those whose certificates are no longer
+//! trusted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::transport::shared_connection::SharedConnection;
 use crate::transport::tls::certificate_chain;
 use crate::transport::verifier::ClientVerifier;
 
-/// The open connections of one port, by the id that the QUIC engine gives them.
+/// The open connections of one port, by the id that quinn gives them.
 #[derive(Debug, Default)]
 pub(crate) struct OpenConnections(Mutex<BTreeMap<usize, Weak<SharedConnection>>>);
 

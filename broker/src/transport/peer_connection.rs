@@ -127,7 +127,8 @@ impl PeerConnection {
         }
     }
 
-    /// The figures so far. Adds the packets lost since the last call to the broker's metrics.
+    /// The connection's statistics. Adds the packets lost since the last call to the broker's
+    /// metrics.
     pub fn stats(&self) -> ConnectionStats {
         self.shared.record_stats()
     }

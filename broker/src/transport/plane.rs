@@ -1,4 +1,4 @@
-//! The two planes: which principals may connect to each, and how TLS tells them apart.
+//! The two planes, client and peer: which principals may connect to each, and their ALPN protocols.
 
 use crate::auth::Permission;
 use crate::auth::Principal;

@@ -1,7 +1,7 @@
 //! The QUIC settings of each plane.
 //!
 //! Connection windows are derived from the stream count and the stream window, never configured.
-//! With a smaller window, streams that are left unread would stall all other streams for good.
+//! With a smaller window, streams that are left unread would stall all other streams permanently.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +33,9 @@ const RETRY_TOKEN_LIFETIME: Duration = Duration::from_secs(15);
 /// The largest datagram payload that path MTU discovery tries on loopback, and on a network.
 const MTU_LOOPBACK: u16 = 16_384;
 const MTU_NETWORK: u16 = 1_452;
-/// The same for datagrams to clients on loopback. The QUIC engine keeps one send buffer per connection, which has 13,200 bytes
-/// after the handshake and doubles for a larger probe. Five such datagrams fill one segmented send.
+/// The same for datagrams to clients on loopback. quinn keeps one send buffer per connection, which
+/// has 13,200 bytes after the handshake and doubles for a larger probe. Five such datagrams fill
+/// one segmented send.
 const MTU_LOOPBACK_CLIENT: u16 = 13_000;
 /// The datagram payload that every path carries, where path MTU discovery begins.
 const MTU_FLOOR: u16 = 1_200;
@@ -136,7 +137,7 @@ pub(crate) struct Path {
 /// The connection window for `streams` open streams: the smallest multiple of the stream window
 /// that cannot stall.
 ///
-/// The QUIC engine announces connection credit in steps of an eighth of the window, hence 8/7.
+/// quinn announces connection credit in steps of an eighth of the window, hence 8/7.
 pub(crate) fn receive_window(streams: u32, stream_window: u32) -> VarInt {
     let unread = u64::from(streams) * u64::from(stream_window);
     let least = (unread + u64::from(MIB)).max((unread * 8).div_ceil(7));

@@ -27,7 +27,7 @@ use crate::transport::frame_assembler::ReceivedFrame;
 use crate::transport::frame_deadline::FrameDeadline;
 use crate::transport::shared_connection::SharedConnection;
 
-/// The most pieces taken from the QUIC engine at once.
+/// Maximum number of pieces taken from quinn at once.
 const PIECES: usize = 16;
 
 /// Why a stream has no further frame.
@@ -175,7 +175,7 @@ impl FrameReceiver {
     /// The pieces are on the stack, so that a stream that waits needs no memory for them.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ReceiveError>> {
         let mut pieces: [Bytes; PIECES] = std::array::from_fn(|_| Bytes::new());
-        // The QUIC engine keeps the waker when this future is dropped.
+        // quinn keeps the waker when this future is dropped.
         let read = ready!(pin!(self.stream.read_chunks(&mut pieces)).poll(context));
         match read.map_err(read_error)? {
             Some(count) => {

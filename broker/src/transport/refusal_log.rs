@@ -1,4 +1,4 @@
-//! Logs refused connections, without letting them fill the log.
+//! Logs refused connections, with a rate limit.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Runs the tasks of the QUIC engine on the broker's task tracker, and gives it the broker's clock.
+//! Runs the tasks of quinn on the broker's task tracker, and gives it the broker's clock.
 
 use std::future::Future;
 use std::io;

@@ -19,8 +19,7 @@ use crate::transport::connection_lost::code_from;
 use crate::transport::connection_lost::to_varint;
 use crate::transport::shared_connection::SharedConnection;
 
-/// Pieces below this size are copied together, because the QUIC engine's work grows with their
-/// number.
+/// Pieces below this size are copied together, because quinn's work grows with their number.
 const SMALL_BYTES: usize = 4 * 1024;
 /// The largest block of small pieces.
 const BLOCK_BYTES: usize = 64 * 1024;
@@ -64,7 +63,7 @@ impl FrameSender {
         }
     }
 
-    /// Sends one frame, or a piece of one; waits until the QUIC engine has taken it.
+    /// Sends one frame, or a piece of one; waits until quinn has taken it.
     ///
     /// Cancel-safe: if this call is cancelled, the next one sends the rest.
     ///

@@ -21,9 +21,9 @@ pub struct Limits {
     /// Whether the three limits per address hold for loopback addresses too. Only programs of this
     /// machine can use those, and all of them share one address.
     pub cap_loopback: bool,
-    /// Handshakes in flight from which on a source must first prove its address.
+    /// Number of in-flight handshakes at which a source must first validate its address.
     pub handshakes_unproved_max: usize,
-    /// Handshakes in flight from which on connection attempts are not answered.
+    /// Number of in-flight handshakes at which connection attempts are ignored.
     pub handshakes_max: usize,
     /// The largest batch a frame may carry, in bytes.
     pub batch_bytes_max: u32,

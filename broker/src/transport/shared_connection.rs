@@ -85,7 +85,8 @@ impl SharedConnection {
         congestion::close(&self.quinn, to_varint(code), close_reason(text));
     }
 
-    /// The figures so far. Adds the packets lost since the last call to the broker's metrics.
+    /// The connection's statistics. Adds the packets lost since the last call to the broker's
+    /// metrics.
     pub(crate) fn record_stats(&self) -> ConnectionStats {
         let stats = self.stats();
         self.metrics.handle_lost_packets(stats.lost_packets);
@@ -119,7 +120,7 @@ impl fmt::Debug for SharedConnection {
     }
 }
 
-/// Figures of a connection since it was opened.
+/// Statistics of a connection since it was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConnectionStats {

@@ -1,4 +1,4 @@
-//! The UDP socket under the QUIC engine: where it comes from, and its kernel buffers.
+//! The UDP socket under quinn: where it comes from, and its kernel buffers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ const BUFFER_BYTES_MIN: usize = 4 * 1024 * 1024;
 pub enum Socket {
     /// A socket of the operating system.
     Machine(UdpSocket),
-    /// Any other carrier of datagrams.
+    /// Any other datagram transport.
     Other(Arc<dyn AsyncUdpSocket>),
 }
 
@@ -49,7 +49,7 @@ impl Socket {
         }
     }
 
-    /// Converts the socket for the QUIC engine.
+    /// Converts the socket for quinn.
     pub(crate) fn open(self, runtime: &impl Runtime) -> io::Result<Arc<dyn AsyncUdpSocket>> {
         match self {
             Self::Machine(socket) => runtime.wrap_udp_socket(socket),

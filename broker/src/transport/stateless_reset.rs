@@ -1,5 +1,5 @@
-//! Lets a restarted broker end the connections of its previous run with QUIC stateless resets.
-//! Without them, the other sides notice only after the idle timeout.
+//! Lets a restarted broker terminate the connections of its previous run with QUIC stateless
+//! resets. Without them, the other sides notice only after the idle timeout.
 //!
 //! Both keys are derived from the private key, which a restart does not change and no other machine
 //! has.

@@ -30,7 +30,7 @@ impl AsyncTimer for ConnectionTimer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
         let at = tokio::time::Instant::from_std(at);
         if at.saturating_duration_since(self.0.deadline()) > IDLE_STEP {
-            // This drops the waker. The QUIC engine polls the timer after each reset.
+            // This drops the waker. quinn polls the timer after each reset.
             self.0.set(tokio::time::sleep_until(at));
         } else {
             self.0.as_mut().reset(at);

@@ -87,13 +87,13 @@ pub enum TlsConfigError {
     /// The key does not belong to the certificate, or is of an unknown kind.
     #[error("`tls.key_file` does not fit `tls.cert_file`: {reason}")]
     KeyMismatch {
-        /// The TLS engine's message.
+        /// The message from rustls.
         reason: String,
     },
     /// The cryptography provider does not support TLS 1.3 over QUIC.
     #[error("the cryptography provider is not usable: {reason}")]
     Provider {
-        /// The TLS engine's message.
+        /// The message from rustls.
         reason: String,
     },
 }
@@ -103,8 +103,8 @@ pub enum TlsConfigError {
 pub struct Crypto(Arc<CryptoProvider>);
 
 impl Crypto {
-    /// AWS-LC: AES-128-GCM first, the cheapest on processors with AES instructions; key exchange
-    /// with X25519MLKEM768, or with X25519 for clients without it.
+    /// AWS-LC: AES-128-GCM first, the cheapest on CPUs with AES instructions; key exchange with
+    /// X25519MLKEM768, or with X25519 for clients without it.
     #[must_use]
     pub fn aws_lc() -> Self {
         Self::of(aws_lc_rs::default_provider())

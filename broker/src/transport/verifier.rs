@@ -31,7 +31,7 @@ use crate::auth::TrustDomain;
 pub(crate) struct ClientVerifier {
     /// The CA of the plane.
     pub(crate) chains: ChainVerifier,
-    /// On the client plane, the authority of brokers: their HTTP gateways connect there.
+    /// On the client plane, the CA of brokers: their HTTP gateways connect there.
     pub(crate) brokers: Option<BrokerAuthority>,
 }
 
@@ -111,8 +111,8 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-/// The verifier of the dialling side of the peer plane. It accepts any certificate of the peer
-/// authority, at any address. The name of the broker is checked after the handshake.
+/// The verifier of the dialling side of the peer plane. It accepts any certificate of the peer CA,
+/// at any address. The name of the broker is checked after the handshake.
 #[derive(Debug)]
 pub(crate) struct BrokerVerifier(pub(crate) ChainVerifier);
 
@@ -155,7 +155,7 @@ impl ServerCertVerifier for BrokerVerifier {
 }
 
 /// The rustls error for a failed verification. Malformed certificates have errors of their own
-/// here, because their TLS alert tells the other broker or client what to repair.
+/// here, because their TLS alert shows the other broker or client what to fix.
 pub(crate) fn certificate_error(error: webpki::Error) -> CertificateError {
     use webpki::Error as E;
     match error {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The most violations with text; all are counted.
+/// Maximum number of violations with text; all are counted.
 const TEXTS_MAX: usize = 1000;
-/// The most violations in the `Display` text.
+/// Maximum number of violations in the `Display` text.
 const SHOWN_MAX: usize = 20;
 
 /// The checked guarantees.

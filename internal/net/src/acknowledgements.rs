@@ -1,13 +1,13 @@
-//! How often the other side of a QUIC connection acknowledges packets.
+//! The ACK frequency that one side of a QUIC connection requests from the other.
 
 use std::time::Duration;
 
 use quinn::AckFrequencyConfig;
 use quinn::VarInt;
 
-/// So many packets may wait for their acknowledgement.
+/// Maximum number of packets that may go unacknowledged.
 const PACKETS: u32 = 9;
-/// The last packets are acknowledged after this time.
+/// Maximum ACK delay.
 const DELAY: Duration = Duration::from_millis(5);
 
 /// Asks the other side for one acknowledgement per ten packets instead of two. Brokers send to each other on separate

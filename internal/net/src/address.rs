@@ -1,4 +1,4 @@
-//! Addresses as error messages and the printed configuration show them.
+//! Redacts secrets from addresses in error messages and in the printed configuration.
 
 /// An address without the user and password before its host, and without its query and fragment,
 /// which may hold a token.

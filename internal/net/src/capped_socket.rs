@@ -16,9 +16,10 @@ use quinn::udp::Transmit;
 use crate::joining_socket::JoiningSocket;
 use crate::joining_socket::SEND_BYTES_MAX;
 
-/// The most bytes that the kernel joins into one receive, whatever the size of the segments.
+/// Maximum number of bytes that the kernel joins into one receive, whatever the size of the
+/// segments.
 const RECEIVE_BYTES_MAX: usize = 65_535;
-/// The most segments that the kernel handles in one system call.
+/// Maximum number of segments that the kernel handles in one system call.
 const SEGMENTS_MAX: usize = 64;
 /// quinn's default for the largest payload. The receive buffers are never smaller.
 const PAYLOAD_BYTES_MIN: u16 = 1_472;

@@ -1,8 +1,10 @@
 //! A UDP socket that sends consecutive bursts of small datagrams with one system call.
 //!
-//! quinn passes at most ten datagrams at once, a quarter of what one segmented send carries on an ordinary network. More usually
-//! follow such a full burst, so it waits for them. The endpoint's task, which polls the socket for datagrams, sends what has
-//! stopped growing. Anything shorter than a full burst never waits, and the datagrams to one address keep their order.
+//! quinn passes at most ten datagrams at once, a quarter of what one segmented send carries on an
+//! ordinary network. More usually follow such a full burst, so this socket waits for them. The
+//! endpoint's task, which polls the socket for datagrams, sends a burst once it stops growing.
+//! Anything shorter than a full burst never waits, and the datagrams to one address keep their
+//! order.
 
 use std::io;
 use std::io::IoSliceMut;
@@ -21,13 +23,15 @@ use quinn::udp::EcnCodepoint;
 use quinn::udp::RecvMeta;
 use quinn::udp::Transmit;
 
-/// The most bytes in one segmented send: the kernel handles it as one datagram of at most 64 KiB.
+/// Maximum number of bytes in one segmented send: the kernel handles it as one datagram of at most
+/// 64 KiB.
 pub(crate) const SEND_BYTES_MAX: usize = 65_000;
 /// The datagrams in a full burst of quinn.
 const BURST_SEGMENTS: usize = 10;
-/// The most addresses that bursts wait for at once: enough for the followers of a leader.
+/// Maximum number of addresses that bursts wait for at once: enough for the followers of a leader.
 const WAITING_MAX: usize = 4;
-/// The most reads in a row that a burst waits for, so that a flood of datagrams cannot keep it waiting.
+/// Maximum number of reads in a row that a burst waits for, so that a flood of datagrams cannot
+/// keep it waiting.
 const READS_MAX: u8 = 8;
 
 #[derive(Debug)]
@@ -52,7 +56,8 @@ struct JoinedSend {
     src_ip: Option<IpAddr>,
     segment: usize,
     bytes: Vec<u8>,
-    /// So many more reads of the socket may pass. The read that ends a turn of the endpoint's task sets this to 0.
+    /// The number of further socket reads that the burst may wait for. The read that ends a turn of
+    /// the endpoint's task sets this to 0.
     reads_left: u8,
 }
 
@@ -86,7 +91,7 @@ impl JoiningSocket {
         }
     }
 
-    /// The most bytes in one send of segments of this size.
+    /// Maximum number of bytes in one send of segments of this size.
     fn bytes_max(&self, segment: usize) -> usize {
         SEND_BYTES_MAX.min(segment * self.socket.max_transmit_segments())
     }
@@ -124,7 +129,7 @@ impl JoiningSocket {
         Ok(joins)
     }
 
-    /// Lets a full burst wait, if there is room for it. Returns whether it waits.
+    /// Lets a full burst wait, if there is capacity for it. Returns whether it waits.
     fn hold(&self, waiting: &mut HeldBursts, transmit: &Transmit<'_>) -> bool {
         let (Some(segment), Some(endpoint)) = (transmit.segment_size, &waiting.endpoint) else {
             return false;

@@ -1,6 +1,6 @@
-//! What brokers, clients and gateways share of their network code: the verification of certificate
-//! chains, UDP sends that the kernel accepts, how often packets are acknowledged, addresses without their secrets, and trace
-//! contexts.
+//! Network code shared by brokers, clients and gateways: the verification of certificate chains,
+//! UDP sends that the kernel accepts, how often packets are acknowledged, addresses without their
+//! secrets, and trace contexts.
 //!
 //! No I/O of its own, and no clock: sockets and the time are arguments.
 #![forbid(unsafe_code)]

@@ -1,5 +1,6 @@
 //! Reads certificates and private keys from the text of PEM files, and explains why a file has
-//! none. Decides which permissions a private key's file may have. Replaces a certificate file in one step.
+//! none. Decides which permissions a private key's file may have. Replaces a certificate file
+//! atomically.
 //!
 //! Invariant: errors contain no byte of a file, because the wrong file may hold a private key. They
 //! consist only of texts in this source.

@@ -1,15 +1,16 @@
-//! Decides whether the permissions of a private key's file keep other users out.
+//! Checks that a private key file's permissions exclude other users.
 
 use crate::error::PemError;
 
 const ROOT: u32 = 0;
 /// The permission bits of group and others.
 const SHARED_BITS: u32 = 0o077;
-/// The same without the right of the group to read.
+/// The same without group read permission.
 const SHARED_BITS_OF_ROOT: u32 = 0o037;
 
-/// Checks who has access to a private key: only its owner may have, and a group may read a key of root.
-/// Kubernetes mounts secrets in that way for a process that is not root, and Debian has such a group.
+/// Checks which users have access to a private key: only its owner, except that a group may read a
+/// key owned by root. Kubernetes mounts secrets in that way for a process that is not root, and
+/// Debian has such a group.
 ///
 /// `mode` and `owner` are those of the open file, `own_uid` is the effective user of this process.
 ///

@@ -1,4 +1,5 @@
-//! Replaces a certificate file in one step, so that other programs read the old content or the new one.
+//! Replaces a certificate file atomically, so that other programs read the old content or the new
+//! one.
 
 use std::fs;
 use std::io;
@@ -29,10 +30,11 @@ impl Replacement {
         Ok(Self { path, draft })
     }
 
-    /// Writes the new content to the disk, then gives it the name of the file.
+    /// Writes the new content to the disk, then renames it over the file.
     ///
     /// # Errors
-    /// The system refused. The file is unchanged, or has the new content and may lose it in a power failure.
+    /// An I/O error occurred. The file is unchanged, or has the new content and may lose it in a
+    /// power failure.
     pub fn finish(mut self, content: &str) -> io::Result<()> {
         self.draft.write_all(content.as_bytes())?;
         self.draft.as_file().sync_all()?;
@@ -45,7 +47,7 @@ fn directory(path: &Path) -> &Path {
     path.parent().unwrap_or_else(|| Path::new("/"))
 }
 
-/// Leaves the file to its owner when another user, such as root, replaces it.
+/// Preserves the file's owner when another user, such as root, replaces it.
 #[cfg(unix)]
 fn keep_owner(draft: &fs::File, replaced: &fs::Metadata) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt as _;

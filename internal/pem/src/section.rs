@@ -24,8 +24,8 @@ pub(crate) struct Section<'a> {
     body: Option<&'a [u8]>,
 }
 
-/// All sections. A section begins at the start of a line or directly behind another section,
-/// because files are often joined without a line break.
+/// All sections. A section begins at the start of a line or directly after another section, because
+/// files are often joined without a line break.
 pub(crate) fn all(text: &[u8]) -> Vec<Section<'_>> {
     let mut found = Vec::new();
     let mut rest = text;

@@ -1,4 +1,5 @@
-//! A Bloom filter of the keys in a table: a search reads one block of it, and passes by most tables that lack the key.
+//! A blocked Bloom filter over the keys of a table: a lookup reads one block, and skips most tables
+//! that lack the key.
 
 use std::hash::DefaultHasher;
 use std::hash::Hasher;
@@ -16,11 +17,12 @@ use crate::layout::in_memory;
 /// Bits, and their CRC32C.
 const BLOCK_BYTES: usize = BLOCK_BITS / 8 + 4;
 const BLOCK_BITS: usize = 480;
-/// About one in a hundred other keys seems to be in the table.
+/// Gives a false positive rate of about 1 %.
 const BITS_PER_KEY: u64 = 10;
-/// Each key sets so many bits of its block.
+/// Each key sets this many bits of its block.
 const BITS_SET: u32 = 6;
-/// A filter of more than three million keys has fewer bits for each, so its memory is bounded while it is made.
+/// A filter of more than three million keys has fewer bits for each, so its memory is bounded while
+/// it is built.
 const BYTES_MAX: usize = 4 << 20;
 
 /// Where the bits of a key are: the block, and a number that has the bits in the block.
@@ -45,14 +47,14 @@ fn bits(mut number: u64) -> impl Iterator<Item = (usize, u8)> {
     })
 }
 
-/// A filter that is being made.
+/// A filter that is being built.
 #[derive(Debug)]
 pub(crate) struct KeyFilterBuilder {
     bytes: Vec<u8>,
 }
 
 impl KeyFilterBuilder {
-    /// A filter for at most so many keys.
+    /// A filter for at most this many keys.
     pub(crate) fn new(keys: u64) -> Self {
         let bytes = in_memory(keys.saturating_mul(BITS_PER_KEY) / 8).min(BYTES_MAX);
         Self {
@@ -103,7 +105,7 @@ pub(crate) struct KeyFilter {
 }
 
 impl KeyFilter {
-    /// Whether the table may have a key. If not, it has none.
+    /// Whether the table may have a key. There are no false negatives.
     pub(crate) fn may_have(&self, path: &Path, key: &[u8]) -> Result<bool, ReadError> {
         let (block, number) = place(key, self.blocks);
         let mut bytes = [0; BLOCK_BYTES];

@@ -1,7 +1,8 @@
-//! An index of the keys behind the last pass. It finds the newest record of a key, and saves the next pass from reading the records.
+//! An index of the keys written since the last compaction pass. It finds the newest record of a
+//! key, and saves the next pass from reading the records.
 //!
-//! New keys are sorted in memory. When they take much of it, they move to a table on disk. The tables have no names, so a
-//! restart removes them, and the keys are read again.
+//! New keys are sorted in memory, and spill to a table on disk when they reach the memory limit.
+//! The tables are unlinked files, so a restart discards them and the keys are indexed again.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -61,7 +62,7 @@ impl RangeWriter {
         self.table.push(key, entry)
     }
 
-    /// The range of these offsets, whose keys were merged so often.
+    /// The range of these offsets, whose keys were merged this many times.
     pub(crate) fn finish(
         self,
         (from, until): (Offset, Offset),
@@ -82,7 +83,7 @@ impl RangeWriter {
 /// The index of one log, or of a part of it.
 #[derive(Debug)]
 pub(crate) struct KeyIndex {
-    /// Begins the names of files.
+    /// The prefix of file names.
     name: &'static str,
     storage: Arc<dyn Storage>,
     dir: PathBuf,
@@ -93,7 +94,7 @@ pub(crate) struct KeyIndex {
 struct IndexedKeys {
     /// Neighbouring ranges, the oldest first. What lies between two of them has no keys.
     ranges: Vec<Arc<IndexedRange>>,
-    /// The keys of the records behind these ranges.
+    /// The keys of the records after these ranges.
     new: NewKeys,
     new_from: Offset,
     /// The records below this offset are indexed.
@@ -154,8 +155,8 @@ impl KeyIndex {
         }
     }
 
-    /// Adds more of the records from `start` on and below `end`, which `read` returns from an offset on. Returns how many bytes, or
-    /// `None` if all of them are indexed. Blocks on the disk.
+    /// Adds more of the records from `start` on and below `end`, which `read` returns from an
+    /// offset on. Returns how many bytes, or `None` if all of them are indexed. Blocks on disk I/O.
     pub(crate) fn extend(
         &self,
         (start, end): (Offset, Offset),
@@ -190,7 +191,7 @@ impl KeyIndex {
         self.indexed.lock().next
     }
 
-    /// Moves the keys from memory to a table, unless some of them are at `end` or behind it.
+    /// Moves the keys from memory to a table, unless some of them are at `end` or after it.
     pub(crate) fn store_below(&self, end: Offset) -> Result<(), PassError> {
         let mut indexed = self.indexed.lock();
         if indexed.next <= end {
@@ -215,7 +216,7 @@ impl KeyIndex {
         Ok(())
     }
 
-    /// Begins a range with at most so many keys.
+    /// Begins a range with at most this many keys.
     pub(crate) fn range_writer(&self, from: Offset, keys: u64) -> Result<RangeWriter, Fault> {
         let name = format!("{}-{}.keys", self.name, from.get());
         Ok(RangeWriter {
@@ -248,7 +249,7 @@ impl KeyIndex {
             .retain(|range| range.until > until);
     }
 
-    /// The newest record of a key, if the index has one. Blocks on the disk.
+    /// The newest record of a key, if the index has one. Blocks on disk I/O.
     pub(crate) fn find(&self, key: &[u8]) -> Result<Option<KeyEntry>, ReadError> {
         let ranges = {
             let indexed = self.indexed.lock();
@@ -270,7 +271,7 @@ impl KeyIndex {
         self.indexed.lock().ranges.clone()
     }
 
-    /// Puts a range in the place of those that it was merged from, unless some of them are gone.
+    /// Replaces ranges with the result of merging them, unless some of them are gone.
     pub(crate) fn replace(&self, merged: &[Arc<IndexedRange>], by: IndexedRange) {
         let mut indexed = self.indexed.lock();
         let Some(first) = merged.first() else { return };

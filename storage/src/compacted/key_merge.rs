@@ -1,4 +1,4 @@
-//! Merges tables of keys: the newest record of each key stays.
+//! Merges key tables, keeping the newest record of each key.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -101,7 +101,7 @@ impl KeyMerge {
         Ok(Some(&self.merged))
     }
 
-    /// Replaces the first of the next entries by the one behind it.
+    /// Replaces the first of the next entries by the one after it.
     fn advance_first(&mut self) -> Result<(), ReadError> {
         let Some(Reverse(first)) = self.heads.peek() else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Pages of a key table: sorted entries that share the beginning of their keys.
+//! Pages of a key table: sorted entries with prefix-compressed keys.
 //!
 //! ```text
 //! u8 level | u8 0 | u16 count | count entries | zeros | u32 CRC32C of everything before
@@ -48,7 +48,7 @@ impl PageBuilder {
         &self.first
     }
 
-    /// Adds an entry behind the others. Returns false if it does not fit.
+    /// Adds an entry after the others. Returns false if it does not fit.
     pub(crate) fn push(&mut self, key: &[u8], value: u64) -> bool {
         let pairs = self.last.iter().zip(key);
         let shared = pairs.take_while(|(one, other)| one == other).count();
@@ -99,7 +99,7 @@ pub(crate) struct PageCursor {
 }
 
 impl PageCursor {
-    /// Moves before the first entry of a page; `None` if the bytes are no page.
+    /// Moves before the first entry of a page; `None` if the bytes are not a page.
     pub(crate) fn begin(&mut self, page: &[u8]) -> Option<()> {
         let body = checked(page).filter(|_| page.len() == PAGE_BYTES)?;
         let [level, _, low, high] = *body.first_chunk::<HEAD>()?;

@@ -1,4 +1,4 @@
-//! A file that maps sorted keys to offsets: a tree of pages, written once from its first key to its last.
+//! A file that maps sorted keys to offsets: an immutable B-tree, written once in key order.
 //!
 //! Neither writing nor searching needs memory for more than one page per level.
 
@@ -34,7 +34,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub struct KeyEntry {
     /// The offset of the record.
     pub offset: Offset,
-    /// Whether the record deletes the key.
+    /// Whether the record is a tombstone.
     pub deleted: bool,
 }
 
@@ -76,7 +76,8 @@ impl KeyTableWriter {
         })
     }
 
-    /// Begins a table without a name: its file takes space only as long as the writer or the table exists.
+    /// Begins a table in an unlinked file: it takes space only as long as the writer or the table
+    /// exists.
     pub(crate) fn create_nameless(storage: &dyn Storage, path: &Path) -> Result<Self, Fault> {
         let writer = Self::create(storage, path)?;
         Staged::remove_leftover(storage, path)?;
@@ -102,7 +103,7 @@ impl KeyTableWriter {
         Ok(())
     }
 
-    /// Writes the page of a level and names it one level above.
+    /// Writes the page of a level and adds it to its parent level.
     fn finish_page(&mut self, level: usize) -> Result<(), Fault> {
         let filled = self.levels.get_mut(level);
         let Some((page, complete)) = filled.filter(|(page, _)| !page.is_empty()) else {
@@ -143,7 +144,7 @@ impl KeyTableWriter {
         })
     }
 
-    /// Completes a table without a name.
+    /// Completes a table in an unlinked file.
     pub(crate) fn finish_nameless(mut self) -> Result<KeyTable, Fault> {
         let root = self.write_end()?;
         Ok(KeyTable {

@@ -1,4 +1,5 @@
-//! The list of the files of a compacted log. Replacing it is the step that makes the work of a pass valid.
+//! The manifest: the list of a compacted log's files. Replacing it atomically commits the work of a
+//! compaction pass.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -30,7 +31,7 @@ pub struct CompactionOrder {
     pub pass: u64,
     /// It covers the records below this offset.
     pub until: Offset,
-    /// Deletions below this offset are removed too.
+    /// Tombstones below this offset are removed too.
     pub drop_below: Offset,
 }
 
@@ -72,7 +73,7 @@ pub(crate) struct Manifest {
 }
 
 impl Manifest {
-    /// Whether the newest pass has ended.
+    /// Whether the newest pass has completed.
     pub(crate) fn is_complete(&self) -> bool {
         self.done >= self.order.until
     }
@@ -146,12 +147,12 @@ impl Manifest {
         Some(manifest)
     }
 
-    /// Makes this list valid. Durable when this returns.
+    /// Commits this manifest. Durable when this returns.
     pub(crate) fn write(&self, storage: &dyn Storage, dir: &Path) -> Result<(), Fault> {
         replace(storage, &manifest_path(dir), &self.encode())
     }
 
-    /// Reads the list of a log; `None` if the log was never compacted.
+    /// Reads the manifest of a log; `None` if the log was never compacted.
     pub(crate) fn read(storage: &dyn Storage, dir: &Path) -> Result<Option<Self>, OpenError> {
         let path = manifest_path(dir);
         let io = |error| OpenError::io(&path, error);
@@ -216,11 +217,12 @@ pub(crate) fn has_files(storage: &dyn Storage, dir: &Path) -> Result<bool, OpenE
         .list(dir)
         .map_err(|error| OpenError::io(dir, error))?;
     let mut names = files.iter().map(|entry| &entry.name);
-    // Indexes of newer records can be made again.
+    // Indexes of newer records can be rebuilt.
     Ok(names.any(|name| is_compacted(name) && name.starts_with(|c: char| c.is_ascii_digit())))
 }
 
-/// Removes the files that the list does not name: those of an interrupted pass, or of an earlier one.
+/// Removes the files that the manifest does not name: those of an interrupted pass, or of an
+/// earlier one.
 pub(crate) fn remove_others(
     storage: &dyn Storage,
     dir: &Path,

@@ -96,7 +96,7 @@ impl NewKeys {
     }
 }
 
-/// The first bytes of a key as a number. Comparing it first is faster, and gives the same order.
+/// The prefix of a key as a number. Comparing it first is faster, and gives the same order.
 pub(crate) fn beginning(key: &[u8]) -> u64 {
     let mut first = [0; 8];
     first.iter_mut().zip(key).for_each(|(to, from)| *to = *from);

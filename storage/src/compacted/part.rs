@@ -50,7 +50,7 @@ const FLUSH_BYTES: u64 = 2 << 20;
 /// The index of a longer part is not read.
 const INDEX_BYTES_MAX: u64 = 64 << 20;
 
-/// What the head of a part says.
+/// The header of a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PartHead {
     pub(crate) tag: GroupTag,
@@ -291,8 +291,9 @@ impl Part {
         })
     }
 
-    /// Reads batches from the first record at `from` or behind it, as long as they begin below `until`: at least one if
-    /// there is one, then as many as fit `bytes_max`. `None`: the read would have to wait for the device.
+    /// Reads batches from the first record at `from` or after it, as long as they begin below
+    /// `until`: at least one if there is one, then as many as fit `bytes_max`. `None`: the read
+    /// would have to wait for the device.
     pub(crate) fn read(
         &self,
         from: Offset,

@@ -1,4 +1,4 @@
-//! Why compaction or an index of keys could not go on.
+//! Errors of compaction and of the key index.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,12 +10,12 @@ use crate::file::Fault;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PassError {
-    /// The system lacks space, quota or open files. A later pass goes on.
+    /// The system is out of disk space, quota or file descriptors. A later pass resumes.
     #[error("cannot compact for the moment: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be written.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The volume must not be used until the broker has restarted.
@@ -23,7 +23,7 @@ pub enum PassError {
     Fatal {
         /// The file or directory concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The records cannot be read.

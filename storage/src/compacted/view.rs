@@ -1,4 +1,4 @@
-//! The compacted beginning of a log, as its readers see it.
+//! The compacted prefix of a log, as its readers see it.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -27,7 +27,7 @@ const LOADED_MAX: usize = 8;
 /// Bytes read at once during a search by time.
 const SEEK_BYTES: usize = 256 << 10;
 
-/// A file that is removed once the list does not name it and nothing reads it.
+/// A file that is removed once the manifest does not name it and nothing reads it.
 #[derive(Debug)]
 pub(crate) struct ListedFile {
     storage: Arc<dyn Storage>,
@@ -56,11 +56,11 @@ impl Drop for ListedFile {
 pub(crate) enum CompactedRead {
     Batches(Vec<RecordBatch>),
     WouldBlock,
-    /// No record is left before this offset, from which on the segments have the log.
+    /// No compacted record is left before this offset; the segments hold the log from there on.
     Until(Offset),
 }
 
-/// The parts and the keys that one list names. Its files exist as long as it does.
+/// The parts and the keys that one manifest names. Its files exist as long as it does.
 #[derive(Debug)]
 pub(crate) struct CompactedView {
     pub(crate) manifest: Manifest,
@@ -71,7 +71,7 @@ pub(crate) struct CompactedView {
 }
 
 impl CompactedView {
-    /// Opens the files of a list. Those that `before` has too are shared with it.
+    /// Opens the files of a manifest. Those that `before` has too are shared with it.
     pub(crate) fn open(
         storage: &Arc<dyn Storage>,
         dir: &Path,
@@ -103,7 +103,7 @@ impl CompactedView {
         })
     }
 
-    /// Lets the files go that a newer list does not name.
+    /// Marks the files that a newer manifest does not name for removal.
     pub(crate) fn replaced_by(&self, newer: &Self) {
         let kept = |file: &Arc<ListedFile>| {
             let mut newer = newer.parts.iter().chain([&newer.keys_file]);
@@ -139,7 +139,7 @@ impl CompactedView {
         Ok(Some(part))
     }
 
-    /// Reads batches from the first record at `from` or behind it.
+    /// Reads batches from the first record at `from` or after it.
     pub(crate) fn read(
         &self,
         from: Offset,

@@ -1,4 +1,4 @@
-//! Keeps the index of keys up to date in the background, and its ranges few.
+//! Maintains the key index in the background: indexes new records and merges ranges.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::compacted::key_table::KeyTable;
 use crate::compacted::pass_error::PassError;
 use crate::log::LogReader;
 
-/// So many neighbouring ranges are merged into one.
+/// Number of adjacent ranges that are merged into one.
 const MERGED: usize = 8;
 /// The newest ranges stay as they are: the next pass probably ends at one of them.
 const NEWEST_STAY: usize = 8;
@@ -20,7 +20,7 @@ const STEP_BYTES: usize = 2 << 20;
 /// Keys that one step merges.
 const STEP_KEYS: usize = 30_000;
 
-/// The upkeep of one log's index, in steps of a few milliseconds.
+/// Background maintenance of one log's key index, in steps of a few milliseconds.
 #[derive(Debug)]
 pub struct IndexUpkeep {
     log: LogReader,
@@ -35,7 +35,7 @@ struct Merging {
 }
 
 impl LogReader {
-    /// Begins the upkeep of the index of keys.
+    /// Starts maintenance of the key index.
     #[must_use]
     pub fn keep_index(&self) -> IndexUpkeep {
         IndexUpkeep {
@@ -46,8 +46,9 @@ impl LogReader {
 }
 
 impl IndexUpkeep {
-    /// Does the next piece of work for the closed segments below `end`, which must be committed. Returns about how many bytes it has
-    /// read and written; `None` if nothing is left to do. Blocks on the disk.
+    /// Does the next piece of work for the closed segments below `end`, which must be committed.
+    /// Returns about how many bytes it has read and written; `None` if nothing is left to do.
+    /// Blocks on disk I/O.
     ///
     /// # Errors
     /// See [`PassError`]. The index is as before.
@@ -59,7 +60,7 @@ impl IndexUpkeep {
         let closed = self.log.shared().state.read().active.header.base_offset;
         let end = end.min(closed);
         let mut read = 0;
-        // A search for a key can come in between.
+        // A key lookup can run between two steps.
         while let Some(bytes) = self.log.extend_index(index, end)? {
             read += bytes;
             if read >= STEP_BYTES {

@@ -24,7 +24,7 @@ impl LogReader {
 }
 
 impl KeyCheck {
-    /// Reads and verifies more keys. Returns `None` after the last one. Blocks on the disk.
+    /// Reads and verifies more keys. Returns `None` after the last one. Blocks on disk I/O.
     ///
     /// # Errors
     /// Stored bytes are damaged, or the operating system reports an error.

@@ -16,8 +16,9 @@ use crate::read_mode::ReadMode;
 const STEP_BYTES: usize = 256 << 10;
 
 impl LogReader {
-    /// Where the newest record of a key below `end` is, if it has one. The records below `end` must be committed. The search may find a
-    /// newer one. Needs no free space: records that cannot be indexed are searched one by one. Blocks on the disk.
+    /// Where the newest record of a key below `end` is, if it has one. The records below `end` must
+    /// be committed. The search may find a newer one. Needs no free space: records that cannot be
+    /// indexed are searched one by one. Blocks on disk I/O.
     ///
     /// # Errors
     /// See [`PassError`].
@@ -64,7 +65,8 @@ impl LogReader {
         Ok(newest.filter(|entry| entry.offset >= self.keys_until()))
     }
 
-    /// Reads the newest record of a key from where it was found, unless it deletes the key. Blocks on the disk.
+    /// Reads the newest record of a key from where it was found, unless it is a tombstone. Blocks
+    /// on disk I/O.
     ///
     /// # Errors
     /// Stored bytes are damaged, or the operating system reports an error.

@@ -1,4 +1,5 @@
-//! One pass, in steps of a few milliseconds that a background thread can do between other work.
+//! One compaction pass, in steps of a few milliseconds that a background thread can do between
+//! other work.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,17 +33,17 @@ const STEP_BYTES: usize = 1 << 20;
 const PART_BYTES: u64 = 16 << 20;
 /// Keys that one step merges or looks at.
 const STEP_KEYS: usize = 10_000;
-/// Records that are chosen at once, which takes 8 bytes each, and at times the double.
+/// Maximum number of records selected at a time. Each takes 8 bytes, temporarily 16.
 const CHOSEN_MAX: usize = 1 << 20;
 
 /// What one step did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PassStep {
-    /// Bytes that it has read and written, about.
+    /// Approximate number of bytes read and written.
     pub bytes: usize,
-    /// The segments below this offset are not needed any more.
+    /// The segments below this offset are no longer needed.
     pub done: Offset,
-    /// Whether the pass has ended.
+    /// Whether the pass has completed.
     pub ended: bool,
 }
 
@@ -52,7 +53,8 @@ enum Work {
     Index {
         from: Offset,
     },
-    /// Indexes those that the index of the log has only together with later ones.
+    /// Indexes the records that the log's index holds only in a range that extends past the end of
+    /// the pass.
     IndexRest {
         from: Offset,
         tables: Vec<Arc<IndexedRange>>,
@@ -140,14 +142,14 @@ impl LogReader {
 }
 
 impl CompactionPass {
-    /// Ends parts at another length. All passes over one log must have the same, on all replicas.
+    /// Sets another part size. It must be the same for all passes over one log, on all replicas.
     #[must_use]
     pub const fn with_parts_of(mut self, bytes: u64) -> Self {
         self.part_bytes = bytes;
         self
     }
 
-    /// Does the next piece of work. Blocks on the disk.
+    /// Does the next piece of work. Blocks on disk I/O.
     ///
     /// # Errors
     /// See [`PassError`]. The pass must be dropped, and a new one begun.
@@ -281,13 +283,13 @@ impl CompactionPass {
         Ok(bytes)
     }
 
-    /// Makes the new keys valid. Full parts before the first removed record stay as they are.
+    /// Commits the new key table. Full parts before the first removed record stay as they are.
     fn begin_copy(&mut self, keys: FileSum, changed: Offset) -> Result<(), PassError> {
         let before = self.log.shared().compacted();
         let before = before.as_ref().map(|view| &view.manifest);
         let parts = before.map_or_else(Vec::new, |manifest| manifest.parts.clone());
         let start = before.map_or_else(|| self.log.log_start(), |manifest| manifest.start);
-        // The last part need not be full, so the next records belong into it.
+        // The last part need not be full, so the next records belong in it.
         let full = parts.len().saturating_sub(1);
         let kept = parts.partition_point(|(_, part)| part.next <= changed);
         let done = match kept.min(full).checked_sub(1).and_then(|at| parts.get(at)) {
@@ -385,7 +387,7 @@ impl CompactionPass {
         Ok(bytes)
     }
 
-    /// Completes a part and makes it valid instead of what it was copied from.
+    /// Completes a part and commits it in place of the files that it was copied from.
     fn end_part(&mut self, next: Offset) -> Result<(), PassError> {
         let part = self.part.take();
         let part = part.map(|part| part.finish(&**self.log.storage(), next));
@@ -439,7 +441,7 @@ fn ranges(offsets: &[Offset]) -> Vec<(Offset, Offset)> {
     ranges
 }
 
-/// The smallest offsets of those that are added, from one on.
+/// Collects the smallest of the added offsets, from a lower bound on.
 #[derive(Debug)]
 struct ChosenOffsets {
     from: Offset,

@@ -32,8 +32,9 @@ pub(super) fn read(path: &Path, position: u64, len: usize) -> io::Result<Vec<u8>
     Ok(wanted.unwrap_or_default().to_vec())
 }
 
-/// What the position, the length and the address of a direct read must be multiples of. `None` unless the file system says that it
-/// reads this file directly (Linux 6.1): some accept the flag and use their cache all the same.
+/// What the position, the length and the address of a direct read must be multiples of. `None`
+/// unless the file system says that it reads this file directly (Linux 6.1): some accept the flag
+/// and use their cache anyway.
 fn alignment(file: &OwnedFd) -> Option<usize> {
     let about = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
     let known = StatxFlags::from_bits_retain(about.stx_mask).contains(StatxFlags::DIOALIGN);

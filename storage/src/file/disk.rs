@@ -32,7 +32,8 @@ use super::thread_pool::ThreadPool;
 const FLUSH_THREADS_MAX: usize = 16;
 const READ_THREADS_MAX: usize = 4;
 const BACKGROUND_THREADS_MAX: usize = 1;
-/// Directories that stay open, so that closing one makes it possible to open another.
+/// Directory handles that are kept open as spare file descriptors: closing one allows opening
+/// another.
 const SPARE_DIRS_MAX: usize = 8;
 /// The file with the kernel's boot id.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -60,14 +61,14 @@ impl DiskStorage {
         }
     }
 
-    /// Waits until all submitted work has run. A program that ends a broker and uses its files calls this after
-    /// the broker's tasks have ended.
+    /// Waits until all submitted work has run. A program that stops a broker and uses its files
+    /// calls this after the broker's tasks have ended.
     pub fn wait_idle(&self) {
         ThreadPool::wait_idle([&self.flush, &self.read, &self.background]);
     }
 
-    /// Opens a directory, if necessary instead of a spare one. Without this, a process with too many open files
-    /// could not flush the names that it has changed.
+    /// Opens a directory, closing a spare descriptor if necessary. Without this, a process at its
+    /// open file limit could not sync the directories that it has changed.
     fn with_spare_descriptor<T>(&self, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
         loop {
             match open() {

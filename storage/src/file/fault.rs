@@ -1,5 +1,5 @@
-//! Errors of writes to a volume: either the system lacks something for the moment and nothing is lost, or the
-//! volume must not be used any more.
+//! Errors of writes to a volume: either temporary (a resource is exhausted and nothing is lost) or
+//! fatal (the volume must no longer be used).
 
 use std::io;
 use std::path::Path;
@@ -10,8 +10,8 @@ use rustix::io::Errno;
 /// Why bytes or names could not be made durable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
-    /// The system lacks space, quota or open files. Everything that was durable before is intact, and a later
-    /// attempt may succeed.
+    /// The system is out of disk space, quota or file descriptors. Everything that was durable
+    /// before is intact, and a later attempt may succeed.
     #[error("cannot write {} for the moment: {source}", path.display())]
     Temporary { path: PathBuf, source: io::Error },
     /// Any other error; the operation is never retried.
@@ -55,13 +55,13 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Whether the process or the system has as many open files as it may have.
+/// Whether the process or the system has reached its open file limit.
 pub(crate) fn lacks_files(error: &io::Error) -> bool {
     let known = Errno::from_io_error(error);
     matches!(known, Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// Whether the system lacks something that it may have again later.
+/// Whether the error is a temporary lack of space, quota or file descriptors.
 pub(crate) fn is_temporary(error: &io::Error) -> bool {
     is_full(error) || lacks_files(error)
 }

@@ -91,12 +91,12 @@ pub struct BootId(pub u128);
 /// Work for one of the thread pools.
 pub type Work = Box<dyn FnOnce() + Send>;
 
-/// A volume: names, files, and threads that wait for them.
+/// A volume: directories, files, and the threads that do their I/O.
 pub trait Storage: Debug + Send + Sync {
     /// Opens a file.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>>;
 
     /// Creates a file that can wait for free space, so that it takes none from the reserve of a [`ReservedStorage`].
@@ -110,44 +110,44 @@ pub trait Storage: Debug + Send + Sync {
     /// Creates one directory; its parent must exist.
     ///
     /// # Errors
-    /// The error of the operating system; `AlreadyExists` if the name exists.
+    /// The underlying I/O error; `AlreadyExists` if the name exists.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Lists a directory, sorted by name.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
 
     /// Renames a file within its directory, replacing a file that has the new name; or renames a directory to
     /// an unused name. Durable after [`Storage::sync_dir`].
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file's name. Durable after [`Storage::sync_dir`]; open handles stay usable.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Removes an empty directory.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Makes the names in a directory durable.
     ///
     /// # Errors
-    /// The error of the operating system. The volume must not be used after it.
+    /// The underlying I/O error. The volume must not be used after it.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Whether a name exists.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn exists(&self, path: &Path) -> io::Result<bool>;
 
     /// When a file was created, in nanoseconds since the Unix epoch; `None` if the file system does not record it. A copy of a file has
@@ -164,19 +164,19 @@ pub trait Storage: Debug + Send + Sync {
     /// Space on the volume that holds `path`.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn space(&self, path: &Path) -> io::Result<Space>;
 
     /// The current boot of the kernel, which keeps unflushed bytes.
     ///
     /// # Errors
-    /// The boot cannot be identified. Then unflushed bytes must be taken for lost after a restart.
+    /// The boot cannot be identified. Then unflushed bytes must be assumed lost after a restart.
     fn boot_id(&self) -> io::Result<BootId>;
 
     /// Reads up to `len` bytes of a flushed file from the device, not from the page cache; fewer if the file ends.
     ///
     /// # Errors
-    /// `Unsupported` if the volume cannot promise to bypass the cache, or the error of the operating system.
+    /// `Unsupported` if the volume cannot promise to bypass the cache, or the underlying I/O error.
     fn read_from_device(&self, _path: &Path, _position: u64, _len: usize) -> io::Result<Vec<u8>> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -190,52 +190,53 @@ pub trait File: Debug + Send + Sync {
     /// Reads until the buffer is full or the file ends; returns the number of bytes read.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
     /// As [`File::read_at`], but from memory only: `None` if the read would have to wait for a device.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>>;
 
     /// Writes all slices one after another. After an error, any part of them may be written.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()>;
 
     /// Makes the content and the length durable.
     ///
     /// # Errors
-    /// The error of the operating system. The volume must not be used after it.
+    /// The underlying I/O error. The volume must not be used after it.
     fn sync_data(&self) -> io::Result<()>;
 
     /// Makes the content and all attributes durable.
     ///
     /// # Errors
-    /// The error of the operating system. The volume must not be used after it.
+    /// The underlying I/O error. The volume must not be used after it.
     fn sync_all(&self) -> io::Result<()>;
 
-    /// Says that these durable bytes will not be read soon, so that their memory can be used again. Changes no content.
+    /// Hints that these durable bytes will not be read soon, so that their memory can be reclaimed.
+    /// Changes no content.
     fn release_cache(&self, _range: Range<u64>) {}
 
     /// Truncates the file, or extends it with zeros.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// Current length in bytes.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn len(&self) -> io::Result<u64>;
 
     /// Whether the file has no bytes.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// The underlying I/O error.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }

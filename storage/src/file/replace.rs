@@ -147,17 +147,17 @@ pub(crate) fn replace(storage: &dyn Storage, path: &Path, bytes: &[u8]) -> Resul
 /// Writes a small file atomically: after a crash it has its old content or the new one.
 ///
 /// # Errors
-/// The error of the operating system; the file is unchanged.
+/// The underlying I/O error; the file is unchanged.
 pub fn write_file(storage: &dyn Storage, path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace(storage, path, bytes).map_err(|fault| match fault {
         Fault::Temporary { source, .. } | Fault::Fatal { source, .. } => source,
     })
 }
 
-/// Reads a small file, if there is one. Blocks on the disk.
+/// Reads a small file, if there is one. Blocks on disk I/O.
 ///
 /// # Errors
-/// The error of the operating system, or `InvalidData` if the file is longer than `bytes_max`.
+/// The underlying I/O error, or `InvalidData` if the file is longer than `bytes_max`.
 pub fn read_file(
     storage: &dyn Storage,
     path: &Path,
@@ -177,8 +177,8 @@ pub fn read_file(
     Ok(Some(bytes))
 }
 
-/// Creates a directory, and its parent if needed. Both names are durable when this returns, even if an
-/// earlier process created them and ended before it could flush them.
+/// Creates a directory, and its parent if needed. Both names are durable when this returns, even if
+/// an earlier process created them and crashed before it could flush them.
 pub(crate) fn create_dir_durably(storage: &dyn Storage, path: &Path) -> Result<(), Fault> {
     let above = path.parent().filter(|above| !above.as_os_str().is_empty());
     for directory in above.into_iter().chain([path]) {

@@ -1,8 +1,9 @@
-//! Space that is kept for a full disk. A broker needs some to start, to vote and to delete topics.
+//! Reserved disk space for when the disk is full. A broker needs some to start, to vote and to
+//! delete topics.
 //!
-//! The reserve is a file without content. When a write finds no space, the file is shortened. A write may take
-//! at most a quarter of what is left, so that large writes, which are those of records, cannot use up what small
-//! ones need.
+//! The reserve is a placeholder file. When a write finds no space, the file is shortened. A write
+//! may take at most a quarter of what is left, so that large writes (records) cannot use up what
+//! small ones need.
 
 use std::fmt;
 use std::io;
@@ -35,7 +36,7 @@ const SHARE: u64 = 4;
 /// How often the reserve is shortened for one action. More would not help if a volume has no inodes left.
 const RELEASES_MAX: usize = 4;
 
-/// Called when so many bytes were written that the free space should be checked again.
+/// Called after a set number of bytes were written, so that the free space is checked again.
 pub type CheckSpace = Box<dyn Fn() + Send + Sync>;
 
 /// A volume with a reserve.

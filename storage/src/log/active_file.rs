@@ -23,7 +23,8 @@ use crate::segment::encode_successor;
 const CHUNK: usize = 1 << 20;
 /// The page cache is released when so many more bytes are durable.
 const RELEASE_STEP: u64 = 512 << 10;
-/// The kernel caches a file in aligned pieces of up to this size, and keeps those that a range covers only in part.
+/// The kernel caches a file in aligned folios of up to this size, and keeps those that a range
+/// covers only in part.
 const FOLIO_MAX: u64 = 2 << 20;
 
 /// The file of the active segment, as its writer sees it.
@@ -78,7 +79,8 @@ impl ActiveFile {
         }
     }
 
-    /// Notes that the file was that of a removed segment, and has its bytes up to a position.
+    /// Notes that the file is recycled from a removed segment, whose stale bytes reach up to a
+    /// position.
     pub(crate) fn has_stale_bytes(&mut self, until: u64) {
         self.stale = until;
     }

@@ -1,5 +1,5 @@
-//! The check of entries before they change the log. It is as strict as recovery, so that recovery accepts
-//! everything that was written.
+//! Validates entries before they are written. The check is as strict as recovery, so that recovery
+//! accepts everything that was written.
 
 use quorate_protocol::BATCH_BYTES_MAX;
 use quorate_protocol::LogIndex;

@@ -23,7 +23,7 @@ use crate::segment::segment_path;
 /// Whether a directory holds a completely created log.
 ///
 /// # Errors
-/// The error of the operating system.
+/// The underlying I/O error.
 pub fn log_exists(storage: &Arc<dyn Storage>, dir: &Path) -> std::io::Result<bool> {
     storage.exists(&replica_path(dir))
 }

@@ -195,7 +195,7 @@ pub(crate) fn open_with(
     })
 }
 
-/// Opens the compacted beginning of the log, if it has one, and removes files of interrupted passes.
+/// Opens the compacted prefix of the log, if it has one, and removes files of interrupted passes.
 fn open_compacted(
     storage: &Arc<dyn Storage>,
     dir: &Path,
@@ -203,7 +203,7 @@ fn open_compacted(
     segments: &SegmentMap,
 ) -> Result<Option<Arc<CompactedView>>, OpenError> {
     let manifest = Manifest::read(&**storage, dir)?;
-    // The first pass writes its list before it removes a segment.
+    // The first pass writes its manifest before it removes a segment.
     let begins_later = manifest.is_none() && segments.log_start() > Offset::ZERO;
     if begins_later && (config.compacted || has_files(&**storage, dir)?) {
         let why = "the list of the compacted files is missing";
@@ -235,9 +235,9 @@ struct Listing {
 }
 
 impl Listing {
-    /// Flushes the directory, because an earlier process may have renamed files and ended before flushing
-    /// their names. Then completes an interrupted installation of a snapshot, removes temporary and
-    /// incomplete files, and lists the segments.
+    /// Flushes the directory, because an earlier process may have renamed files and crashed before
+    /// flushing their names. Then completes an interrupted installation of a snapshot, removes
+    /// temporary and incomplete files, and lists the segments.
     fn read(storage: &Arc<dyn Storage>, dir: &Path) -> Result<Self, OpenError> {
         let io = |error| OpenError::io(dir, error);
         if !storage.exists(dir).map_err(io)? {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use quorate_protocol::LogIndex;
 
-/// The exports under way, and the files whose removal waits for them.
+/// The exports in progress, and the files whose removal waits for them.
 #[derive(Debug, Default)]
 pub(crate) struct SegmentPins {
     next_id: u64,

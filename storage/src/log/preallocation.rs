@@ -1,5 +1,6 @@
-//! Filling the active segment with zeros ahead of the writer: a small flush into blocks that already hold zeros is faster than one
-//! into new blocks. For large flushes the zeros cost more than they save.
+//! Preallocation: fills the active segment with zeros ahead of the writer: a small flush into
+//! blocks that already hold zeros is faster than one into new blocks. For large flushes the zeros
+//! cost more than they save.
 //!
 //! The background job and the writer never write the same bytes: both claim theirs at one frontier, under one
 //! lock. The job flushes through its own file handle, so the kernel reports an error of a write-back to both.
@@ -21,8 +22,9 @@ use crate::file::is_temporary;
 use crate::segment::PAGE;
 
 const CHUNK_MIN: u64 = 64 << 10;
-/// Each chunk ends with a flush that delays the writer's next flush. Chunks of this size are few, and their
-/// flushes are short. A log that stops being busy has preallocated at most this much in vain.
+/// Each chunk ends with a flush that delays the writer's next flush. Chunks of this size are few,
+/// and their flushes are short. A log that stops being busy has preallocated at most this much
+/// needlessly.
 const CHUNK_MAX: u64 = 4 << 20;
 const CHUNK_GROWTH: u64 = 4;
 /// Bytes written at a time. The writer may have to wait for one such write.

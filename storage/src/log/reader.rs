@@ -144,9 +144,9 @@ impl LogReader {
             .collect()
     }
 
-    /// Reads the data batches from the one that holds `from`, as long as they begin below `until`: at least
-    /// one, then as many as fit `bytes_max`. May stop at the end of a segment. In a compacted log the first batch may begin
-    /// behind `from`, and there may be none.
+    /// Reads the data batches from the one that holds `from`, as long as they begin below `until`:
+    /// at least one, then as many as fit `bytes_max`. May stop at the end of a segment. In a
+    /// compacted log the first batch may begin after `from`, and there may be none.
     ///
     /// # Errors
     /// `from` is not between the start and the end of the log, stored bytes are damaged, or the operating

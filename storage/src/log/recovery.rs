@@ -1,4 +1,5 @@
-//! Recovery of a segment: finds its last valid frame, and tells a torn write from damage.
+//! Recovery of a segment: finds its last valid frame, and distinguishes a torn write from
+//! corruption.
 //!
 //! An invalid frame after the durable mark is a torn write: it is removed with everything after it. An
 //! invalid frame before the mark, or in a sealed segment, is damage: it is reported and never skipped.

@@ -36,25 +36,25 @@ pub(crate) struct SharedLog {
     pub(crate) identity: LogIdentity,
     pub(crate) state: RwLock<SegmentMap>,
     pub(crate) pins: Mutex<SegmentPins>,
-    /// The compacted beginning of the log, if it has one.
+    /// The compacted prefix of the log, if it has one.
     pub(crate) compacted: RwLock<Option<Arc<CompactedView>>>,
-    /// Finds the newest record of a key behind the last pass.
+    /// Finds the newest record of a key written since the last pass.
     pub(crate) keys: KeyIndex,
     /// Held while files of the compacted log change.
     pub(crate) compaction: Mutex<CompactionLock>,
 }
 
-/// Keeps passes away from files that a snapshot replaces.
+/// Excludes compaction passes while a snapshot replaces the files.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionLock {
-    /// Changes when the files were replaced. A pass over the earlier ones is void.
+    /// Changes when the files were replaced. A pass over the earlier ones is invalid.
     pub(crate) generation: u64,
     /// The files are being replaced.
     pub(crate) replacing: bool,
 }
 
 impl SharedLog {
-    /// Replaces all segments. Reads under way are repeated.
+    /// Replaces all segments. Reads in progress are repeated.
     pub(crate) fn replace_state(&self, sealed: VecDeque<Segment>, active: Segment) {
         let mut state = self.state.write();
         let epoch = state.epoch + 1;
@@ -73,7 +73,7 @@ impl SharedLog {
         self.compacted.read().clone()
     }
 
-    /// Makes a new list of compacted files valid. Durable when this returns.
+    /// Commits a new manifest of compacted files. Durable when this returns.
     pub(crate) fn set_compacted(&self, manifest: Manifest) -> Result<(), PassError> {
         manifest.write(&*self.storage, &self.dir)?;
         let before = self.compacted();

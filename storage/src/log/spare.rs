@@ -1,8 +1,9 @@
-//! Spare files: the files of removed segments, kept for the next ones. Writing over existing blocks costs less than filling new
-//! ones with zeros first.
+//! Segment recycling: the files of removed segments are kept as spares for new ones. Overwriting
+//! existing blocks costs less than filling new ones with zeros first.
 //!
-//! They have temporary names, so opening the log removes them. A log has at most as many as it has begun segments between two
-//! removals. If it is not busy, or the volume has little free space, it has none. They hold deleted records, so they expire.
+//! Spares have temporary names, so opening the log removes them. A log keeps at most as many as it
+//! has rolled segments between two removals, and none if it is idle or the volume is low on space.
+//! They hold deleted records, so they expire.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -24,7 +25,8 @@ use crate::segment::REUSE_SECTOR;
 use crate::segment::SegmentHeader;
 use crate::segment::encode_reuse;
 
-/// How long the bytes of a removed segment stay, in a spare file and then behind the frames of the segment that got the file.
+/// How long the bytes of a removed segment stay, in a spare file and then after the frames of the
+/// segment that reuses the file.
 const AGE_MAX: Duration = Duration::from_secs(45);
 /// A log without a new entry for so long needs no spare files.
 const IDLE_MAX: Duration = Duration::from_secs(10);
@@ -34,7 +36,7 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct SpareFiles {
     /// Each with the time since its segment was removed, the oldest first.
     files: Vec<(PathBuf, Duration)>,
-    /// The same time for the file that was last used again.
+    /// The same time for the most recently reused file.
     reused: Option<Duration>,
     /// The end of the log, and for how long it has not moved.
     idle: (LogIndex, Duration),
@@ -85,8 +87,8 @@ impl SpareFiles {
         self.files.is_empty() && self.reused.is_none()
     }
 
-    /// Counts time, and removes the files that have expired; with `low`, all. `end` is the end of the log. Returns whether the old bytes
-    /// in the file that was used again have expired.
+    /// Advances the age, and removes the files that have expired; with `low`, all. `end` is the end
+    /// of the log. Returns whether the old bytes in the reused file have expired.
     pub(crate) fn expire(
         &mut self,
         storage: &dyn Storage,

@@ -1,4 +1,5 @@
-//! The rare operations of a writer: beginning a new segment, and removing entries that a new leader replaced.
+//! The infrequent operations of a writer: rolling to a new segment, and truncating entries that a
+//! new leader has replaced.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -37,7 +38,7 @@ impl LogWriter {
     pub(crate) fn roll(&mut self, first: Option<&Entry>) -> Result<(), Fault> {
         let first_len = first.map_or(0, |first| frame_len(first.batch.len()));
         let end = self.active_file.end.position.saturating_add(first_len);
-        // Compacted topics are to take little space.
+        // Compacted topics should take little space.
         let is_busy = end > self.config.segment_bytes.get() && !self.config.compacted;
         self.spares.note_begun(&*self.shared.storage, is_busy)?;
         let (next, footer, seal) = {

@@ -32,7 +32,7 @@ pub fn mark_unflushed(storage: &Arc<dyn Storage>, dir: &Path) -> Result<(), Writ
 /// Removes the mark, durably. The whole log must be on disk.
 ///
 /// # Errors
-/// The error of the operating system.
+/// The underlying I/O error.
 pub fn mark_flushed(storage: &Arc<dyn Storage>, dir: &Path) -> io::Result<()> {
     let path = path(dir);
     if !storage.exists(&path)? {
@@ -45,7 +45,7 @@ pub fn mark_flushed(storage: &Arc<dyn Storage>, dir: &Path) -> io::Result<()> {
 /// Whether written bytes of the log may be lost although its files are intact.
 ///
 /// # Errors
-/// The error of the operating system.
+/// The underlying I/O error.
 pub fn may_have_lost_writes(storage: &Arc<dyn Storage>, dir: &Path) -> io::Result<bool> {
     let path = path(dir);
     if !storage.exists(&path)? {

@@ -25,7 +25,7 @@ impl SegmentScan {
     /// Makes sure that the valid frames are durable, and removes everything after them but preallocated zeros.
     pub(crate) fn make_durable(&mut self, storage: &dyn Storage) -> Result<(), OpenError> {
         let end = self.segment.end.position;
-        // To cut off the zeros of a thousand logs would take seconds.
+        // Truncating the zeros of a thousand logs would take seconds.
         let has_tail = self.len != end && !self.only_zeros_follow;
         if has_tail {
             self.cut_tail()?;

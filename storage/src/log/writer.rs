@@ -41,8 +41,8 @@ const SCRATCH_KEPT: usize = 64 << 10;
 
 /// Writes one log. Needs exclusive access; meant to run on [`IoPool::Flush`](crate::IoPool::Flush).
 ///
-/// Dropping the writer without [`LogWriter::close`] is safe, and equals a crash of the process: opening the
-/// log then makes sure of the entries that may not have been flushed.
+/// Dropping the writer without [`LogWriter::close`] is safe, and equals a crash of the process:
+/// opening the log then recovers the entries that may not have been flushed.
 #[derive(Debug)]
 pub struct LogWriter {
     pub(crate) shared: Arc<SharedLog>,
@@ -96,8 +96,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Says that no reader needs the durable entries soon, so that they can leave the page cache. Those of a compacted log stay,
-    /// because its keys are indexed next.
+    /// Hints that no reader needs the durable entries soon, so that they can leave the page cache.
+    /// Those of a compacted log stay, because its keys are indexed next.
     pub fn release_cache(&mut self) {
         if !self.config.compacted {
             self.active_file.release_cache();

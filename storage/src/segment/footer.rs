@@ -1,5 +1,5 @@
-//! The footer of a sealed segment: everything that opening a log needs of it, so that its frames need not be
-//! read.
+//! The footer of a sealed segment: everything that opening a log needs to know about the segment,
+//! so that its frames need not be read.
 
 use quorate_protocol::HybridTime;
 use quorate_protocol::LogIndex;

@@ -1,4 +1,5 @@
-//! The static sector of a segment: which log it belongs to and where it begins. Written once.
+//! The header of a segment, in its static sector: which log it belongs to and where it begins.
+//! Written once.
 
 use quorate_protocol::GroupId;
 use quorate_protocol::GroupTag;

@@ -1,7 +1,7 @@
 //! The byte format of a segment file, one source file per part. No I/O.
 //!
-//! Page 0 belongs to this replica. From [`PAGE`] on, the bytes depend only on the log, so they are the same
-//! on every replica.
+//! Page 0 is specific to this replica. From [`PAGE`] on, the bytes depend only on the log, so they
+//! are the same on every replica.
 
 mod cursor;
 mod footer;

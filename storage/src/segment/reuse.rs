@@ -1,6 +1,8 @@
-//! The reuse mark: a segment file was made from that of a removed segment, whose bytes follow the frames.
+//! The reuse mark: a segment file was recycled from a removed segment, whose stale bytes follow the
+//! frames.
 //!
-//! Such bytes are never taken for frames, because their indices are lower. Without the mark they would be reported as a torn write.
+//! Such bytes are never mistaken for frames, because their indices are lower. Without the mark they
+//! would be reported as a torn write.
 
 use super::numbered_sector;
 

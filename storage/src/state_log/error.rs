@@ -38,7 +38,7 @@ pub enum StateLogError {
     Io {
         /// The file concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }

@@ -18,8 +18,8 @@ pub struct HardState {
 }
 
 impl HardState {
-    /// Merges two records of one replica: the higher term counts, within one term the record with a vote, and
-    /// the higher commit hint.
+    /// Merges two records of one replica: the higher term wins, within one term the record with a
+    /// vote, and the higher commit hint.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
         let (newer, older) = if other.term > self.term {

@@ -1,4 +1,5 @@
-//! Where a state log is, and the check that it belongs to its data directory and is not an older copy.
+//! The location of a state log, and the check that it belongs to its data directory and is not a
+//! stale copy.
 
 use std::path::PathBuf;
 
@@ -12,8 +13,8 @@ use super::hard_state::HardStates;
 use crate::starts::DirectoryStart;
 use crate::starts::StartHistory;
 
-/// The record of this replica holds the start that opened the state log: its number as the term, its id as
-/// the vote. No real replica has this number.
+/// A pseudo-replica whose record holds the start that opened the state log: its number as the term,
+/// its id as the vote. No real replica has this id.
 const STAMP: ReplicaId = ReplicaId::new(u64::MAX);
 
 /// What a data directory requires of its state logs.

@@ -36,7 +36,7 @@ const PART: u64 = 1_500;
 
 type Values = BTreeMap<String, (u64, String)>;
 
-/// Batches with random keys. One record in eight deletes its key.
+/// Batches with random keys. One record in eight is a tombstone.
 fn history(seed: u64, batches: usize, keys: u64) -> Vec<Entry> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut random = move |below: u64| {
@@ -224,7 +224,8 @@ proptest! {
         check(&open(&storage, SEGMENT), &all, "opened again");
     }
 
-    /// Replicas may have other segments, other indexes, and one that was away need not do all passes.
+    /// Replicas may have other segments, other indexes, and one that was down need not do all
+    /// passes.
     #[test]
     fn replicas_have_equal_files(seed in 0u64..1 << 40, keys in 1u64..40) {
         let all = history(seed, 150, keys);
@@ -422,7 +423,7 @@ fn compacted_log_is_copied_to_another_replica() {
     check(&copied, &known, "compacted by the receiver");
 }
 
-/// A search for a key may take so long that a pass ends meanwhile.
+/// A search for a key may take so long that a pass completes meanwhile.
 #[test]
 fn key_is_found_after_a_pass_has_removed_the_indexed_record() {
     let all = history(13, 120, 25);

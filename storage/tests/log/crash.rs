@@ -1,5 +1,5 @@
-//! The simulated machine stops at every single change of each multi-step operation; recovery must give a
-//! correct log.
+//! Crash tests: the simulated machine stops after every single change of each multi-step operation,
+//! and recovery must give a correct log.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use crate::fixture::*;
 const SEGMENT: u64 = 8_000;
 const SEEDS: u64 = 6;
 
-/// Runs `prepare`, then `step` stopped after each of its changes in turn, then crashes in several ways and
-/// lets `check` judge the reopened log.
+/// Runs `prepare`, then `step` stopped after each of its changes in turn, then crashes in several
+/// ways and lets `check` verify the reopened log.
 fn at_every_change(
     prepare: impl Fn(&Arc<dyn Storage>) -> OpenedLog,
     step: impl Fn(&mut OpenedLog),
@@ -224,7 +224,8 @@ fn interrupted_recovery_after_a_failed_flush_loses_no_entry() {
     });
 }
 
-/// Stops recovery after each of its changes in turn. `end` writes more entries and ends the process that had the log before.
+/// Stops recovery after each of its changes in turn. `end` writes more entries and crashes the
+/// process that had the log before.
 fn interrupt_recovery(end: impl Fn(&SimulatedStorage, &mut OpenedLog, &[Entry])) {
     let all = entries(12, 900);
     let torn = |memory: &SimulatedStorage, storage: &Arc<dyn Storage>| {

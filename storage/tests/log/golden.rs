@@ -1,4 +1,4 @@
-//! Files written by earlier versions, kept for ever: every later version must be able to read them.
+//! Files written by earlier versions, kept forever: every later version must be able to read them.
 
 use std::path::Path;
 use std::path::PathBuf;

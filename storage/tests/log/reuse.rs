@@ -1,4 +1,5 @@
-//! The file of a removed segment becomes that of a new one, and its old bytes are never seen again.
+//! Segment recycling: the file of a removed segment is reused for a new one, and its stale bytes
+//! are never read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -149,8 +150,8 @@ fn crash_while_few_of_many_removed_files_are_kept_leaves_no_gap() {
     }
 }
 
-/// A log whose newest segment has the file of a removed one, with old bytes behind its frames, and which has a further spare file. Also
-/// returns how many entries are written.
+/// A log whose newest segment has the file of a removed one, with old bytes after its frames, and
+/// which has a further spare file. Also returns how many entries are written.
 fn reusing(all: &[Entry]) -> (Arc<SimulatedStorage>, Arc<dyn Storage>, OpenedLog, usize) {
     let (memory, storage, mut opened) = trimmed(&all[..16]);
     let (count, mut written) = (opened.reader.segments().len(), 16);

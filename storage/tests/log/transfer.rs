@@ -332,7 +332,7 @@ fn record() -> PathBuf {
     dir().join("swap")
 }
 
-/// An install record as version 1 wrote it; kept for ever.
+/// An install record as version 1 wrote it; kept forever.
 const RECORD: &[u8] = include_bytes!("../golden/v1/swap");
 
 #[test]

@@ -1,4 +1,5 @@
-//! Bugs that need a coincidence or a setting that simulated histories seldom have. One test notices each of them.
+//! Bugs that need a coincidence or a setting that simulated histories seldom have. One test detects
+//! each of them.
 
 use std::process::Command;
 

@@ -1,6 +1,6 @@
-//! Opens group 0 and registers this broker.
+//! Opens group 0 at startup and registers this broker in it.
 //!
-//! Waits as long as necessary for the other brokers, and logs which of them are missing.
+//! Waits indefinitely for the other brokers, and logs which of them are missing.
 
 use std::future::pending;
 use std::pin::pin;
@@ -38,12 +38,12 @@ pub(crate) const METADATA_GROUP: GroupId = GroupId::new(0);
 /// Small segments, because each of them begins with a checkpoint.
 const SEGMENT_BYTES: ByteSize = ByteSize::new(4 << 20);
 const SEGMENT_AGE: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// Pause between two attempts.
+/// Backoff between attempts.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Time between two checks whether another broker rejects this process for good.
+/// Interval between checks whether another broker rejects this process permanently.
 const ROUND: Duration = Duration::from_secs(1);
-/// Rejections in a row after which a starting broker ends. A connection that a newer one replaces is
-/// closed with the same code.
+/// Consecutive rejections after which a starting broker exits. A connection that a newer one
+/// replaces is closed with the same code.
 const ROUNDS_FENCED: u32 = 5;
 /// Time until the first log message about a wait.
 const FIRST_WAIT_LOG: Duration = Duration::from_secs(1);
@@ -131,7 +131,8 @@ pub(crate) async fn register_and_catch_up(
     Ok(())
 }
 
-/// Whether this broker's number was given to a new member, so that its replica of group 0 never reaches `epoch`.
+/// Whether this broker's id was reassigned to a new broker, so that its replica of group 0 never
+/// reaches `epoch`.
 async fn is_superseded(directory: &BrokerDirectory, epoch: u64) -> bool {
     let Some(peers) = &directory.peers else {
         return false;
@@ -152,7 +153,8 @@ async fn is_superseded(directory: &BrokerDirectory, epoch: u64) -> bool {
     false
 }
 
-/// Resolves when this broker cannot get ready on its data directory, however long it waits. Cancel safe.
+/// Resolves when this broker cannot become ready on its data directory, however long it waits.
+/// Cancel safe.
 pub(crate) async fn start_failure(environment: &Environment) -> MetadataStartError {
     let mut halted = environment.replication.halted();
     let halted = async {
@@ -172,7 +174,7 @@ pub(crate) async fn start_failure(environment: &Environment) -> MetadataStartErr
     }
 }
 
-/// Resolves once another broker has rejected this process for good in several rounds in a row.
+/// Resolves once another broker has rejected this process permanently in several rounds in a row.
 async fn fenced(peers: Option<&Peers>) -> String {
     let Some(peers) = peers else {
         return pending().await;
@@ -227,7 +229,8 @@ async fn close_new_cluster(proposer: &Proposer) -> Result<(), MetadataError> {
         remove: default.iter().map(|rule| rule.id).collect(),
         add: Vec::new(),
     });
-    // Another founder or an earlier attempt has removed it, and other rules may be on trial by now.
+    // Another bootstrapping broker or an earlier attempt has removed it, and other rules may be on
+    // trial by now.
     let removed = [ErrorCode::INVALID_ARGUMENT, ErrorCode::PRECONDITION_FAILED];
     match proposer.propose(&close).await {
         Err(error) if !removed.contains(&error.code) => Err(error),

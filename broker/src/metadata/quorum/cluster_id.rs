@@ -1,4 +1,4 @@
-//! Gives the cluster its id, as soon as its feature level can store one.
+//! Assigns the cluster id as soon as the feature level supports one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use crate::metadata::state::command::Command;
 
 /// The first feature level with an id.
 const LEVEL: u16 = 3;
-/// Pause between two attempts.
+/// Backoff between attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Returns when this broker has applied an id, or at once if the feature level is too low. Every broker proposes its
-/// own `candidate`; the first one in the log counts. Cancel safe.
+/// Returns when this broker has applied an id, or at once if the feature level is too low. Every
+/// broker proposes its own `candidate`; the first one in the log wins. Cancel safe.
 pub(crate) async fn assign_cluster_id(proposer: &Proposer, candidate: ClusterId) {
     let applied = &proposer.directory().applied;
     let mut topology = applied.topology.subscribe();

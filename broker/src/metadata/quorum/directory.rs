@@ -1,6 +1,7 @@
 //! The brokers of the cluster: their replicas of group 0, their addresses, and requests to them.
 //!
-//! Until this broker has applied any metadata, the members in the file `founding` are used.
+//! Until this broker has applied any metadata, it uses the brokers in the bootstrap file
+//! (`founding`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Keeps the connections and group 0 informed about the members of the cluster.
+//! Broker discovery: keeps the peer connections and group 0 up to date with the cluster's
+//! membership.
 //!
 //! A broker learns of new members from the metadata, and receives the metadata from the leader of
 //! group 0. If a broker that joined while this one was down becomes leader, this one would refuse
-//! its connections for ever. Therefore a broker without a leader asks the members it knows for the
+//! its connections forever. Therefore a broker without a leader asks the members it knows for the
 //! current list.
 
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::peers::Peers;
 use crate::replication::Group;
 use crate::replication::Replication;
 
-/// Time between two checks for a leader of group 0.
+/// Interval between checks for a leader of group 0.
 const ROUND: Duration = Duration::from_secs(1);
 /// Checks without a leader before other brokers are asked. An election takes less time.
 const ROUNDS_WITHOUT_LEADER_MAX: u32 = 3;

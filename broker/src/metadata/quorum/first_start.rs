@@ -1,4 +1,5 @@
-//! What a broker with an empty data directory does: it joins the cluster of its peers, or bootstraps one with them.
+//! First start with an empty data directory: the broker joins its peers' cluster, or bootstraps a
+//! new one with them.
 //!
 //! Invariant: it bootstraps only if every other listed broker has answered that it has no metadata and bootstraps with the
 //! same brokers. A majority is not enough, because the broker that does not answer may have the only copy of a cluster.
@@ -32,23 +33,24 @@ use crate::peers::Peers;
 use crate::peers::RequestHandler;
 use crate::replication::FIRST_CHECKPOINT;
 
-/// Pause between two rounds of questions.
+/// Backoff between rounds of requests to the peers.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a broker may take to say whether it has a cluster.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
-/// How long a broker still answers after it has found that all data is gone, so that the others find it too.
+/// How long a broker keeps answering after it has detected that all data is lost, so that the
+/// others detect it too.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
-/// What a peer that has not returned the members says about itself.
+/// The state of a peer that did not return a member list.
 #[derive(Debug)]
 enum PeerAnswer {
-    /// It has no metadata. The brokers with which it bootstraps, if it does.
+    /// It has no metadata. Holds the brokers that it would bootstrap with, if it may bootstrap.
     Empty(Vec<BrokerId>),
-    /// It has a cluster, or may have one. Why this broker cannot join through it.
+    /// It has a cluster, or may have one. Holds why this broker cannot join through it.
     Obstacle(String),
 }
 
-/// What follows from one answer of each peer.
+/// The decision after every peer has answered once.
 #[derive(Debug, PartialEq, Eq)]
 enum FirstStep {
     Bootstrap,
@@ -159,7 +161,7 @@ async fn ask_about_bootstrap(peers: &Peers, broker: BrokerId, refusal: PeerError
     }
 }
 
-/// This broker's place among these members, or why it has to wait.
+/// This broker's origin, derived from these members, or why it has to wait.
 fn origin_from(
     config: &Config,
     joined: &PeerJoined,

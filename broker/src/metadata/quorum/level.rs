@@ -1,7 +1,8 @@
 //! Raises the cluster's feature level once every member supports the next one.
 //!
-//! An administrator does it with `quorate cluster finalize`, because brokers of an earlier version cannot
-//! join afterwards. A cluster without topics has nothing to go back for: its brokers do it themselves.
+//! An administrator does it with `quorate cluster finalize`, because brokers of an earlier version
+//! cannot join afterwards. A cluster without topics has no reason to roll back, so its brokers
+//! raise the level automatically.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,14 +24,14 @@ use crate::metadata::state::topology::BrokerRecord;
 use crate::peers::PeerState;
 use crate::peers::Reach;
 
-/// Time between two checks of a cluster without topics.
+/// Interval between checks of a cluster without topics.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The same while a broker starts.
 const START_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the start of a broker waits until the members of a cluster without topics are connected.
 const START_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Why a member keeps the cluster at its feature level.
+/// Why a broker blocks raising the feature level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Obstacle {
     /// It does not respond.
@@ -39,7 +40,7 @@ enum Obstacle {
     Older(u16),
 }
 
-/// Whether a member supports `level`, as far as its connection tells.
+/// Whether a member supports `level`, according to its handshake.
 fn obstacle(level: u16, broker: &BrokerRecord, peer: Option<&PeerState>) -> Option<Obstacle> {
     match peer.filter(|peer| peer.state == Reach::Up) {
         Some(peer) if peer.feature_level_max >= level => None,
@@ -51,7 +52,7 @@ fn obstacle(level: u16, broker: &BrokerRecord, peer: Option<&PeerState>) -> Opti
 }
 
 impl BrokerDirectory {
-    /// The members that keep the cluster from `level`.
+    /// The brokers that block raising the level to `level`.
     fn obstacles(&self, level: u16) -> Vec<(BrokerId, String, Obstacle)> {
         let topology = self.applied.topology.borrow().clone();
         let states = self

@@ -1,5 +1,5 @@
-//! Proposes this broker's commands to group 0, one after another. Each is applied once, even if the
-//! leader changes or an attempt is repeated.
+//! Proposes this broker's commands to group 0, one at a time. Each is applied exactly once, even
+//! across leader changes and retries.
 
 use std::fmt;
 use std::time::Duration;
@@ -36,7 +36,7 @@ use crate::replication::RaftRole;
 const PROPOSE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a broker may take to reply to a forwarded command.
 const FORWARD_TIME_MAX: Duration = Duration::from_secs(2);
-/// The first and the longest pause between two attempts.
+/// The initial and the maximum backoff between attempts.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
 
 /// Numbers this broker's commands and proposes them.
@@ -158,7 +158,7 @@ impl Proposer {
         self.catch_up_with(&nothing).await
     }
 
-    /// The same with a command that does no harm if it is committed after a failure was reported.
+    /// The same with a command that is harmless if it commits after a failure was reported.
     pub(crate) async fn catch_up_with(&self, command: &Command) -> Result<(), MetadataError> {
         let unconfirmed = |reason: &str| {
             let detail = format!(
@@ -350,7 +350,8 @@ impl RetryState {
         self.uncertain |= uncertain;
     }
 
-    /// The error after an attempt that failed for good. An earlier attempt may still be committed.
+    /// The error after an attempt that failed permanently. An earlier attempt may still be
+    /// committed.
     fn final_error(&self, error: MetadataError) -> MetadataError {
         match self.uncertain {
             true => MetadataError::new(ErrorCode::AMBIGUOUS_COMMIT, error.detail),

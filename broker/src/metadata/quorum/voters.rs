@@ -18,9 +18,9 @@ use crate::replication::Inspection;
 use crate::replication::Membership;
 use crate::replication::RaftRole;
 
-/// Time between two checks.
+/// Interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The same after the brokers have changed, and for how many checks.
+/// The shorter interval after a membership change, and the number of checks that use it.
 const QUICK_INTERVAL: Duration = Duration::from_millis(50);
 const QUICK_CHECKS: u32 = 20;
 /// How long the first start of a broker waits for the voters.
@@ -28,16 +28,16 @@ const VOTERS_TIME_MAX: Duration = Duration::from_secs(5);
 /// The lag in entries up to which a replica counts as current.
 const LAG_MAX: u64 = 64;
 
-/// How far a replica of group 0 is.
+/// The replication state of a replica of group 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SyncState {
     /// The replica is active, and its lag is small.
     Current,
-    /// The replica lags, or has been silent for a while.
+    /// The replica lags, or has not responded for a while.
     Behind,
 }
 
-/// The next change of the members of group 0.
+/// The next membership change of group 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum VoterStep {
     /// Changes members.
@@ -92,8 +92,8 @@ fn change(changes: Vec<Change>) -> VoterStep {
     VoterStep::Change(changes)
 }
 
-/// Checks the members of group 0 until the broker stops: often after the brokers have changed, because a new member takes
-/// several steps to vote.
+/// Checks the members of group 0 until the broker stops: often after the brokers have changed,
+/// because a new member takes several steps to become a voter.
 pub(crate) async fn maintain_voters(proposer: Arc<Proposer>, stop: CancellationToken) {
     let mut topology = proposer.directory().applied.topology.subscribe();
     let checks = async {
@@ -115,8 +115,9 @@ pub(crate) async fn maintain_voters(proposer: Arc<Proposer>, stop: CancellationT
     stop.run_until_cancelled(checks).await;
 }
 
-/// Waits a short time until the brokers that have started are voters as far as they should be. So the metadata is on several
-/// disks when a broker that has joined is ready. Cancel safe.
+/// Waits a short time until the brokers that have started have been promoted to voters where
+/// intended. So the metadata is on several disks when a broker that has joined is ready. Cancel
+/// safe.
 pub(crate) async fn wait_for_voters(proposer: &Proposer) {
     let complete = async {
         while let Some(now) = proposer.group().inspect().await {

@@ -1,7 +1,7 @@
-//! Finds the members of a group that keep up with its log: in several rounds in a row, they reach
-//! the log end of the previous round.
+//! Tracks which replicas of a Raft group are caught up: those that reach the previous round's log
+//! end in several consecutive rounds.
 //!
-//! Unlike a limit in entries or bytes, this works for idle and for busy logs.
+//! Unlike a lag limit in entries or bytes, this works for both idle and busy logs.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

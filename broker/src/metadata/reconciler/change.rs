@@ -1,5 +1,5 @@
-//! Checks the changes that administrators request, proposes them to group 0, and describes their
-//! effect.
+//! Validates the cluster changes that administrators request, proposes them to group 0, and
+//! describes their effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ const TRANSFER_TIME_MAX: Duration = Duration::from_secs(2);
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl ReconcilerContext {
-    /// Makes a change, and notes it in the history. A dry run only describes its effect.
+    /// Makes a change, and records it in the history. A dry run only describes its effect.
     pub(crate) async fn change_cluster(
         &self,
         change: &ClusterChange,

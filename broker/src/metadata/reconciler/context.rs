@@ -1,4 +1,4 @@
-//! What the parts of the reconciler share.
+//! The context shared by the parts of the reconciler.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -56,7 +56,8 @@ impl ReconcilerContext {
         down.copied().collect()
     }
 
-    /// Adds to a command what this broker knows about the others, if the feature level allows that.
+    /// Attaches this broker's view of the other brokers' health to a command, if the feature level
+    /// allows it.
     pub(crate) fn placed(&self, command: Command) -> Command {
         if self.applied.feature_level() < PLACEMENT_LEVEL {
             return command;

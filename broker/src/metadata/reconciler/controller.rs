@@ -1,7 +1,8 @@
-//! Moves partitions and leaderships that this broker leads to where the metadata wants them.
+//! The controller: drives the replica sets and leaderships of the partitions that this broker leads
+//! towards the state in the metadata.
 //!
-//! One task for all groups. It stores nothing: after an election the new leader continues each move
-//! from the current members.
+//! One task serves all Raft groups. It is stateless: after an election the new leader continues
+//! each move from the current membership.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -34,9 +35,9 @@ use crate::replication::Change;
 use crate::replication::Inspection;
 use crate::replication::RaftRole;
 
-/// Time between two rounds.
+/// Interval between rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// While partitions move, their steps are also taken so many times between two rounds.
+/// While partitions move, their steps also run this many times between two rounds.
 const STEPS_PER_ROUND: u32 = 10;
 /// Rounds that a learner must keep up before it becomes a voter, unless it has every committed entry.
 const ROUNDS_TO_VOTE: u32 = 2;
@@ -45,7 +46,7 @@ const ROUNDS_TO_VOTE: u32 = 2;
 const ROUNDS_WITHOUT_LEADER_MAX: u32 = 3;
 /// Rounds that the preferred leader must keep up before it leads again.
 const ROUNDS_TO_LEAD: u32 = 3;
-/// Leaderships returned in one round.
+/// Maximum number of leaderships returned to preferred leaders per round.
 const RETURNED_PER_ROUND: usize = 64;
 /// How long a round waits for a membership change, which continues without it.
 const CHANGE_TIME_MAX: Duration = Duration::from_millis(500);
@@ -139,7 +140,7 @@ impl Reconciler {
         self.forget_removed_brokers(&topology).await;
     }
 
-    /// The groups led by this broker that are to move or to get their preferred leader back.
+    /// The Raft groups led by this broker that need a move or a transfer to their preferred leader.
     async fn inspect_led_groups(&mut self, topology: &Topology) -> Vec<(Partition, Inspection)> {
         let eligible = eligible_leaders(topology, &self.context.liveness);
         let led = self.context.registry.led().into_iter();
@@ -182,8 +183,8 @@ impl Reconciler {
         ready
     }
 
-    /// Takes the next step of each move, and returns whether none has failed. A transfer holds up publishers until it ends, so
-    /// it is tried once per round only.
+    /// Takes the next step of each move, and returns whether none has failed. A transfer blocks
+    /// publishers until it ends, so it is tried once per round only.
     async fn advance_moves(
         &self,
         inspected: &[(Partition, Inspection)],

@@ -1,7 +1,9 @@
-//! The first election of each new group: its preferred leader asks for votes until the group has a leader.
+//! The first election of each new Raft group: its preferred leader campaigns until the group has a
+//! leader.
 //!
-//! Without this the preferred leader would lose, because it has the last election window. It has to repeat its request,
-//! because the other brokers open their replicas at another time: seconds later if a topic has many partitions.
+//! Without this the preferred leader would lose, because it has the last election window. It has to
+//! campaign repeatedly, because the other brokers open their replicas at different times: seconds
+//! later if a topic has many partitions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,13 +15,14 @@ use tokio::sync::Notify;
 use crate::partition::Partition;
 use crate::partition::PartitionSpec;
 
-/// The time between two rounds.
+/// Interval between rounds.
 const ROUND: Duration = Duration::from_millis(50);
-/// A group asks for votes in each of its first rounds.
+/// A Raft group campaigns in each of its first rounds.
 const FIRST_ROUNDS: u32 = 4;
-/// Then it asks once in so many rounds, well within the election timeout of a replica that has just been opened.
+/// After that it campaigns once per this many rounds, well within the election timeout of a replica
+/// that has just been opened.
 const ROUNDS_BETWEEN: u32 = 4;
-/// After so many rounds, only the election timeouts remain.
+/// After this many rounds, only the election timeouts remain.
 const ROUNDS_MAX: u32 = 600;
 
 /// The new groups that this broker should lead, as long as they have no leader.

@@ -1,4 +1,5 @@
-//! Which brokers are reachable and fit to lead, and which voter should lead next.
+//! Broker liveness: which brokers are reachable and eligible to lead, and which voter should lead
+//! next.
 
 use std::collections::BTreeSet;
 
@@ -85,7 +86,7 @@ pub(crate) fn eligible_leaders(topology: &Topology, liveness: &Liveness) -> BTre
     eligible
 }
 
-/// The eligible voter with the most entries; of equal ones, the most preferred.
+/// The eligible voter with the most entries; ties go to the most preferred.
 pub(crate) fn successor(
     now: &Inspection,
     own: ReplicaId,

@@ -1,4 +1,4 @@
-//! Opens and removes this broker's replicas to match the topology.
+//! Opens and deletes this broker's replicas to match the topology.
 //!
 //! A new replica is reported as created before clients can publish to it. If its directory is missing
 //! later, the broker therefore knows that records were lost.
@@ -30,13 +30,13 @@ use crate::partition::Partition;
 use crate::partition::PartitionSpec;
 use crate::partition::Registry;
 
-/// Pause before a failed operation is retried.
+/// Backoff before a failed operation is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Time between two checks for this broker's own command in the applied state.
+/// Interval between checks for this broker's own command in the applied state.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 /// Replicas opened at the same time.
 const OPENED_AT_ONCE_MAX: usize = 16;
-/// Entries of group 0 that are kept before the newest one.
+/// Entries of group 0 that are retained behind the log end.
 const ENTRIES_KEPT: u64 = 10_000;
 
 /// The task, with the replicas that it has opened.
@@ -88,7 +88,8 @@ impl LocalReplicas {
         stop.run_until_cancelled(both).await;
     }
 
-    /// Reconciles after each change of the topology, and from time to time to retry what failed; never returns.
+    /// Reconciles after each change of the topology, and periodically to retry what failed; never
+    /// returns.
     async fn follow_topology(&mut self) {
         let mut topology = self.applied.topology.subscribe();
         self.wait_until_caught_up().await;
@@ -192,7 +193,8 @@ impl LocalReplicas {
     }
 
     async fn open(&mut self, mut specs: Vec<PartitionSpec>) {
-        // Preferred leaders come first, so that they already ask for votes when other brokers open their replicas.
+        // Preferred leaders come first, so that they already campaign when other brokers open their
+        // replicas.
         specs.sort_by_key(|spec| !is_first_of_new_group(spec));
         while !specs.is_empty() {
             let later = specs.split_off(specs.len().min(OPENED_AT_ONCE_MAX));

@@ -1,7 +1,8 @@
-//! Moves replicas and leaderships to where the metadata wants them.
+//! The reconciler: moves replicas and leaderships towards the desired state in the metadata.
 //!
-//! Group 0 holds the plan of each partition. The leader of a partition carries out its plan step by
-//! step; after an election the new leader continues from the current members.
+//! Group 0 holds the plan (the target replica set) of each partition. The leader of a partition
+//! carries out its plan step by step; after an election the new leader continues from the current
+//! membership.
 
 mod catch_up;
 mod change;

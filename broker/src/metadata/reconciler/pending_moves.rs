@@ -1,4 +1,4 @@
-//! Selects the partition moves that should be in progress.
+//! Selects the partition moves that may run now, within the limits per receiving broker.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use crate::metadata::state::topology::Assignment;
 use crate::metadata::state::topology::PartitionRef;
 use crate::metadata::state::topology::Topology;
 
-/// Partitions that move to the same broker at the same time.
+/// Maximum number of concurrent moves to one broker.
 const MOVES_PER_BROKER_MAX: usize = 32;
-/// So many of them may have any size.
+/// This many of those moves may have any size.
 const LARGE_MOVES_PER_BROKER_MAX: usize = 4;
-/// Further ones move only while all of them together have at most this size.
+/// Further moves start only while the total size stays within this limit.
 const BYTES_PER_BROKER_MAX: u64 = 1 << 30;
 
-/// What one broker receives.
+/// The moves that one broker is receiving.
 #[derive(Debug, Clone, Copy, Default)]
 struct Inflow {
     moves: usize,
@@ -32,7 +32,7 @@ impl Inflow {
     }
 }
 
-/// A group whose members should change now.
+/// A Raft group whose membership should change now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PendingMove {
     pub(crate) partition: PartitionRef,
@@ -40,10 +40,11 @@ pub(crate) struct PendingMove {
     pub(crate) to: Vec<ReplicaId>,
 }
 
-/// The moves to carry out now. They depend only on the topology and on the reports that every broker gets, so that all leaders
-/// respect the limits without talking to each other.
+/// The moves to carry out now. They depend only on the topology and on the reports that every
+/// broker gets, so that all leaders respect the limits without coordinating.
 ///
-/// `size` returns the bytes of a partition, or `None` if it has no leader: then it cannot move, and must not hold up the others.
+/// `size` returns the bytes of a partition, or `None` if it has no leader: then it cannot move, and
+/// must not block the others.
 pub(crate) fn pending_moves(
     topology: &Topology,
     size: impl Fn(GroupId) -> Option<u64>,

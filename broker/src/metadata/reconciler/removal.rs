@@ -1,5 +1,5 @@
-//! Notices that this broker was removed from its cluster. Runs beside the rounds of the reconciler, which may wait for a leader
-//! that a removed broker never finds.
+//! Detects that this broker was removed from its cluster. Runs separately from the reconciler's
+//! rounds, which may wait for a leader that a removed broker never finds.
 
 use std::time::Duration;
 
@@ -9,10 +9,11 @@ use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::reconciler::liveness::MembershipDenial;
 
-/// Time between two checks.
+/// Interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Checks with a rejection after which a broker concludes that it was removed. The other brokers may not know a broker yet that
-/// has just joined. A check counts five times if most of them reject it.
+/// Checks with a rejection after which a broker concludes that it was removed. The other brokers
+/// may not yet know a broker that has just joined. A check counts five times if most of them reject
+/// it.
 const REJECTED_MAX: u32 = 10;
 
 /// Reports the removal of this broker.
@@ -40,7 +41,7 @@ pub(crate) async fn watch_removal(context: ReconcilerContext, stop: Cancellation
     }
 }
 
-/// Resolves if the other brokers refuse a starting broker as no member. Cancel safe.
+/// Resolves if the other brokers refuse a starting broker as a non-member. Cancel safe.
 pub(crate) async fn removed_before_start(liveness: &Liveness) {
     let mut rejected = 0;
     while rejected <= REJECTED_MAX {

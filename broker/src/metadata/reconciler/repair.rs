@@ -1,5 +1,5 @@
 //! Rebuilds this broker's lost or damaged replicas from their peers. A rebuilt replica has a new
-//! number, so that it never votes a second time under the old one.
+//! replica id, so that it never votes twice under the old id.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -58,7 +58,7 @@ impl ReopenedReplicas {
 }
 
 impl ReconcilerContext {
-    /// Rebuilds damaged replicas, if the group can do without them in the meantime.
+    /// Rebuilds damaged replicas, if the group keeps its majority without them in the meantime.
     pub(crate) async fn repair(&self, repairs: &mut RepairState) {
         let damaged = self.registry.damaged();
         let RepairState {

@@ -1,7 +1,8 @@
-//! Refuses changes that could not be completed, or that would leave a group without a majority.
+//! Safety checks: refuses changes that could not complete, or that would leave a Raft group without
+//! a majority.
 //!
-//! These checks use what is known about the brokers at the moment. They protect against mistakes of
-//! administrators; the Raft groups are safe without them.
+//! The checks use the current, possibly stale, view of the brokers. They guard against operator
+//! mistakes; Raft's safety does not depend on them.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,8 @@ use crate::metadata::state::topology::Topology;
 
 /// The largest number of voters in group 0.
 const METADATA_VOTERS_MAX: usize = 5;
-/// Topics that a refusal names. With the longest names, the advice still fits into its text.
+/// Maximum number of topics listed in a refusal. Even with the longest names, the advice still fits
+/// into the message.
 const TOPICS_NAMED_MAX: usize = 5;
 
 /// Returns why a change must not be made now, if there is a reason.

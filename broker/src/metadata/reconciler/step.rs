@@ -1,7 +1,7 @@
-//! Decides the next step that brings the members of a group closer to the planned ones.
+//! Decides the next step that moves a Raft group's membership towards its plan.
 //!
-//! Depends only on the applied members and their progress, so any leader can continue at any point.
-//! New voters join before old ones leave.
+//! Depends only on the applied membership and the replicas' progress, so any leader can continue at
+//! any point. New voters join before old ones leave.
 
 use std::collections::BTreeSet;
 

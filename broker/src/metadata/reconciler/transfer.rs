@@ -1,4 +1,4 @@
-//! Transfers this broker's leaderships to others, when it stops or must not lead.
+//! Transfers this broker's leaderships to other brokers when it shuts down or must not lead.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use crate::replication::RaftRole;
 const BATCH_MAX: usize = 64;
 /// Time after which a transfer counts as failed. Raft has given up by then.
 pub(crate) const TRANSFER_TIME_MAX: Duration = Duration::from_millis(1_500);
-/// Time between two checks whether group 0 has another leader.
+/// Interval between checks whether group 0 has another leader.
 const INTERVAL: Duration = Duration::from_millis(5);
 
 /// The replicas that were already asked to lead, per group.

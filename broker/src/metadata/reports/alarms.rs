@@ -1,4 +1,4 @@
-//! The problems that a broker finds on its own machine, and in the metadata.
+//! Alarms that a broker raises about its own machine and about the metadata.
 
 use quorate_protocol::Alarm;
 use quorate_protocol::BrokerId;
@@ -61,7 +61,8 @@ pub(crate) fn own_alarms(
     alarms
 }
 
-/// Alarms about topics that have fewer replicas than the default is now, unless that number was asked for.
+/// Alarms about topics that have fewer replicas than the current default, unless that number was
+/// set explicitly.
 pub(crate) fn few_replicas(topology: &Topology) -> Vec<Alarm> {
     let wanted = topology.default_replica_count();
     let topics = topology

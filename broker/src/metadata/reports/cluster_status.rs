@@ -45,7 +45,7 @@ const CERTIFICATE_DAYS_MIN: u64 = 7;
 /// Days after which an upgrade that was not finished raises an alarm.
 const UPGRADE_DAYS_MAX: u64 = 14;
 const DAY_S: u64 = 24 * 3_600;
-/// What a broker with an invalid certificate does.
+/// The alarm's text about what a broker with an invalid certificate does.
 const GIVES_UP: &str = "clients refuse this broker, and others take over its leaderships";
 /// Partitions in one response. With 16 replicas each, they fit into it.
 const PARTITIONS_PER_PAGE: usize = 64;
@@ -301,7 +301,7 @@ fn health(
     }
 }
 
-/// `state`: what the broker itself has found, if this is the one.
+/// `state`: the broker's own finding, if it is the local broker.
 fn certificate(broker: &BrokerStatus, state: CertificateState, now_s: u64) -> Option<Alarm> {
     let (until, id) = (broker.cert_not_after_s, broker.id);
     let left_s = until.checked_sub(now_s);
@@ -318,8 +318,8 @@ fn certificate(broker: &BrokerStatus, state: CertificateState, now_s: u64) -> Op
     Some(alarm("certificate_expiring", id, &text))
 }
 
-/// Compares the clock of another broker with the time of records. A broker whose own clock is wrong
-/// therefore raises the alarm for itself and not for the others.
+/// Compares the clock of another broker with the clock that timestamps records. A broker whose own
+/// clock is wrong therefore raises the alarm for itself and not for the others.
 fn peer_clock_skew(id: BrokerId, peer: &PeerState, clock: &dyn Clock) -> Option<Alarm> {
     let ahead = offset_of(peer.clock_origin_us, clock);
     let tolerated = peer.clock_error_us.saturating_add(CLOCK_SKEW_US_MAX);

@@ -1,4 +1,5 @@
-//! Finds the consumer groups of topics. Only the logs of their partitions name them, and a broker need not have a replica of each.
+//! Finds the consumer groups of topics. Only the partitions' logs record them, and a broker may not
+//! have a replica of every partition.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

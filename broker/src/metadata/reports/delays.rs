@@ -1,4 +1,4 @@
-//! Tells the other brokers that the acks of a principal are slow, and hears the same from them.
+//! Exchanges reports with the other brokers about principals whose acks are slow.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::metadata::handle::Metadata;
 
 /// Brokers of this feature level know [`PeerDelayed`].
 const REPORTING_LEVEL: u16 = 3;
-/// The time between two reports of a broker, however many principals are delayed.
+/// Interval between reports of a broker, however many principals are delayed.
 const REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Metadata {

@@ -35,7 +35,7 @@ pub fn brokers(topology: &Topology) -> Bounded<BrokerInfo, 64> {
 }
 
 /// The partitions of a topic with their leaders. Before the first leader is known, names the
-/// preferred one: clients wait there for the election.
+/// preferred one: clients wait at that broker for the election.
 #[must_use]
 pub fn topic_info(topic: &Topic, leaders: &Leaders) -> TopicInfo {
     let partitions = partition_reports(topic, leaders).map(|(partition, assignment, report)| {

@@ -1,6 +1,6 @@
-//! The leaders of all partitions, from their own reports and from this broker's replicas.
+//! The table of partition leaders, built from the leaders' reports and this broker's replicas.
 //!
-//! The report with the higher term counts. None of this is stored: after a restart the reports
+//! The report with the higher term wins. The table is not persisted: after a restart the reports
 //! arrive again.
 
 use std::collections::BTreeMap;
@@ -259,7 +259,7 @@ impl PartitionReport {
     }
 }
 
-/// Returns the leader with the higher term. In equal terms, a known leader counts more than none.
+/// Returns the leader with the higher term. In equal terms, a known leader wins over none.
 fn newest(
     local: Option<(Option<BrokerId>, Term)>,
     reported: Option<(Option<BrokerId>, Term)>,

@@ -1,4 +1,5 @@
-//! What brokers report to each other, and what clients see of it: leaders, cluster status, topics.
+//! Status reports between brokers, and the views that clients get from them: leaders, cluster
+//! status, topics.
 
 pub(super) mod alarms;
 pub(super) mod cluster_status;

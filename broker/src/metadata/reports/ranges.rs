@@ -1,5 +1,6 @@
-//! Asks leaders for the newest offsets of their partitions. Their regular reports come once a second, so without this a client
-//! would miss records that were acknowledged just before it asked.
+//! Fetches the latest offsets of partitions from their leaders. Regular reports arrive once a
+//! second, so without this a client would miss records that were acknowledged just before its
+//! request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use quorate_protocol::PeerRangesReply;
 
 use crate::metadata::reports::leaders::Leaders;
 
-/// Partitions that one leader is asked for. For more, its last report is used.
+/// Maximum number of partitions in a request to one leader. For the rest, its last report is used.
 const GROUPS_MAX: usize = 1024;
 /// How long a leader may take to reply.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(500);

@@ -1,7 +1,7 @@
-//! Sends status reports to the other brokers: changes of leadership at once, everything at
-//! intervals.
+//! Sends status reports to the other brokers: leadership changes immediately, the full state
+//! periodically.
 //!
-//! Each report inspects all groups with a single request.
+//! Each report inspects all Raft groups with a single request.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -38,9 +38,9 @@ use crate::partition::Partition;
 use crate::peers::Reach;
 use crate::replication::Inspection;
 
-/// Time between two reports without a change of leadership.
+/// Interval between reports without a change of leadership.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Regular reports after which one lists all led partitions, not only the changed ones.
+/// Every this many regular reports, one lists all led partitions, not only the changed ones.
 const REPORTS_PER_LIST: u32 = 10;
 /// Full lists after which every broker has dropped the partitions that are missing from them.
 const LISTS_TO_FORGET: u32 = 2;
@@ -236,7 +236,7 @@ impl StatusReporter {
         }
     }
 
-    /// Tells the partitions which brokers have little free space.
+    /// Reports to the partitions which brokers are low on disk space.
     fn note_low_disks(&self, connected: &BTreeSet<BrokerId>) {
         let alarms = self.leaders.alarms_of(|broker| connected.contains(broker));
         let low = alarms

@@ -1,4 +1,4 @@
-//! Changes of the access rules: how they are stored, and what they do.
+//! The command that changes access rules: its encoding and its effect.
 
 use crate::auth::ACCESS_RULES_MAX;
 use crate::auth::AccessRule;
@@ -10,7 +10,7 @@ use crate::partition::codec::Writer;
 
 const TEXT_BYTES_MAX: usize = 256;
 
-/// Removes and adds rules in one step. The numbers of added rules are chosen when it is applied.
+/// Removes and adds rules in one step. The ids of added rules are chosen when it is applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AccessCommand {
     /// The version that the change was made for; 0: any.

@@ -1,4 +1,5 @@
-//! Access rules on trial: the earlier ones hold again after a time, unless an administrator keeps the new ones.
+//! Access trials: the earlier rules are restored after a timeout, unless an administrator keeps the
+//! new ones.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::partition::codec::CodecError;
 use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
 
-/// The rules before the trial, and when they hold again.
+/// The rules before the trial, and when they are restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AccessTrial {
     /// Microseconds since the Unix epoch.
@@ -69,7 +70,8 @@ impl TrialCommand {
 impl AccessTrial {
     pub(crate) fn encode(&self, writer: &mut Writer) {
         writer.u64(self.until_us);
-        // The version 0 of the default rules stands for none in a checkpoint, so it has a field of its own.
+        // The version 0 of the default rules means none in a checkpoint, so it has a field of its
+        // own.
         writer.u8(u8::from(self.before.version > 0));
         if self.before.version > 0 {
             encode_rules(writer, &self.before);

@@ -1,6 +1,6 @@
 //! The state that the commands of group 0 produce.
 //!
-//! Invariants: the state depends only on the applied commands and their order; the numbers of
+//! Invariants: the state depends only on the applied commands and their order; the ids of Raft
 //! groups and replicas are never reused.
 
 use std::collections::BTreeMap;
@@ -50,14 +50,14 @@ use crate::metadata::state::topology::Registration;
 use crate::metadata::state::topology::Topic;
 use crate::metadata::state::topology::Topology;
 
-/// The first number for replicas other than those of group 0 on the cluster's first brokers: these
-/// have the numbers of their brokers.
+/// The first replica id to allocate. Lower ids are reserved for the replicas of group 0 on the
+/// bootstrap brokers, which use their broker ids.
 const FIRST_REPLICA: u64 = 1 << 16;
 
 /// The feature level from which brokers know [`Command::Placed`].
 pub(crate) const PLACEMENT_LEVEL: u16 = 3;
 
-/// A deleted group of which some brokers still have files.
+/// A deleted Raft group of which some brokers still have files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DeletedGroup {
     pub(crate) tag: GroupTag,
@@ -78,7 +78,7 @@ pub(crate) struct State {
     /// The cluster's feature level. It never falls.
     pub(crate) feature_level: u16,
     pub(crate) topology: Arc<Topology>,
-    /// Number of the newest consumer group.
+    /// Id of the newest consumer group.
     pub(crate) last_consumer_group: u32,
     pub(crate) join_tokens: JoinTokens,
     /// The newest time that a broker has put into the certificate of a client, as Unix time in microseconds.
@@ -116,7 +116,7 @@ impl Default for State {
 
 impl State {
     /// Applies a command once, even if it was sent several times. A command older than the newest
-    /// one of its broker is refused: that broker has given up on it.
+    /// one of its broker is refused: that broker has abandoned it.
     pub(crate) fn apply_once(&mut self, logged: LoggedCommand) -> Result<Effect, MetadataError> {
         let LoggedCommand {
             command_id,
@@ -563,12 +563,13 @@ struct NewTopic {
     segment_bytes: ByteSize,
 }
 
-/// The incarnation of a topic's groups. Half of the random topic id is enough to tell topics apart.
+/// The incarnation of a topic's Raft groups. Half of the random topic id is enough to tell topics
+/// apart.
 fn tag_of(topic: TopicId) -> GroupTag {
     GroupTag::new(u64::try_from(topic.get() & u128::from(u64::MAX)).unwrap_or(0))
 }
 
-/// The replica of group 0 on one of the cluster's first brokers.
+/// The replica of group 0 on one of the bootstrap brokers.
 pub(crate) fn initial_replica(broker: BrokerId) -> ReplicaId {
     ReplicaId::new(u64::from(broker.get()))
 }

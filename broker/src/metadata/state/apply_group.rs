@@ -16,12 +16,14 @@ use crate::metadata::state::consumer_groups::unknown_group;
 use crate::metadata::state::effect::Effect;
 
 impl State {
-    /// The first partition that a consumer group of this moment counts as created later.
+    /// The Raft group id from which partitions count as created after a consumer group that is
+    /// created now.
     fn later_partitions(&self) -> Option<GroupId> {
         (self.feature_level >= 3).then_some(GroupId::new(self.next_group))
     }
 
-    /// Gives the consumer groups of an earlier feature level what the present one stores about them.
+    /// Fills in the fields that the current feature level stores for consumer groups created at an
+    /// earlier level.
     pub(crate) fn upgrade_groups(&mut self) {
         let later = self.later_partitions();
         let mut groups = self.topology.consumer_groups.values();

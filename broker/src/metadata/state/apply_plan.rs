@@ -1,8 +1,8 @@
-//! Applies the commands that change members and plan moves.
+//! Applies the commands that change the cluster's brokers and plan moves.
 //!
-//! Invariants: a group has at most one plan; replica numbers are never reused; a partition keeps
-//! its number of replicas, unless too few brokers remain; an old replica stays in the metadata until
-//! the group's leader has reported the new members.
+//! Invariants: a Raft group has at most one plan; replica ids are never reused; a partition keeps
+//! its number of replicas, unless too few brokers remain; an old replica stays in the metadata
+//! until the group's leader has reported the new members.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -137,8 +137,9 @@ impl State {
         Ok(Effect::Applied { epoch })
     }
 
-    /// Plans to replace the replica of a partition on a broker that is being removed. From feature level 2 on, the
-    /// partition goes on with fewer replicas if fewer brokers remain than it has replicas.
+    /// Plans to replace the replica of a partition on a broker that is being removed. From feature
+    /// level 2 on, the partition continues with fewer replicas if fewer brokers remain than it has
+    /// replicas.
     fn plan_without(
         &mut self,
         id: BrokerId,
@@ -416,8 +417,8 @@ impl State {
         brokers
     }
 
-    /// The brokers that can take a replica of a new topic. A first broker that has not registered yet counts, and so does one
-    /// that is being replaced.
+    /// The brokers that can take a replica of a new topic. A bootstrap broker that has not
+    /// registered yet counts, and so does one that is being replaced.
     pub(crate) fn brokers_for_new_replicas(&self) -> BTreeSet<BrokerId> {
         let brokers = self.topology.brokers.iter().filter(|(id, broker)| {
             let initial = broker.replica == initial_replica(**id);

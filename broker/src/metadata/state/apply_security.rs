@@ -77,7 +77,7 @@ impl State {
         };
         let epoch = self.update_topology(|topology| {
             if !keep {
-                // Numbers of rules are never reused.
+                // Rule ids are never reused.
                 topology.access_rules = Arc::new(AccessRules {
                     version: next_version,
                     last_id,
@@ -88,7 +88,7 @@ impl State {
         Ok(Effect::Applied { epoch })
     }
 
-    /// Refuses a change while other rules are on trial: it would end with them.
+    /// Refuses a change while other rules are on trial: it would be rolled back with them.
     pub(crate) fn check_no_trial(&self) -> Result<(), MetadataError> {
         if self.access_trial.is_none() {
             return Ok(());
@@ -161,7 +161,8 @@ impl State {
         }
     }
 
-    /// A new revocation that also refuses what the one it replaces refused, and what brokers have issued so far.
+    /// Widens a new revocation to also cover the one that it replaces, and everything that brokers
+    /// have issued so far.
     pub(crate) fn widened(&self, wanted: &Revocation) -> Revocation {
         let mut revocation = wanted.clone();
         revocation.issued_until_us = covering(wanted.issued_until_us, self.last_issued_us);

@@ -53,7 +53,8 @@ impl State {
             (self.next_group, self.next_replica) = numbers;
         }
         let NewPlacement { added, moves } = placed?;
-        // A number is a choice against the default, unless it brings the topic up to the default.
+        // An explicit replica count opts out of the default, unless it brings the topic up to the
+        // default.
         let leaves_default = self.topology.default_replicas.contains(&id)
             && change.replicas.map(to_usize).is_some_and(|count| {
                 count < self.topology.default_replica_count() || count < topic.replica_count()

@@ -1,4 +1,4 @@
-//! Encodes the state of group 0 for a checkpoint, from which a broker continues after a restart.
+//! Encodes the state of group 0 for a checkpoint, from which a broker recovers after a restart.
 //!
 //! Equal states have equal bytes. Bytes that do not encode exactly one state are refused. At feature
 //! level 1 the format is version 1, so that a broker of version 0.1 can read it.
@@ -66,7 +66,7 @@ const VERSION_1: u16 = 1;
 /// The format from feature level 2 on: the level, the fields of version 1, then parts. A part is its
 /// number and its fields. Parts are in the order of their numbers, and empty ones are left out.
 const VERSION_2: u16 = 2;
-/// Stands behind the last part.
+/// Terminates the list of parts.
 const END_OF_PARTS: u8 = 0;
 const CONSUMER_GROUPS: u8 = 1;
 const ACCESS_RULES: u8 = 2;
@@ -74,7 +74,7 @@ const JOIN_TOKENS: u8 = 3;
 const ACCESS_TRIAL: u8 = 4;
 const REVOCATIONS: u8 = 5;
 const HISTORY: u8 = 6;
-/// The newest time of issue, and the authors of join tokens. Feature level 3.
+/// The newest issue time, and the authors of join tokens. Feature level 3.
 const CREDENTIALS: u8 = 7;
 const QUOTAS: u8 = 8;
 const CLUSTER_ID: u8 = 9;
@@ -176,7 +176,7 @@ fn encode_parts(writer: &mut Writer, state: &State) {
     writer.u8(END_OF_PARTS);
 }
 
-/// Decodes a state. Empty bytes stand for the initial state.
+/// Decodes a state. Empty bytes represent the initial state.
 pub(crate) fn decode(bytes: &[u8]) -> Result<State, CodecError> {
     if bytes.is_empty() {
         return Ok(State::default());

@@ -118,8 +118,8 @@ impl LoggedCommand {
 /// One change of the metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Command {
-    /// Sets the first voters of group 0 and the first brokers of the cluster. Does nothing if that
-    /// has happened before.
+    /// Sets the first voters of group 0 and the bootstrap brokers. Does nothing if that has
+    /// happened before.
     InitCluster {
         voters: Vec<ReplicaId>,
         seeds: Vec<PeerSeed>,
@@ -173,8 +173,8 @@ pub(crate) enum Command {
     RaiseLevel { level: u16 },
     /// Creates, changes or deletes a consumer group.
     Group(GroupCommand),
-    /// Changes a topic. Replicas on brokers that are `down` go first if there are fewer afterwards. Needs
-    /// feature level 2.
+    /// Changes a topic. Replicas on brokers that are `down` are removed first if the replica count
+    /// drops. Needs feature level 2.
     AlterTopic {
         id: TopicId,
         change: TopicChange,
@@ -186,7 +186,7 @@ pub(crate) enum Command {
     JoinToken(JoinTokenCommand),
     /// Begins or ends a trial of access rules. Needs feature level 2.
     AccessTrial(TrialCommand),
-    /// Refuses certificates, or accepts them again. Needs feature level 2.
+    /// Revokes certificates, or accepts them again. Needs feature level 2.
     Revocation(RevocationCommand),
     /// Changes the tokens or logouts of the HTTP gateways. Needs feature level 3.
     Gateway(GatewayCommand),
@@ -199,7 +199,8 @@ pub(crate) enum Command {
         conditions: BrokerConditions,
         command: Box<Self>,
     },
-    /// Carries out the command. If it succeeds, the history gets the entry. Needs feature level 2.
+    /// Carries out the command. If it succeeds, the entry is added to the history. Needs feature
+    /// level 2.
     Noted {
         entry: HistoryEntry,
         command: Box<Self>,
@@ -330,7 +331,7 @@ impl Command {
                 epoch,
             } => {
                 writer.u64(principal.get());
-                // An empty name stands for `None`: no producer has one.
+                // An empty name means `None`: no producer has one.
                 writer.text(name.as_deref().unwrap_or_default());
                 writer.u64(producer.get());
                 writer.u32(epoch.get());

@@ -1,4 +1,4 @@
-//! What the broker that proposes a command knows about the others, as far as it matters for new replicas.
+//! The proposing broker's view of the other brokers' health, used for placing new replicas.
 
 use quorate_protocol::BrokerId;
 

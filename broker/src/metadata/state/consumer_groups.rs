@@ -1,5 +1,5 @@
-//! The consumer groups of the cluster: names, numbers and settings. Their positions are in the logs of the
-//! partitions.
+//! The consumer groups of the cluster: names, ids and settings. Their positions are in the logs of
+//! the partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use crate::partition::codec::Writer;
 const CREATE: u8 = 1;
 const DELETE: u8 = 2;
 const ALTER: u8 = 3;
-/// Stands with a principal before `CREATE` or `ALTER`. Needs feature level 3.
+/// A prefix, followed by a principal, before `CREATE` or `ALTER`. Needs feature level 3.
 const AUTHOR: u8 = 4;
-/// The most consumer groups of a cluster.
+/// Maximum number of consumer groups of a cluster.
 pub(crate) const CONSUMER_GROUPS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 128;
 const AUTHOR_BYTES_MAX: usize = 160;
@@ -33,16 +33,17 @@ pub(crate) type ConsumerGroups = BTreeMap<String, Arc<ConsumerGroup>>;
 /// A consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerGroup {
-    /// The group's number. It is never reused.
+    /// The group's id. It is never reused.
     pub id: ConsumerGroupId,
     /// The group's name.
     pub name: String,
     /// When the group was created, in microseconds since the Unix epoch.
     pub created_us: u64,
-    /// What all members share.
+    /// The settings that all consumers of the group share.
     pub settings: GroupSettings,
-    /// Partitions whose Raft group has this number or a higher one were created after the consumer group. None below feature
-    /// level 3; a group from before that level counts as created when it was reached.
+    /// Partitions whose Raft group has this id or a higher one were created after the consumer
+    /// group. None below feature level 3; a group from before that level counts as created when it
+    /// was reached.
     pub later_partitions: Option<GroupId>,
     /// The principals that have chosen its settings.
     pub authors: GroupAuthors,
@@ -51,11 +52,11 @@ pub struct ConsumerGroup {
 /// The principals that have chosen the settings of a consumer group. None of them is known for what happened below feature level 3.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupAuthors {
-    /// Has created the group.
+    /// The principal that created the group.
     pub group: Option<String>,
-    /// Has last set `release`.
+    /// The principal that last set `release`.
     pub release: Option<String>,
-    /// Has last set `dead_letter`.
+    /// The principal that last set `dead_letter`.
     pub dead_letter: Option<String>,
 }
 
@@ -240,7 +241,7 @@ fn decode_name(reader: &mut Reader<'_>) -> Result<String, CodecError> {
         .to_owned())
 }
 
-/// Settings are texts, so that a later version can add some.
+/// Settings are stored as strings, so that a later version can add some.
 fn encode_settings(writer: &mut Writer, texts: &[GroupSetting]) {
     writer.count(texts.len());
     for GroupSetting { name, value } in texts {

@@ -1,4 +1,5 @@
-//! The commands of feature level 3 that keep certificates and join tokens from outlasting a revocation.
+//! The commands of feature level 3 that keep certificates and join tokens from escaping a
+//! revocation.
 
 use crate::auth::Revocation;
 use crate::metadata::state::join_tokens::JoinToken;
@@ -8,7 +9,8 @@ use crate::partition::codec::CodecError;
 use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
 
-/// A time of issue that is further ahead came from a wrong clock. It must not keep a principal from joining again.
+/// An issue time that is further ahead came from a wrong clock. It must not keep a principal from
+/// joining again.
 const AHEAD_US_MAX: u64 = 60 * 1_000_000;
 
 const ISSUE: u8 = 1;
@@ -63,7 +65,7 @@ impl CredentialCommand {
     }
 }
 
-/// The later of a command's time and the newest time of issue before that command.
+/// The later of a command's time and the newest issue time before that command.
 pub(crate) fn covering(time_us: u64, last_issued_us: u64) -> u64 {
     match last_issued_us.saturating_sub(time_us) > AHEAD_US_MAX {
         true => time_us,

@@ -1,4 +1,4 @@
-//! What a metadata command did.
+//! The result of applying a metadata command.
 
 use quorate_protocol::TopicId;
 

@@ -1,4 +1,5 @@
-//! What all HTTP gateways of the cluster share: bearer tokens, login links and logouts. Only hashes of secrets are stored.
+//! State shared by all HTTP gateways of the cluster: bearer tokens, login links and logouts. Only
+//! hashes of secrets are stored.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use crate::partition::codec::CodecError;
 use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
 
-/// The most bearer tokens of a cluster, the most unused login links, and the most logouts of cookies that have not expired.
+/// Maximum number each of bearer tokens, unused login links, and logouts of unexpired cookies in a
+/// cluster.
 const EACH_MAX: usize = 1_000;
 /// How many digits of its hash identify a token for administrators.
 pub(crate) const ID_DIGITS: usize = 16;
@@ -37,7 +39,8 @@ impl GatewayToken {
         self.expires_us.is_none_or(|expires_us| now_us < expires_us)
     }
 
-    /// A link also ends with its author, as a join token does. A bearer token outlasts its author, as a certificate does.
+    /// Revoking its author also invalidates a login link, like a join token. A bearer token stays
+    /// valid, like a certificate.
     fn ends_with(&self, revocation: &Revocation) -> bool {
         let is_holder = self.principal == revocation.principal && revocation.serial.is_empty();
         is_holder || (self.login && self.author == revocation.principal)
@@ -138,7 +141,7 @@ impl GatewayCommand {
 /// The tokens and logouts of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GatewayTokens {
-    /// How often they have changed.
+    /// Incremented on each change.
     pub(crate) version: u64,
     /// By the SHA-256 of the secret.
     pub(crate) tokens: BTreeMap<String, GatewayToken>,
@@ -207,7 +210,7 @@ impl GatewayTokens {
                 );
                 return Err(MetadataError::invalid(detail));
             }
-            // The order of the log says that the token is newer, whatever the clocks say.
+            // The order of the log shows that the token is newer, regardless of clock skew.
             token.created_us = token
                 .created_us
                 .max(revoked.issued_until_us.saturating_add(1));
@@ -216,7 +219,7 @@ impl GatewayTokens {
         Ok(())
     }
 
-    /// The same without the tokens that end with a revocation; `None` if none does.
+    /// The tokens without those that a revocation invalidates; `None` if it invalidates none.
     pub(crate) fn after(&self, revocation: &Revocation) -> Option<Self> {
         let mut left = self.clone();
         left.tokens.retain(|_, token| !token.ends_with(revocation));

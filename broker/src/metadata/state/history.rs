@@ -1,4 +1,4 @@
-//! The newest changes of the cluster, with their authors.
+//! The history of recent cluster changes, with their authors.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use crate::partition::codec::CodecError;
 use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
 
-/// The most entries. The oldest is forgotten first.
+/// Maximum number of entries. The oldest is evicted first.
 pub(crate) const HISTORY_MAX: usize = 1_000;
 const TEXT_BYTES_MAX: usize = 256;
 
@@ -22,7 +22,7 @@ pub struct HistoryEntry {
     pub action: String,
     /// The topic, broker or principal; empty: the cluster.
     pub on: String,
-    /// Details for people.
+    /// Human-readable details.
     pub detail: String,
 }
 

@@ -1,4 +1,4 @@
-//! Join tokens: how they are stored, and what creating, using and withdrawing one does.
+//! Join tokens: their encoding, and the commands that create, use and withdraw them.
 
 use quorate_protocol::ErrorCode;
 
@@ -8,11 +8,11 @@ use crate::partition::codec::CodecError;
 use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
 
-/// The most tokens that a cluster remembers.
+/// Maximum number of tokens that a cluster remembers.
 pub(crate) const JOIN_TOKENS_MAX: usize = 1_000;
-/// The most programs that may use one token.
+/// Maximum number of programs that may use one token.
 pub(crate) const USES_MAX: u16 = 100;
-/// How long a token is still listed after its end, in microseconds.
+/// How long a token is still listed after it expires, in microseconds.
 const LISTED_US: u64 = 24 * 3_600 * 1_000_000;
 const PRINCIPAL_BYTES_MAX: usize = 160;
 
@@ -100,8 +100,9 @@ impl JoinToken {
         self.expires_us > now_us && self.keys.len() < usize::from(self.uses)
     }
 
-    /// Whether a revocation withdraws the token. A used one counts too, because its key may ask again. The revocation of one
-    /// certificate leaves the tokens for its principal, but that certificate may have made tokens.
+    /// Whether a revocation withdraws the token. A used one counts too, because its key may ask
+    /// again. The revocation of one certificate leaves the tokens for its principal, but that
+    /// certificate may have created tokens.
     pub(crate) fn ends_with(&self, revocation: &Revocation) -> bool {
         let is_holder = self.principal == revocation.principal && revocation.serial.is_empty();
         is_holder || self.author == revocation.principal
@@ -187,12 +188,12 @@ impl JoinTokens {
         tokens.try_for_each(|token| token.decode_author(reader))
     }
 
-    /// Removes the tokens that end with a revocation.
+    /// Removes the tokens that a revocation withdraws.
     pub(crate) fn withdraw_for(&mut self, revocation: &Revocation) {
         self.0.retain(|token| !token.ends_with(revocation));
     }
 
-    /// The tokens, ordered by their end.
+    /// The tokens, ordered by expiry.
     pub(crate) fn sorted(&self) -> Vec<JoinToken> {
         let mut tokens = self.0.clone();
         tokens.sort_by_key(|token| (token.expires_us, token.id));

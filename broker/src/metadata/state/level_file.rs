@@ -1,9 +1,10 @@
-//! The file `level`: the cluster's feature level, for a start that has not read any metadata yet.
+//! The file `level`: the cluster's feature level, for use at startup before any metadata is read.
 //!
 //! Written when the level rises above 1. With it, a version that does not support the level refuses the data
 //! directory before it opens a log.
 //!
-//! The file has the level on two lines. If they differ, a byte has changed on the disk, and the level may be wrong.
+//! The file has the level on two lines. If they differ, the file is corrupt, and the level may be
+//! wrong.
 
 use std::io;
 use std::path::Path;
@@ -16,11 +17,11 @@ use quorate_storage::write_file;
 const FILE: &str = "level";
 const BYTES_MAX: usize = 64;
 
-/// Reads the feature level of a data directory. A missing or damaged file counts as the oldest level: the metadata
-/// has the true one. Blocks on the disk.
+/// Reads the feature level of a data directory. A missing or damaged file counts as the oldest
+/// level: the metadata has the authoritative one. Blocks on disk I/O.
 ///
 /// # Errors
-/// The error of the system.
+/// The underlying I/O error.
 pub fn load_feature_level(storage: &dyn Storage, data_dir: &Path) -> io::Result<u16> {
     let bytes = read_file(storage, &data_dir.join(FILE), BYTES_MAX)?;
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
@@ -31,7 +32,7 @@ pub fn load_feature_level(storage: &dyn Storage, data_dir: &Path) -> io::Result<
     Ok(level.unwrap_or(*FEATURE_LEVELS.start()))
 }
 
-/// Writes the feature level of a data directory durably. Blocks on the disk.
+/// Writes the feature level of a data directory durably. Blocks on disk I/O.
 pub(in crate::metadata) fn save_feature_level(
     storage: &dyn Storage,
     data_dir: &Path,

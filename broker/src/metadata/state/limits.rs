@@ -4,7 +4,7 @@
 pub(crate) const TOPICS_MAX: usize = 10_000;
 /// Partitions in the cluster.
 pub(crate) const PARTITIONS_TOTAL_MAX: usize = 200_000;
-/// Deleted groups of which some brokers still have files.
+/// Deleted Raft groups of which some brokers still have files.
 pub(crate) const DELETED_MAX: usize = 200_000;
 /// Brokers in the cluster.
 pub(crate) const BROKERS_MAX: usize = 64;
@@ -16,7 +16,7 @@ pub(crate) const REPLICAS_MAX: u32 = 16;
 pub(crate) const REPLICAS_DEFAULT: u32 = 3;
 /// Partitions of a topic.
 pub(crate) const PARTITIONS_MAX: u32 = 1_024;
-/// Groups in one report of created or removed replicas.
+/// Raft groups in one report of created or removed replicas.
 pub(crate) const GROUPS_PER_REPORT_MAX: usize = 1_024;
 
 pub(crate) fn to_usize(count: u32) -> usize {

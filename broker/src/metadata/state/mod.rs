@@ -1,4 +1,4 @@
-//! The replicated state of group 0: the commands that change it, and what they do.
+//! The replicated state of group 0: the commands that change it, and how they are applied.
 
 pub(super) mod access_rules;
 pub(super) mod access_trial;

@@ -1,5 +1,5 @@
-//! The file `founding`: the first members of the cluster, for a broker that cannot read the
-//! metadata yet.
+//! The bootstrap file (`founding`): the cluster's initial brokers, for a broker that cannot read
+//! the metadata yet.
 //!
 //! Written once, before the replica of group 0 is created, and never changed.
 
@@ -34,7 +34,7 @@ const BYTES_MAX: usize = 64 << 10;
 /// The largest number of voters in group 0.
 const VOTERS_MAX: usize = 5;
 
-/// The file `founding` cannot be read or written.
+/// The bootstrap file cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {source}; restore it from a backup, or replace this broker's storage", path.display())]
 pub struct OriginError {
@@ -45,7 +45,7 @@ pub struct OriginError {
 /// The cluster as this broker first knew it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterOrigin {
-    /// Whether this broker is one of the cluster's first members.
+    /// Whether this broker is one of the brokers that bootstrapped the cluster.
     pub(in crate::metadata) is_initial_member: bool,
     /// The first voters of group 0.
     pub(in crate::metadata) voters: Vec<ReplicaId>,
@@ -106,7 +106,7 @@ impl ClusterOrigin {
         data_dir.join(FILE)
     }
 
-    /// Reads the file of a data directory, if there is one. Blocks on the disk.
+    /// Reads the file of a data directory, if there is one. Blocks on disk I/O.
     ///
     /// # Errors
     /// The file cannot be read, or it is damaged.
@@ -121,10 +121,10 @@ impl ClusterOrigin {
         origin.map_err(|error| failed(io::Error::new(io::ErrorKind::InvalidData, error)))
     }
 
-    /// Writes the file durably. Blocks on the disk.
+    /// Writes the file durably. Blocks on disk I/O.
     ///
     /// # Errors
-    /// The error of the system.
+    /// The underlying I/O error.
     pub fn save(&self, storage: &Arc<dyn Storage>, data_dir: &Path) -> Result<(), OriginError> {
         let path = Self::path(data_dir);
         write_file(storage.as_ref(), &path, &self.encode())
@@ -185,7 +185,7 @@ pub(crate) const fn voters_wanted(brokers: usize) -> usize {
     }
 }
 
-/// Spreads a number over all 64 bits.
+/// A hash that spreads a number over all 64 bits.
 pub(super) fn mix(number: u64) -> u64 {
     let mut mixed = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,4 @@
-//! Chooses the brokers for new replicas, and their preferred leaders.
+//! Replica placement: chooses the brokers for new replicas, and their preferred leaders.
 //!
 //! Deterministic, because every broker runs it when it applies the command. For the same reason, the result for a command that
 //! a released version may have logged must never change.
@@ -23,7 +23,7 @@ enum Fitness {
     Down,
 }
 
-/// A number in one topic and in the cluster. The topic is compared first.
+/// A count within one topic and within the cluster. The topic's count is compared first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Share {
     topic: usize,
@@ -216,7 +216,8 @@ fn brokers_in(replicas: &[AssignedReplica]) -> Vec<BrokerId> {
     replicas.iter().map(|held| held.broker).collect()
 }
 
-/// Decides between equal brokers, differently for each group and each `purpose`.
+/// A deterministic tie-breaker between equal brokers, different for each Raft group and each
+/// `purpose`.
 fn lot(group: GroupId, broker: BrokerId, purpose: u8) -> u64 {
     mix(u64::from(group.get()) << 24 | u64::from(broker.get()) << 8 | u64::from(purpose))
 }

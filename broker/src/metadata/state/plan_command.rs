@@ -1,4 +1,4 @@
-//! The commands that change the cluster's members and where partitions are.
+//! The commands that change the cluster's brokers and reassign partitions.
 
 use quorate_protocol::BrokerId;
 use quorate_protocol::GroupId;
@@ -27,7 +27,7 @@ const REBUILD_REPLICA: u8 = 7;
 const COMPLETE_MOVE: u8 = 8;
 const FORGET_BROKER: u8 = 9;
 
-/// One change of members or of replicas' brokers.
+/// One change of the cluster's brokers or of a replica assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PlanCommand {
     /// Lets a broker join the cluster.
@@ -38,7 +38,7 @@ pub(crate) enum PlanCommand {
     },
     /// Moves the partitions of a broker to others; after that the broker is no longer a member.
     RemoveBroker { id: BrokerId },
-    /// Rebuilds every replica of a broker that has lost its disk, under new replica numbers.
+    /// Rebuilds every replica of a broker that has lost its disk, under new replica ids.
     ReplaceBroker { id: BrokerId },
     /// Makes a broker give up its leaderships, or lets it lead again.
     DrainBroker { id: BrokerId, draining: bool },
@@ -52,12 +52,12 @@ pub(crate) enum PlanCommand {
         partition: PartitionRef,
         broker: BrokerId,
     },
-    /// Rebuilds a replica that is damaged or has lost records, under a new replica number.
+    /// Rebuilds a replica that is damaged or has lost records, under a new replica id.
     RebuildReplica {
         partition: PartitionRef,
         replica: ReplicaId,
     },
-    /// The leader of a group reports that its members are the planned ones.
+    /// The leader of a Raft group reports that its membership matches the plan.
     CompleteMove {
         partition: PartitionRef,
         to: Vec<ReplicaId>,

@@ -1,4 +1,4 @@
-//! Quotas: how they are stored, and what a change does.
+//! The command that changes quotas: its encoding and its effect.
 
 use quorate_protocol::ErrorCode;
 use quorate_protocol::QUOTAS_MAX;
@@ -12,7 +12,8 @@ use crate::quotas::QuotaTable;
 
 const NAME_BYTES_MAX: usize = 160;
 
-/// Creates, changes or removes a quota. A limit of `None` stays as it is, so concurrent changes of different limits all hold.
+/// Creates, changes or removes a quota. A limit of `None` stays as it is, so concurrent changes of
+/// different limits all take effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct QuotaCommand {
     pub(crate) principals: String,

@@ -1,4 +1,4 @@
-//! Revocations: how they are stored, and what a change does.
+//! The command that changes revocations: its encoding and its effect.
 
 use crate::auth::Revocation;
 use crate::auth::Revocations;
@@ -6,7 +6,7 @@ use crate::partition::codec::CodecError;
 use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
 
-/// The most revocations of a cluster.
+/// Maximum number of revocations of a cluster.
 pub(crate) const REVOCATIONS_MAX: usize = 4_000;
 const TEXT_BYTES_MAX: usize = 256;
 

@@ -1,4 +1,5 @@
-//! The changes of a topic: parsed from what an administrator names, and carried by a metadata command.
+//! A change of a topic's settings: parsed from an administrator's request, and carried by a
+//! metadata command.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::partition::codec::CodecError;
 use crate::partition::codec::Reader;
 use crate::partition::codec::Writer;
 
-/// What changes of a topic. Everything else stays as it is.
+/// The changed properties of a topic. All others keep their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct TopicChange {
     /// The new number of partitions.
@@ -73,7 +74,7 @@ impl TopicChange {
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer) {
-        // No topic has 0 partitions or replicas, so 0 stands for no change.
+        // No topic has 0 partitions or replicas, so 0 means no change.
         writer.u32(self.partitions.unwrap_or(0));
         writer.u32(self.replicas.unwrap_or(0));
         writer.count(self.settings.len());

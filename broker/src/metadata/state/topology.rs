@@ -38,7 +38,8 @@ pub struct Topology {
     pub(in crate::metadata) brokers: BTreeMap<BrokerId, BrokerRecord>,
     pub(in crate::metadata) topics: BTreeMap<TopicId, Arc<Topic>>,
     pub(in crate::metadata) names: BTreeMap<TopicName, TopicId>,
-    /// The topics that should have the default number of replicas, because no other was asked for. Feature level 3.
+    /// The topics that should have the default number of replicas, because none was set explicitly.
+    /// Feature level 3.
     pub(in crate::metadata) default_replicas: BTreeSet<TopicId>,
     pub(in crate::metadata) consumer_groups: BTreeMap<String, Arc<ConsumerGroup>>,
     pub(in crate::metadata) access_rules: Arc<AccessRules>,
@@ -61,7 +62,7 @@ pub struct BrokerRecord {
     /// The id of the broker's data directory. Recorded at its first registration; only a replacement
     /// changes it.
     pub storage: Option<StorageId>,
-    /// The broker is to give up its leaderships.
+    /// The broker must give up its leaderships.
     pub draining: bool,
     /// The broker is being removed; its partitions are moving to others.
     pub leaving: bool,
@@ -151,7 +152,7 @@ impl fmt::Display for PartitionRef {
 pub struct AssignedReplica {
     /// The broker that has the replica.
     pub broker: BrokerId,
-    /// The replica's number.
+    /// The replica's id.
     pub replica: ReplicaId,
     /// Whether the broker has reported the replica as created. If its files are missing after that,
     /// it is never created again.
@@ -187,7 +188,7 @@ impl Assignment {
         self.replicas.iter().any(|held| held.broker == broker)
     }
 
-    /// Whether a replica is lost or damaged, and its broker is rebuilding it under another number.
+    /// Whether a replica is lost or damaged, and its broker is rebuilding it under a new id.
     pub(in crate::metadata) fn is_being_replaced(&self, held: &AssignedReplica) -> bool {
         let other = |planned: &AssignedReplica| planned.replica != held.replica;
         let mut planned = self.planned().iter();
@@ -230,7 +231,7 @@ impl Topology {
         &self.access_rules
     }
 
-    /// The credentials that are not accepted any more.
+    /// The credentials that are no longer accepted.
     #[must_use]
     pub fn revocations(&self) -> &Arc<Revocations> {
         &self.revocations
@@ -253,7 +254,7 @@ impl Topology {
         self.consumer_groups.get(name)
     }
 
-    /// Whether there is a consumer group with this number.
+    /// Whether there is a consumer group with this id.
     #[must_use]
     pub fn has_consumer_group(&self, id: ConsumerGroupId) -> bool {
         self.consumer_groups.values().any(|group| group.id == id)

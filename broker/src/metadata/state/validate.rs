@@ -1,7 +1,7 @@
-//! Checks the request for a new topic against this broker's limits.
+//! Validates a request to create a topic against this broker's limits.
 //!
 //! Runs before a command is proposed. The limits may differ between brokers, so they must not
-//! decide how a command is applied.
+//! affect how a command is applied.
 
 use quorate_protocol::AckLevel;
 use quorate_protocol::StorageMode;

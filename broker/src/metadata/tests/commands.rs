@@ -1,4 +1,4 @@
-//! Property tests: after any sequence of commands replicas agree, and no number was used twice.
+//! Property tests: after any sequence of commands replicas agree, and no id is used twice.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! What revocations do to the state, in the orders that commands can have in the log.
+//! The effect of revocations on the state, for each order that commands can have in the log.
 
 use crate::auth::Revocation;
 use crate::metadata::state::apply::State;

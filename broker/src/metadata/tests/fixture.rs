@@ -96,7 +96,7 @@ pub(super) struct TestMachine {
     pub(super) clock: Arc<ManualClock>,
     entropy: Arc<AtomicU64>,
     starts: Arc<AtomicU64>,
-    /// The first brokers of the cluster. Only the first one is ever started.
+    /// The bootstrap brokers of the cluster. Only the first one is ever started.
     pub(super) initial_brokers: u16,
     /// The newest feature level that the broker supports.
     pub(super) newest_level: u16,
@@ -273,7 +273,7 @@ impl TestBroker {
             .expect("the partition is open")
     }
 
-    /// Shuts down in order.
+    /// Shuts down gracefully.
     pub(super) async fn shutdown(self) {
         self.stop.cancel();
         self.groups.shutdown().await;

@@ -1,4 +1,4 @@
-//! Commands and checkpoints of group 0 have the bytes that earlier versions wrote.
+//! Golden tests: commands and checkpoints of group 0 keep the bytes that earlier versions wrote.
 //!
 //! `cargo xtask generate golden` adds missing files; an existing file is never changed.
 

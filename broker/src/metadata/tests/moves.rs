@@ -1,5 +1,5 @@
-//! Property tests of membership changes and moves with changing leaders: each group has one plan,
-//! enough voters, and unique replica numbers.
+//! Property tests of membership changes and moves with changing leaders: each Raft group has one
+//! plan, enough voters, and unique replica ids.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -43,7 +43,7 @@ struct Group {
 struct Cluster {
     state: State,
     groups: BTreeMap<GroupId, Group>,
-    /// The group and broker of each replica number that was ever used.
+    /// The group and broker of each replica id that was ever used.
     used_ids: BTreeMap<ReplicaId, (GroupId, BrokerId)>,
     storage: u128,
 }

@@ -1,4 +1,4 @@
-//! Where the commands of group 0 put replicas and preferred leaders.
+//! Tests of replica placement and of the choice of preferred leaders.
 
 use std::collections::BTreeMap;
 
@@ -281,7 +281,7 @@ fn number_of_replicas_that_was_asked_for_is_not_reported() {
     );
 }
 
-/// The partitions that version 0.2 adds to brokers with so many replicas.
+/// The partitions that version 0.2 adds to brokers with this many replicas.
 fn placed_by_version_two(mut loads: Vec<usize>, partitions: u32, replicas: u32) -> Vec<Vec<u16>> {
     let mut leads = vec![0; loads.len()];
     let place = |_| {

@@ -1,4 +1,4 @@
-//! Changes of topics with open partitions.
+//! Tests of altering topics whose partitions are open.
 
 use std::sync::Arc;
 use std::time::Duration;

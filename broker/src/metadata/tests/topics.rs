@@ -1,4 +1,4 @@
-//! Topics that are created, written, read and deleted, and restarts in between.
+//! Tests of creating, writing, reading and deleting topics, with restarts in between.
 
 use std::sync::Arc;
 use std::time::Duration;

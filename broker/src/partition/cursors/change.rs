@@ -1,4 +1,4 @@
-//! The changes in a control record of cursors, and their bytes.
+//! The changes that a control record makes to consumer group cursors, and their encoding.
 
 use std::time::Duration;
 
@@ -37,8 +37,8 @@ pub(crate) struct RetryDelay {
 }
 
 impl RetryDelay {
-    /// What is left of the delay. `wall` is the time since the Unix epoch. A clock that was ahead when the record failed
-    /// makes it begin anew, and never longer.
+    /// The remaining delay. `wall` is the time since the Unix epoch. If the clock was ahead when
+    /// the record failed, the delay restarts but never grows.
     pub(crate) fn left(self, wall: Duration) -> Duration {
         let elapsed = wall.saturating_sub(Duration::from_micros(self.since_us));
         Duration::from_millis(self.delay_ms).saturating_sub(elapsed)
@@ -71,7 +71,8 @@ pub(crate) enum CursorChange {
     },
     /// Records are settled: pairs of a gap and a length, counted from `from`.
     Settle { from: Offset, runs: Vec<(u32, u32)> },
-    /// The handling of a record has failed, for the last time if it is set `aside`.
+    /// An attempt to handle a record has failed. With `aside`, it was the last attempt and the
+    /// record is parked.
     Fail {
         offset: Offset,
         attempts: u32,
@@ -79,10 +80,11 @@ pub(crate) enum CursorChange {
         delay: RetryDelay,
         reason: String,
     },
-    /// A member may have records of a work queue, until it is silent for its session time; 0 = no more.
+    /// A consumer may hold records of a work queue until its session times out; a timeout of 0 ends
+    /// that.
     Hold { member: MemberId, session_ms: u32 },
-    /// The records that were parked are not settled any more. An owner has to be assigned again once it has
-    /// finished what it has begun.
+    /// Parked records become unsettled again. The owner has to be reassigned once it has finished
+    /// its in-flight records.
     Reopen,
     /// The group continues at another offset, and the owner has to be assigned again.
     Reset {
@@ -91,16 +93,17 @@ pub(crate) enum CursorChange {
     },
     /// Removes the cursor.
     End,
-    /// A last failure whose attempts and reason the cursor keeps. From feature level 3 on.
+    /// Parks a record after its last failure, and stores its attempts and the reason. From feature
+    /// level 3 on.
     Park {
         offset: Offset,
         attempts: u32,
         reason: String,
     },
-    /// A program with a receipt has a record. The attempt counts as failed unless it answers before the time is over. From feature
-    /// level 3 on.
+    /// A record is leased to the holder of a receipt. The attempt counts as failed unless it is
+    /// answered before the lease expires. From feature level 3 on.
     Lease {
-        /// The member in the receipt.
+        /// The consumer in the receipt.
         member: MemberId,
         offset: Offset,
         attempt: u32,
@@ -147,7 +150,7 @@ impl CursorChange {
         }
     }
 
-    /// Whether the change says how long a member may be silent.
+    /// Whether the change carries a session timeout.
     pub(crate) const fn has_session(&self) -> bool {
         matches!(self, Self::Own { session_ms, .. } | Self::Hold { session_ms, .. } if *session_ms > 0)
     }

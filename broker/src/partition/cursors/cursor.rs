@@ -19,7 +19,7 @@ use crate::partition::cursors::offset_set::OffsetSet;
 
 /// How many failed records a cursor remembers.
 pub(crate) const FAILED_MAX: usize = 10_000;
-/// How many members may have records of one partition of a work queue.
+/// Maximum number of consumers that may hold records of one partition of a work queue.
 pub(crate) const HOLDERS_MAX: usize = 4_096;
 
 /// Which records a group has settled.
@@ -30,7 +30,7 @@ pub(crate) struct GroupCursor {
     generation: Generation,
     owner: MemberId,
     session_ms: u32,
-    /// Whether records were opened again that the owner has passed.
+    /// Whether records that the owner has already passed were reopened.
     passed: bool,
     reach: Offset,
     open: OffsetSet,
@@ -38,7 +38,8 @@ pub(crate) struct GroupCursor {
     failed: BTreeMap<Offset, FailedAttempts>,
     /// Records that were parked. They count as settled.
     aside: OffsetSet,
-    /// The members that may have records of a work queue, and how long they may be silent, in milliseconds.
+    /// The consumers that may hold records of a work queue, with their session timeouts in
+    /// milliseconds.
     holders: BTreeMap<MemberId, u32>,
     pub(super) details: CursorDetails,
 }
@@ -58,7 +59,7 @@ impl GroupCursor {
         }
     }
 
-    /// The member that owns the partition, and how long it may be silent, in milliseconds.
+    /// The consumer that owns the partition, and its session timeout in milliseconds.
     pub(crate) fn owner(&self) -> Option<(MemberId, u32)> {
         (self.owner != MemberId::default()).then_some((self.owner, self.session_ms))
     }
@@ -67,7 +68,7 @@ impl GroupCursor {
         self.generation
     }
 
-    /// Whether the owner has to be assigned again to get records that were opened again.
+    /// Whether the owner has to be reassigned to receive reopened records.
     pub(crate) const fn has_passed_records(&self) -> bool {
         self.passed
     }
@@ -133,7 +134,8 @@ impl GroupCursor {
         self.details.reasons.get(&offset)
     }
 
-    /// The member in the receipt, if a program has a record of [`Self::failed`] and may answer until its delay is over.
+    /// The consumer named in the receipt, if a record of [`Self::failed`] is leased. The lease
+    /// lasts until the record's delay is over.
     pub(crate) fn lessee(&self, offset: Offset) -> Option<MemberId> {
         self.details.leases.get(&offset).copied()
     }
@@ -144,7 +146,7 @@ impl GroupCursor {
         deferred.map(|(block, due_us)| (*block, *due_us))
     }
 
-    /// The members that may have records of a work queue.
+    /// The consumers that may hold records of a work queue.
     pub(crate) fn holders(&self) -> impl Iterator<Item = (MemberId, u32)> + '_ {
         self.holders
             .iter()
@@ -255,7 +257,7 @@ impl GroupCursor {
     }
 
     fn fail(&mut self, offset: Offset, failure: FailedAttempts, lessee: Option<MemberId>) {
-        // An answer that comes late must not open a record again.
+        // A late answer must not reopen a record.
         if offset < self.reach && !self.open.contains(offset) {
             return;
         }

@@ -15,7 +15,7 @@ use crate::partition::cursors::change::REASON_BYTES_MAX;
 pub(crate) const BLOCK: u64 = 4_096;
 /// Blocks whose time is stored. A new leader reads the records of others.
 pub(super) const DEFERRED_MAX: usize = 16_384;
-/// Parked records whose reason is stored. The reasons of the lowest offsets make way for new ones.
+/// Parked records whose reason is stored. The reasons of the lowest offsets are evicted first.
 pub(super) const REASONS_MAX: usize = 4_096;
 
 /// Why a record was parked.
@@ -29,7 +29,7 @@ pub(crate) struct ParkReason {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CursorDetails {
     pub(super) reasons: BTreeMap<Offset, ParkReason>,
-    /// A subset of the cursor's failed records, each with the member in its receipt.
+    /// A subset of the cursor's failed records, each with the consumer in its receipt.
     pub(super) leases: BTreeMap<Offset, MemberId>,
     /// Unix times in microseconds, by the number of the block.
     pub(super) deferred: BTreeMap<u64, u64>,

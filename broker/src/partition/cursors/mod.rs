@@ -1,5 +1,5 @@
-//! The positions of consumer groups in one partition: which records each group has settled, and which
-//! member owns the partition.
+//! The positions of consumer groups in one partition: which records each group has settled, and
+//! which consumer owns the partition.
 //!
 //! They are changed by control records in the partition's log and are part of its checkpoint, so each
 //! replica has them.
@@ -45,7 +45,8 @@ impl Cursors {
     pub(crate) fn apply(&mut self, record: &[u8]) -> Result<(), CodecError> {
         for (group, change) in decode_changes(record)? {
             match change {
-                // Several groups may have asked for the last place. A checkpoint with more cursors could not be read.
+                // Several consumer groups may have competed for the last slot. A checkpoint with
+                // more cursors could not be read.
                 CursorChange::Begin { .. } if self.by_group.len() >= CURSORS_MAX => {}
                 CursorChange::Begin { next } => {
                     self.by_group

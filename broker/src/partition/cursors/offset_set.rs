@@ -1,4 +1,4 @@
-//! A set of offsets that stays small when it is sparse, and when it is dense.
+//! A set of offsets that is compact both when sparse and when dense.
 
 use std::collections::BTreeMap;
 

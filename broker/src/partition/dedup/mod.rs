@@ -1,7 +1,7 @@
 //! Deduplication: a batch that is already in the log gets a receipt and is not written again.
 //!
 //! Applied state depends only on the applied entries, so that all replicas have the same. A leader
-//! keeps the entries that are appended but not applied apart from it, and may drop them at any time.
+//! keeps the entries that are appended but not applied separately, and may drop them at any time.
 
 mod fingerprint;
 mod position;
@@ -55,7 +55,8 @@ impl Dedup {
         self.producers.check_sequence(fingerprint)
     }
 
-    /// Adds the message ids of a batch that is about to be appended at `index`, unless one is known.
+    /// Adds the message ids of a batch that is about to be appended at `index`, unless one is a
+    /// duplicate.
     pub(crate) fn reserve_ids(
         &mut self,
         index: LogIndex,

@@ -1,7 +1,7 @@
-//! The latest batches of each producer, by which a resent batch is recognized.
+//! Idempotent producers: the latest batches of each producer, used to recognize retries.
 //!
-//! The table is bounded, and only the log decides what leaves it: the producer with the oldest batch
-//! if there are too many, and each producer that wrote nothing for a week of log time.
+//! The table is bounded, and only the log decides what is evicted: the producer with the oldest
+//! batch if there are too many, and each producer that wrote nothing for a week of log time.
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -23,7 +23,7 @@ use crate::partition::dedup::BatchPosition;
 pub(crate) const BATCHES_REMEMBERED: usize = 16;
 /// Producers remembered per partition.
 pub(crate) const PRODUCERS_MAX: usize = 10_000;
-/// A producer is forgotten after so much log time without a batch.
+/// A producer is evicted after this much log time without a batch.
 const IDLE_MICROS_MAX: u64 = 7 * 24 * 3_600 * 1_000_000;
 
 /// How the sequence numbers of a batch relate to its producer's earlier ones.

@@ -1,4 +1,5 @@
-//! The recent message ids that applications have set, each with the offset of its record.
+//! The deduplication window: recent message ids set by applications, each with the offset of its
+//! record.
 //!
 //! Invariants: `ids` holds the ids of all `runs` in order; the last `in_flight.len()` runs are not
 //! applied; nothing depends on the iteration order of the hash map, so that replicas agree.

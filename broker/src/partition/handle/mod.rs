@@ -59,7 +59,7 @@ use crate::replication::Inspection;
 use crate::replication::RaftRole;
 use crate::replication::Ticket;
 
-/// How long the leader may take from dating an entry until its status has it.
+/// Maximum time between the leader timestamping an entry and its status including it.
 const DATING_MICROS_MAX: u64 = 10_000;
 
 /// One partition that this broker holds. Clones are cheap and refer to the same partition.
@@ -218,8 +218,8 @@ impl Partition {
             .await
     }
 
-    /// As [`Self::append`], but refuses the batch unless the newest record of its key is the expected one; `None`: unless the key has
-    /// none, or is deleted.
+    /// As [`Self::append`], but refuses the batch unless the newest record of its key is the
+    /// expected one; `None`: unless the key has no record, or a tombstone.
     ///
     /// # Errors
     /// As for [`Self::append`], and if the newest record cannot be searched.
@@ -327,13 +327,13 @@ impl Partition {
         self.shared.group.campaign();
     }
 
-    /// Changes the members of the group, on its leader; two or more changes make one joint change. The
-    /// ticket resolves once the change is applied here.
+    /// Changes the membership of the Raft group, on its leader; two or more changes make one joint
+    /// change. The ticket resolves once the change is applied here.
     pub fn change(&self, changes: Vec<Change>) -> Ticket<()> {
         self.shared.group.change(changes)
     }
 
-    /// The Raft state of this replica; `None` once it has ended.
+    /// The Raft state of this replica; `None` once it has stopped.
     pub async fn inspect(&self) -> Option<Inspection> {
         self.shared.group.inspect().await
     }
@@ -367,7 +367,7 @@ impl Partition {
         self.shared.settings.get().is_compacted()
     }
 
-    /// The newest pass that the log orders.
+    /// The newest compaction pass recorded in the log.
     pub(crate) fn compaction_order(&self) -> CompactionOrder {
         self.shared.progress.compactions.read().newest()
     }
@@ -379,15 +379,16 @@ impl Partition {
         }
     }
 
-    /// Reports damage that compaction has met.
+    /// Reports damage that compaction has found.
     pub(crate) fn note_unreadable(&self, error: &ReadError) {
         if matches!(error, ReadError::Damaged { .. }) {
             self.note_damage(error.to_string());
         }
     }
 
-    /// The newest record of a key in a compacted topic, unless that deletes the key or has expired; and the first offset that was not
-    /// searched. Takes into account all records that were acknowledged before the call. Cancel safe.
+    /// The newest record of a key in a compacted topic, unless it is a tombstone or has expired;
+    /// and the first offset that was not searched. Takes into account all records that were
+    /// acknowledged before the call. Cancel safe.
     ///
     /// # Errors
     /// As for [`Self::resolve_start`].
@@ -471,8 +472,9 @@ impl Partition {
         }
     }
 
-    /// A time that every further record is later than, if all records so far are committed. `now_micros` is the present time.
-    /// After a failover, a record may be earlier if the new leader's clock is behind.
+    /// A lower bound on the timestamps of future records, if all records so far are committed.
+    /// `now_micros` is the current time. After a failover, a record may be earlier if the new
+    /// leader's clock is behind.
     #[must_use]
     pub fn later_than(&self, now_micros: u64) -> Option<HybridTime> {
         let status = self.shared.group.status();

@@ -28,7 +28,8 @@ impl Partition {
     /// Not cancel safe: the records may be deleted nevertheless.
     ///
     /// # Errors
-    /// The topic is compacted, this broker does not lead the partition, or the position is behind the end.
+    /// The topic is compacted, this broker does not lead the partition, or the position is past the
+    /// end.
     pub async fn delete_records(
         &self,
         before: Start,
@@ -59,8 +60,8 @@ impl Partition {
     }
 
     /// Proposes the next retention step, if this replica leads and there is one. `now_micros` and
-    /// `steady` are the wall and the monotonic clock at the same moment. `hides`: expired records may be hidden, because all brokers
-    /// understand that.
+    /// `steady` are the wall and the monotonic clock at the same moment. `hides`: expired records
+    /// may be hidden, because all brokers support that.
     pub(crate) async fn retain(
         &self,
         now_micros: u64,
@@ -97,7 +98,7 @@ impl Partition {
 
     /// Hides the records that were appended before a time.
     async fn hide_before(&self, micros: u64) -> Result<Option<RetentionStep>, GroupError> {
-        // An error of the disk is reported by whoever reads the records; the next run tries again.
+        // A disk error is reported by the next reader of the records; the next run retries.
         let Ok(first) = self.shared.reads.resolve_start(Start::Time(micros)).await else {
             return Ok(None);
         };
@@ -121,7 +122,8 @@ impl Partition {
         Ok(step)
     }
 
-    /// Orders the next pass if one is due and this replica has done the last one.
+    /// Proposes the next compaction pass if one is due and this replica has completed the previous
+    /// one.
     async fn order_compaction(
         &self,
         settings: &TopicSettings,

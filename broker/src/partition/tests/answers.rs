@@ -1,4 +1,4 @@
-//! The answers to published batches: receipts, duplicates, refusals.
+//! Tests of the responses to published batches: receipts, duplicates, refusals.
 
 use quorate_protocol::ErrorCode;
 use quorate_protocol::Offset;

@@ -1,4 +1,4 @@
-//! What a shard asks its task to do.
+//! Actions: the I/O and messages that a shard asks its task to perform.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,16 +21,16 @@ use crate::replication::machine::StateMachine;
 use crate::replication::shard::halt::Halt;
 use crate::replication::status::GroupStatus;
 
-/// Numbers the openings of replicas. A completion carries the epoch of its action, so that one for an
-/// earlier opening of the same group is ignored.
+/// Counts how often replicas were opened. A completion carries the epoch of its action, so that a
+/// completion for an earlier instance of the same group is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Epoch(pub(in crate::replication) u64);
 
-/// The engine's number of a `Ready`: of state that must become durable.
+/// The engine's sequence number of a `Ready`, a batch of state that must become durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadyNumber(pub(in crate::replication) u64);
 
-/// One thing for the shard's task to do.
+/// One action for the shard's task.
 #[derive(Debug)]
 pub enum Action<M: StateMachine> {
     /// Send the message to its replica, in order per lane.
@@ -69,11 +69,11 @@ pub struct WriteJob {
     pub group: GroupId,
     /// The replica, under whose id the hard state is saved.
     pub replica: ReplicaId,
-    /// The replica's opening.
+    /// The epoch in which the replica was opened.
     pub epoch: Epoch,
     /// The job's number; increases within an epoch.
     pub number: ReadyNumber,
-    /// Entries to append. The first one may replace the entry at its index and all behind it.
+    /// Entries to append. The first one may replace the entry at its index and all after it.
     pub entries: Vec<Entry>,
     /// Term, vote and commit index. The commit index never exceeds what is durable already.
     pub hard: Option<HardState>,
@@ -108,13 +108,13 @@ impl WriteJob {
 pub struct FetchJob {
     /// The group.
     pub group: GroupId,
-    /// The replica's opening.
+    /// The epoch in which the replica was opened.
     pub epoch: Epoch,
     /// The first index.
     pub from: LogIndex,
     /// The end, exclusive.
     pub until: LogIndex,
-    /// Limit of the bytes read; one entry is always read.
+    /// Limit on the bytes read; one entry is always read.
     pub bytes_max: usize,
 }
 
@@ -123,7 +123,7 @@ pub struct FetchJob {
 pub struct CheckpointJob {
     /// The group.
     pub group: GroupId,
-    /// The replica's opening.
+    /// The epoch in which the replica was opened.
     pub epoch: Epoch,
     /// The last entry that the checkpoint covers.
     pub index: LogIndex,
@@ -152,7 +152,7 @@ pub struct Install {
     pub tag: GroupTag,
     /// The replica that needs the snapshot.
     pub replica: ReplicaId,
-    /// Its opening.
+    /// The epoch in which it was opened.
     pub epoch: Epoch,
     /// The leader that offered the snapshot.
     pub from: ReplicaId,
@@ -165,7 +165,7 @@ pub struct Install {
 }
 
 impl Install {
-    /// The message that tells the sender whether the snapshot was installed.
+    /// The message that reports to the sender whether the snapshot was installed.
     pub fn report(&self, finished: bool) -> PeerMessage {
         PeerMessage {
             group: self.group,

@@ -1,4 +1,4 @@
-//! Applies committed entries once and in order. Checkpoints and retention follow from them.
+//! Applies committed entries exactly once and in order, and triggers checkpoints and log trimming.
 
 use quorate_protocol::ControlRecord;
 use quorate_protocol::LogIndex;
@@ -75,8 +75,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// A leader that has lost its vote sends the commit index and steps down. The engine would go on to use
-    /// the leader's own progress, which was removed along with its membership.
+    /// A leader that is no longer a voter sends the commit index and steps down. The engine would
+    /// keep using the leader's own progress, which was removed along with its membership.
     fn step_down_if_removed(&mut self) {
         let raft = &mut self.raw.raft;
         if raft.state == StateRole::Leader && !raft.promotable() {
@@ -163,9 +163,9 @@ impl<M: StateMachine> Replica<M> {
         }));
     }
 
-    /// Moves the start of the log behind the last segment that ends at `point` or before it: the leader that named
-    /// `point` may have other segments. The successor must be applied, so that the end of the segment cannot be
-    /// undone.
+    /// Moves the start of the log past the last segment that ends at `point` or before it: the
+    /// leader that named `point` may have other segments. The successor must be applied, so that
+    /// the end of the segment cannot be undone.
     fn trim(&mut self, point: LogIndex, out: &mut Vec<Action<M>>) {
         if point >= self.applying.index() {
             return;

@@ -1,4 +1,4 @@
-//! How far a replica has applied its log.
+//! Tracks how far a replica has applied its log.
 
 use quorate_protocol::LogIndex;
 
@@ -55,7 +55,7 @@ impl<R> Applying<R> {
         (self.applied.index < self.until).then(|| self.applied.index.next())
     }
 
-    /// Records that entries from `from` on have to be read; false if a read is under way already.
+    /// Records that entries from `from` on have to be read; false if a read is in progress already.
     pub(super) const fn begin_fetch(&mut self, from: LogIndex) -> bool {
         let idle = self.fetching.is_none();
         if idle {

@@ -1,13 +1,14 @@
-//! How much a leader sends at once to a follower that is far behind.
+//! Limits how much a leader sends at a time to a follower that is far behind.
 //!
-//! Without a limit, that follower would fill the leader's network thread and the queue of its lane, and publishers would wait.
+//! Without a limit, that follower would saturate the leader's network thread and the queue of its
+//! lane, and publishers would wait.
 
 use quorate_protocol::LogIndex;
 
 use crate::replication::machine::StateMachine;
 use crate::replication::shard::replica::Replica;
 
-/// One append is on its way while the follower flushes the other.
+/// One append is in flight while the follower flushes the other.
 const APPENDS_MIN: usize = 2;
 
 impl<M: StateMachine> Replica<M> {
@@ -29,7 +30,7 @@ impl<M: StateMachine> Replica<M> {
     }
 }
 
-/// The follower gets more at once than the publishers have uncommitted, so that it can gain on them.
+/// The follower's window exceeds the publishers' uncommitted bytes, so that it can catch up.
 fn appends_max(uncommitted_bytes: usize, page_bytes: usize) -> usize {
     APPENDS_MIN + 2 * uncommitted_bytes / page_bytes.max(1)
 }

@@ -1,4 +1,4 @@
-//! Passes each input to the replica that it is for.
+//! Dispatches each input to its replica.
 
 use quorate_protocol::GroupId;
 use quorate_protocol::HybridTime;

@@ -6,7 +6,7 @@ pub enum Halt {
     /// The replica's state contradicts its group's, or the engine failed.
     #[error("{0}")]
     Broken(String),
-    /// The system refused a read; the stored data may be intact.
+    /// A read failed with an I/O error; the stored data may be intact.
     #[error("{0}")]
     ReadFailed(String),
 }

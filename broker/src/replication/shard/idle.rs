@@ -1,8 +1,8 @@
-//! Heartbeats of idle groups, without their replicas.
+//! Handles the heartbeats of idle Raft groups without touching their replicas.
 //!
-//! A replica takes several KiB, and a tick or a heartbeat reads much of it. With a thousand idle partitions that would be half of
-//! a broker's work. So the shard keeps the few numbers that their heartbeats need in a table, and leaves the replicas alone.
-//! Other replicas get the same messages as without the table.
+//! A replica takes several KiB, and a tick or a heartbeat reads much of it. With a thousand idle
+//! partitions that would be half of a broker's work. So the shard keeps the few numbers that their
+//! heartbeats need in a compact table. Remote replicas get the same messages as without the table.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +23,10 @@ pub(super) struct IdleReplica {
     pub(super) commit: LogIndex,
     /// A leader's ticks between two heartbeats, counted from `since`. None for a follower.
     pub(super) heartbeat_ticks: Option<u64>,
-    /// A leader's followers, or a follower's leader, and when each was heard.
+    /// A leader's followers, or a follower's leader, and when each was last heard from.
     pub(super) peers: Vec<(ReplicaId, u64)>,
-    /// The Raft engine takes over once a peer has been silent for so long: before an election timeout has passed.
+    /// The Raft engine takes over once a peer has been silent for this long, which is less than an
+    /// election timeout.
     pub(super) silence_max: u64,
     /// When the replica has to record its commit index, if it has not done so.
     pub(super) hint_at: Option<u64>,
@@ -55,7 +56,7 @@ impl IdleReplica {
     /// Handles a heartbeat or its reply if it changes nothing; returns false for every other message.
     fn receive(&mut self, message: &PeerMessage, send: impl FnOnce(PeerMessage)) -> bool {
         let leads = self.heartbeat_ticks.is_some();
-        // A heartbeat with a context belongs to a fresh read.
+        // A heartbeat with a context belongs to a linearizable read.
         let is_routine = match message.body {
             PeerBody::Heartbeat { commit, context: 0 } => !leads && commit <= self.commit,
             PeerBody::HeartbeatReply { context: 0, .. } => leads,

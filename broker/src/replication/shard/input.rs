@@ -1,4 +1,4 @@
-//! What a shard takes in: requests, completions of its actions, and news of other replicas.
+//! The inputs of a shard: requests, completions of its actions, and events from other replicas.
 
 use std::fmt;
 
@@ -113,7 +113,7 @@ pub enum Completion {
         /// The job's epoch.
         epoch: Epoch,
     },
-    /// A [`FetchJob`](super::action::FetchJob) has ended.
+    /// A [`FetchJob`](super::action::FetchJob) has completed.
     Fetched {
         /// The job's group.
         group: GroupId,
@@ -186,7 +186,7 @@ pub enum PeerEvent {
 pub struct ReplicaSetup<M> {
     /// The state that recovery found on disk.
     pub recovered: Recovered<M>,
-    /// When the replica starts an election.
+    /// The replica's election window.
     pub window: ElectionWindow,
     /// The channel on which the replica publishes its status.
     pub status: watch::Sender<GroupStatus>,

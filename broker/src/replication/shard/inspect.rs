@@ -1,4 +1,4 @@
-//! What a replica reports of itself on request.
+//! The state that a replica reports on request.
 
 use quorate_protocol::LogIndex;
 use quorate_protocol::ReplicaId;
@@ -34,7 +34,7 @@ pub struct ReplicaView {
     pub applied: LogIndex,
     /// The members as of the last applied entry.
     pub membership: Membership,
-    /// Number of write jobs under way.
+    /// Number of write jobs in progress.
     pub writes: usize,
     /// How often the engine got entries without their content.
     pub headers_only: u64,

@@ -1,7 +1,7 @@
-//! Snapshots: a follower gets files in place of entries that its leader has removed.
+//! Installs a snapshot on a follower that needs entries which its leader has removed.
 //!
-//! The engine itself never restores a snapshot. The files are fetched beside the old ones, and the replica
-//! is opened again on them, as after a restart.
+//! The engine itself never restores a snapshot. The files are staged next to the old ones, and the
+//! replica is reopened on them, as after a restart.
 
 use quorate_protocol::LogIndex;
 use quorate_protocol::PeerBody;
@@ -78,7 +78,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Tells the engine that the snapshot for `peer` has ended, so that it sends entries again.
+    /// Reports to the engine that the snapshot for `peer` has ended, so that it sends entries
+    /// again.
     pub(super) fn snapshot_report(&mut self, peer: ReplicaId, finished: bool) -> Result<(), Halt> {
         let status = if finished {
             SnapshotStatus::Finish

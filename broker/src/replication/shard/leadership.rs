@@ -1,4 +1,4 @@
-//! A replica's role as its state machine knows it, and the end of a leadership.
+//! Tracks the role last announced to a replica's state machine, and the end of a leadership.
 
 use quorate_protocol::ReplicaId;
 use quorate_protocol::Term;
@@ -6,7 +6,7 @@ use quorate_protocol::Term;
 use crate::replication::machine::RaftRole;
 use crate::replication::shard::halt::Halt;
 
-/// A replica's role as its state machine was last told.
+/// The role last announced to a replica's state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AnnouncedRole {
     pub(super) role: RaftRole,
@@ -20,7 +20,8 @@ pub(super) struct AnnouncedRole {
 #[derive(Debug)]
 pub(super) struct Leadership {
     announced: AnnouncedRole,
-    /// The target of the last transfer. Refused callers are sent there while no leader is known.
+    /// The target of the last transfer. Refused callers are redirected there while no leader is
+    /// known.
     successor: Option<ReplicaId>,
     /// Why the replica has to halt, and the tick at which it does so even if it still leads.
     halt: Option<(Halt, u64)>,
@@ -50,7 +51,7 @@ impl Leadership {
         std::mem::replace(&mut self.announced, role)
     }
 
-    /// The replica to which refused callers are sent.
+    /// The replica to which refused callers are redirected.
     pub(super) fn leader_hint(&self) -> Option<ReplicaId> {
         self.announced.leader.or(self.successor)
     }

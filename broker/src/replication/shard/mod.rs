@@ -1,4 +1,4 @@
-//! The shard: many groups in one plain struct. Inputs go in, actions come out.
+//! The shard: many Raft groups in one plain struct. Inputs go in, actions come out.
 //!
 //! There is no clock, file, socket or task here: time is an argument, and everything that takes time is an
 //! action whose completion comes back as an input.
@@ -74,8 +74,8 @@ pub struct Shard<M: StateMachine> {
     openings: u64,
     /// Replicas that have halted by a panic.
     panics: u64,
-    /// Entries that wait for the disk take more memory than they may: nothing is appended until they take
-    /// less.
+    /// Entries that wait for the disk exceed their memory limit: nothing is appended until they
+    /// fall below it.
     crowded: bool,
 }
 
@@ -96,8 +96,7 @@ impl<M: StateMachine> Shard<M> {
         }
     }
 
-    /// Takes inputs from the front, then at most one tick, then lets each group that they concern do its
-    /// turn.
+    /// Takes inputs from the front, then at most one tick, then runs a turn of each affected group.
     pub fn turn(&mut self, now: HybridTime, inputs: &mut Vec<Input<M>>, out: &mut Vec<Action<M>>) {
         let taken = inputs.len().min(INPUTS_MAX);
         let mut tick = false;
@@ -138,7 +137,7 @@ impl<M: StateMachine> Shard<M> {
         let max = self.config.pages_bytes_total_max.get() / self.config.page_bytes_max.get().max(1);
         let max = usize::try_from(max).unwrap_or(usize::MAX);
         if self.pages() >= max {
-            // A page that was not used at once may never be.
+            // A page that was not used immediately may never be.
             self.groups.values_mut().for_each(Replica::drop_pages);
         }
         let free = max.saturating_sub(self.pages());

@@ -1,4 +1,5 @@
-//! When a replica leaves its heartbeats to the shard's [table of idle replicas](super::idle), and how it resumes.
+//! Pauses an idle replica, leaving its heartbeats to the shard's
+//! [table of idle replicas](super::idle), and resumes it.
 
 use quorate_protocol::ReplicaId;
 use raft::INVALID_ID;
@@ -61,7 +62,8 @@ impl<M: StateMachine> Replica<M> {
             && !self.raw.has_ready()
     }
 
-    /// A leader's followers and when each was heard, if all have the whole log and the last tick has sent heartbeats.
+    /// A leader's followers and when each was last heard from, if all have the whole log and the
+    /// last tick has sent heartbeats.
     fn idle_followers(&self) -> Option<Vec<(ReplicaId, u64)>> {
         let raft = &self.raw.raft;
         let is_idle = self.leadership.announced().ready

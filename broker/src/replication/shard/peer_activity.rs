@@ -1,4 +1,4 @@
-//! What a replica knows of its connection to each other replica.
+//! Tracks a replica's contact with each of its peers.
 
 use quorate_protocol::LogIndex;
 use quorate_protocol::ReplicaId;
@@ -8,13 +8,13 @@ use crate::replication::membership::Membership;
 /// Ticks after which an offer of a snapshot is repeated if the peer has not reported its outcome.
 const OFFER_TICKS: u64 = 1200;
 
-/// When peers were heard, and what was lost on the way to them. Times are in ticks.
+/// When each peer was last heard from, and which messages to it were lost. Times are in ticks.
 #[derive(Debug, Default)]
 pub(super) struct PeerActivity {
     heard: Vec<(ReplicaId, u64)>,
     /// Open offers of snapshots.
     offered: Vec<(ReplicaId, u64)>,
-    /// Peers for which a message could not be made.
+    /// Peers for which a message could not be built.
     unsent: Vec<ReplicaId>,
     /// Large appends that were sent to find the end of a peer's log and have no answer yet.
     probes: Vec<(Probe, u64)>,
@@ -30,7 +30,7 @@ pub(super) struct Probe {
 }
 
 impl PeerActivity {
-    /// Records that a message arrived. Replicas that are no members are not kept.
+    /// Records that a message arrived. Replicas that are not members are ignored.
     pub(super) fn note_heard(&mut self, peer: ReplicaId, now: u64, members: &Membership) {
         match self.heard.iter_mut().find(|(known, _)| *known == peer) {
             Some((_, at)) => *at = now,
@@ -39,7 +39,7 @@ impl PeerActivity {
         }
     }
 
-    /// Whether the peer was heard within the last `ticks`.
+    /// Whether the peer was heard from within the last `ticks`.
     pub(super) fn is_active(&self, peer: ReplicaId, now: u64, ticks: u64) -> bool {
         let heard = self.heard_at(peer);
         heard.is_some_and(|at| now.saturating_sub(at) <= ticks)
@@ -73,7 +73,7 @@ impl PeerActivity {
         self.offered.iter().filter_map(late).collect()
     }
 
-    /// Whether this probe has to be sent: not while the same one may still be on its way.
+    /// Whether this probe has to be sent: not while the same one may still be in flight.
     pub(super) fn begin_probe(&mut self, probe: Probe, now: u64, ticks: u64) -> bool {
         let repeats = |(known, at): &(Probe, u64)| *known == probe && now - at < ticks;
         if self.probes.iter().any(repeats) {

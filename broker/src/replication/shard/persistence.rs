@@ -1,4 +1,4 @@
-//! What a replica has given to its disk, and what waits for it.
+//! Tracks a replica's in-flight writes, and the messages that wait for them.
 
 use std::collections::VecDeque;
 
@@ -19,7 +19,7 @@ pub(super) struct UnpersistedReady {
     pub(super) number: ReadyNumber,
     /// Whether there is a write job for it. Otherwise it only waits for those before it.
     pub(super) writes: bool,
-    /// Messages that may leave once it is persisted.
+    /// Messages that may be sent once it is persisted.
     pub(super) messages: Vec<eraftpb::Message>,
 }
 
@@ -57,7 +57,7 @@ impl Persistence {
         self.unpersisted.is_empty()
     }
 
-    /// Number of write jobs under way.
+    /// Number of write jobs in progress.
     pub(super) fn writes(&self) -> usize {
         self.unpersisted.iter().filter(|ready| ready.writes).count()
     }
@@ -101,8 +101,8 @@ impl Persistence {
         self.unpersisted.push_back(ready);
     }
 
-    /// The write job `number` and all before it are durable. Returns the newest `Ready` that is persisted
-    /// by that, and the messages that may leave now.
+    /// The write job `number` and all before it are durable. Returns the newest `Ready` that is
+    /// persisted by that, and the messages that may be sent now.
     pub(super) fn persisted(
         &mut self,
         number: ReadyNumber,
@@ -136,8 +136,8 @@ impl Persistence {
         self.ticks_since_hint = (self.ticks_since_hint + ticks) % HINT_TICKS;
     }
 
-    /// Whether the commit index is worth a hint now: it has moved, and no write job is under way that
-    /// could carry it.
+    /// Whether the commit index is worth a hint now: it has moved, and no write job is in progress
+    /// that could carry it.
     pub(super) fn hint(&mut self, commit: LogIndex) -> bool {
         self.ticks_since_hint = 0;
         let useful = commit > self.hinted && !self.unpersisted.iter().any(|ready| ready.writes);

@@ -1,4 +1,4 @@
-//! From proposals to entries: one message to the engine per group and turn.
+//! Turns proposals into entries: one message to the engine per Raft group and turn.
 
 use quorate_protocol::ControlRecord;
 use quorate_protocol::HybridTime;

@@ -1,4 +1,4 @@
-//! A replica's role and progress, as its state machine and other modules see them.
+//! Publishes a replica's role and progress to its state machine and to other modules.
 
 use quorate_protocol::Offset;
 use quorate_protocol::ReplicaId;
@@ -11,7 +11,7 @@ use crate::replication::status::GroupStatus;
 use crate::replication::ticket::Responder;
 
 impl<M: StateMachine> Replica<M> {
-    /// Tells the state machine about a new role, and ends what depended on the old one.
+    /// Announces a new role to the state machine, and cancels what depended on the old one.
     pub(super) fn announce_role(&mut self) {
         let raft = &self.raw.raft;
         let leader = (raft.leader_id != 0).then(|| ReplicaId::new(raft.leader_id));
@@ -73,8 +73,8 @@ impl<M: StateMachine> Replica<M> {
         });
     }
 
-    /// The end of what is committed and on the own disk. Other replicas can commit entries before the own
-    /// disk has them, but readers are served from the own disk.
+    /// The end of what is both committed and on the local disk. Other replicas can commit entries
+    /// before the local disk has them, but readers are served from the local disk.
     fn high_watermark(&self) -> Offset {
         let visible = self.committed().min(self.persisted_index());
         let end = self.raw.store().tail().end_offset_of(visible);

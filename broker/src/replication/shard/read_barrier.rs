@@ -1,4 +1,4 @@
-//! Reads that must not be stale: a majority confirms the leader before they are served.
+//! Linearizable reads (Raft's read index): a majority confirms the leader before they are served.
 //!
 //! One request per turn covers all readers that came until then. The engine drops its requests when the
 //! role changes; their readers are then covered by a new request, or refused.

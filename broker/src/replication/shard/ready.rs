@@ -1,4 +1,4 @@
-//! One turn of a replica: the engine's output, in the only order that is safe.
+//! One turn of a replica: handles the engine's `Ready` in the only order that is safe.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ use crate::replication::shard::replica::Replica;
 const PROBE_BYTES_MIN: usize = 64 << 10;
 
 impl<M: StateMachine> Replica<M> {
-    /// Everything that a group does in one turn. While the shard is `crowded`, that is, too much waits for
-    /// the disk, no proposals are appended.
+    /// Everything that a group does in one turn. While the shard is `backlogged` (too much waits
+    /// for the disk), no proposals are appended.
     pub(super) fn turn(
         &mut self,
         now: HybridTime,
@@ -147,7 +147,8 @@ impl<M: StateMachine> Replica<M> {
         }));
     }
 
-    /// Term, vote and commit index to save. The commit index never exceeds what the own disk holds by now.
+    /// Term, vote and commit index to save. The commit index never exceeds what the local disk
+    /// holds by now.
     pub(super) fn hard_state(&self) -> HardState {
         HardState {
             term: self.term(),
@@ -203,7 +204,7 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// A [`WriteJob`] is durable: messages that depend on it may leave.
+    /// A [`WriteJob`] is durable: messages that depend on it may be sent.
     pub(super) fn persisted(
         &mut self,
         number: ReadyNumber,
@@ -240,8 +241,9 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Whether the same append may still be on its way. While the engine looks for the end of a peer's log, it repeats the
-    /// append after each heartbeat. Heartbeats overtake appends, so over a slow connection the copies would fill its queue.
+    /// Whether the same append may still be in flight. While the engine looks for the end of a
+    /// peer's log, it repeats the append after each heartbeat. Heartbeats overtake appends, so over
+    /// a slow connection the copies would fill its queue.
     fn repeats_probe(&mut self, raw: &eraftpb::Message, body: &PeerBody) -> bool {
         let PeerBody::Append {
             previous, entries, ..
@@ -264,7 +266,8 @@ impl<M: StateMachine> Replica<M> {
         !self.peers.begin_probe(probe, self.ticks, ticks)
     }
 
-    /// A message of the engine as it travels. None if one of its entries is not in memory any more.
+    /// A message of the engine in its wire form. None if one of its entries is not in memory any
+    /// more.
     fn body_of(&self, raw: &eraftpb::Message) -> Option<PeerBody> {
         let entry = |raw: &eraftpb::Entry| {
             let Entry { kind, batch, .. } = self.raw.store().lookup(LogIndex::new(raw.index))?;

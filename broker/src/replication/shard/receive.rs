@@ -1,4 +1,4 @@
-//! Messages of other replicas, on their way to the engine.
+//! Passes messages from other replicas to the engine.
 
 use quorate_protocol::PeerBody;
 use quorate_protocol::PeerEntry;

@@ -1,4 +1,5 @@
-//! One replica of one group: the engine, its log, the state machine, and what waits between them.
+//! One replica of one Raft group: the engine, its log, the state machine, and the queues between
+//! them.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -63,7 +64,7 @@ pub(super) struct Replica<M: StateMachine> {
     /// Acknowledged entries may be missing, here or on the replicas that elected this one, and the log does
     /// not record that yet.
     pub(super) may_have_lost: bool,
-    /// Commit index, high watermark and log start as the state machine was last told.
+    /// Commit index, high watermark and log start as last reported to the state machine.
     pub(super) published: (LogIndex, Offset, Offset),
     pub(super) repaired_progress: u64,
     pub(super) status: watch::Sender<GroupStatus>,
@@ -239,8 +240,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// The engine of a replica that cannot campaign keeps its last leader for ever. This clears a leader
-    /// that was silent for an election timeout.
+    /// The engine of a replica that cannot campaign keeps its last leader forever. This clears a
+    /// leader that was silent for an election timeout.
     fn forget_silent_leader(&mut self) {
         let leads = self.is_leader();
         let raft = &mut self.raw.raft;
@@ -254,9 +255,9 @@ impl<M: StateMachine> Replica<M> {
         self.raw.has_ready() || self.can_propose()
     }
 
-    /// Records the commit index, so that the next opening applies more of the log without a leader and
-    /// notices missing entries. It never exceeds what the own disk holds: a hint that became durable before
-    /// its entries would, after a crash, commit a stale tail.
+    /// Records the commit index, so that the next opening applies more of the log without a leader
+    /// and notices missing entries. It never exceeds what the local disk holds: a hint that became
+    /// durable before its entries would, after a crash, commit a stale tail.
     pub(super) fn hint(&mut self, out: &mut Vec<Action<M>>) {
         let hard = self.hard_state();
         if self.persistence.hint(hard.commit) {

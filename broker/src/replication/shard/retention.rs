@@ -1,4 +1,4 @@
-//! Where a replica's log starts, and which checkpoints allow old segments to be removed.
+//! Tracks where a replica's log starts, and which checkpoints allow old segments to be removed.
 
 use quorate_protocol::LogIndex;
 use quorate_protocol::Offset;
@@ -33,7 +33,7 @@ impl Retention {
         self.log_start
     }
 
-    /// Whether no checkpoint was requested at or behind `index`.
+    /// Whether no checkpoint was requested at or after `index`.
     pub(super) fn needs_checkpoint(&self, index: LogIndex) -> bool {
         self.requested < index
     }
@@ -46,7 +46,7 @@ impl Retention {
         self.durable = self.durable.max(index);
     }
 
-    /// Moves the start of the log behind `point`.
+    /// Moves the start of the log past `point`.
     pub(super) fn trim(&mut self, point: LogIndex, log_start: Offset) {
         self.log_start = self.log_start.max(log_start);
         self.removable = Some(point);

@@ -1,4 +1,4 @@
-//! Checks of a message before the engine sees it.
+//! Validates a message before the engine sees it.
 //!
 //! The engine panics on messages that contradict its durable state. Here they halt the replica: such a
 //! message means that the replica has lost state.

@@ -1,5 +1,5 @@
-//! A leader that is of no use to its group transfers the leadership: one with a damaged log, which halts
-//! afterwards, and one with a stalled disk.
+//! Makes a leader step down when it cannot serve its group: if its log is damaged (it halts
+//! afterwards), or if its disk has stalled.
 
 use quorate_protocol::ReplicaId;
 

@@ -74,7 +74,7 @@ impl<R> Tickets<R> {
         }
     }
 
-    /// The leadership has ended: entries behind `commit` may or may not stay in the log.
+    /// The leadership has ended: entries after `commit` may or may not stay in the log.
     pub(super) fn lose(&mut self, commit: LogIndex) {
         self.early.clear();
         let from = self.at_commit.partition_point(|ticket| ticket.0 <= commit);

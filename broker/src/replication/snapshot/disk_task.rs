@@ -1,16 +1,16 @@
-//! Work on the threads of the disk, and values that are lent to it.
+//! Runs work on the I/O threads, and moves values to that work and back.
 
 use quorate_storage::IoPool;
 use quorate_storage::SnapshotImportError;
 use quorate_storage::Storage;
 use tokio::sync::oneshot;
 
-/// The work did not end because its thread panicked.
+/// The work did not complete because its thread panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("work on the disk panicked; see standard error")]
 pub(super) struct WorkerPanicked;
 
-/// Runs work on a lane. The work runs to its end even if the receiver is dropped.
+/// Runs work on a thread pool. The work runs to completion even if the receiver is dropped.
 pub(super) fn run<T: Send + 'static>(
     storage: &dyn Storage,
     lane: IoPool,
@@ -30,7 +30,7 @@ pub(super) enum StagingFailure {
     Panicked(#[from] WorkerPanicked),
 }
 
-/// A value that is here, or lent to work on the disk that returns it.
+/// A value that is either held here or offloaded to an I/O thread, which returns it.
 #[derive(Debug)]
 pub(super) struct Offloaded<T> {
     here: Option<T>,
@@ -45,7 +45,7 @@ impl<T: Send + 'static> Offloaded<T> {
         }
     }
 
-    /// The value, once the work that borrows it is done. Cancel safe.
+    /// The value, once the offloaded work is done. Cancel safe.
     ///
     /// # Errors
     /// If that work failed.
@@ -60,7 +60,7 @@ impl<T: Send + 'static> Offloaded<T> {
         Ok(self.here.as_mut().ok_or(WorkerPanicked)?)
     }
 
-    /// Lends the value to work on the disk. Does nothing if it is lent already.
+    /// Moves the value to work on an I/O thread. Does nothing if it is already offloaded.
     pub(super) fn lend(
         &mut self,
         storage: &dyn Storage,

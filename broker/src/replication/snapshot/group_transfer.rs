@@ -1,4 +1,4 @@
-//! One open group as snapshot transfers see it, and its incoming transfer.
+//! The snapshot transfer state of one open Raft group, including its incoming transfer.
 
 use std::sync::Arc;
 
@@ -40,11 +40,11 @@ struct Incoming {
     current: Option<(Install, CancellationToken)>,
     /// The current transfer has not ended.
     running: bool,
-    /// Complete files that the shard has not decided about.
+    /// Complete files that the shard has not accepted or discarded yet.
     arrived: Option<(Install, VerifiedSnapshot, StagingGuard)>,
 }
 
-/// The right to change the staged files.
+/// Exclusive access to the staged files.
 pub(super) type StagingGuard = OwnedMutexGuard<()>;
 
 impl GroupTransfer {
@@ -71,7 +71,8 @@ impl GroupTransfer {
         self.spec.identity()
     }
 
-    /// Begins a transfer and cancels the one before. None if the same transfer is under way, or if the group closes.
+    /// Begins a transfer and cancels the one before. None if the same transfer is in progress, or
+    /// if the group closes.
     pub(super) fn begin(&self, install: &Install) -> Option<CancellationToken> {
         let mut incoming = self.incoming.lock();
         if self.stop.is_cancelled() {

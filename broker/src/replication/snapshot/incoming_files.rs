@@ -1,6 +1,7 @@
 //! The staged files of one incoming transfer, which are written and verified while more data arrives.
 //!
-//! At most one chunk is being written and one file verified; the transfer waits for them before it goes on.
+//! At most one chunk is being written and one file verified; the transfer waits for them before it
+//! continues.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The rate of all outgoing snapshot transfers together.
+//! Limits the total rate of outgoing snapshot transfers.
 
 use std::fmt;
 use std::sync::Arc;

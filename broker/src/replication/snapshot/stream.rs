@@ -1,4 +1,4 @@
-//! The stream of one snapshot transfer with another broker, as frames. Every wait has a limit.
+//! The framed stream of one snapshot transfer with another broker. Every wait has a timeout.
 
 use std::fmt::Debug;
 use std::future::Future;

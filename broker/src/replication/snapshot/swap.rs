@@ -1,7 +1,7 @@
 //! Replaces a replica's files by staged ones and opens it again, as after a restart.
 //!
-//! The replica keeps its identity, term and vote: its hard state is durable before the new files count. A commit index
-//! that is only true of the new files is saved after the swap.
+//! The replica keeps its identity, term and vote: its hard state is durable before the new files
+//! take effect. A commit index that is only true of the new files is saved after the swap.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,8 +44,8 @@ pub(super) struct Reopened<M> {
     pub(super) swapped: bool,
 }
 
-/// Swaps the files and opens the replica. On a full disk the replica is opened with its old files. Blocks on the disk;
-/// nothing else may use the replica's directory.
+/// Swaps the files and opens the replica. On a full disk the replica is opened with its old files.
+/// Blocks on disk I/O; nothing else may use the replica's directory.
 pub(super) fn swap_and_reopen<M: StateMachine>(
     io: &IoScheduler<M>,
     transfer: &GroupTransfer,
@@ -65,7 +65,8 @@ pub(super) fn swap_and_reopen<M: StateMachine>(
     }
     let swapped = match io.save(spec.replica, before_swap) {
         Ok(()) => swap(transfer, arrived)?,
-        // A vote that is not saved was never sent, so the replica can go on from the saved hard state.
+        // A vote that is not saved was never sent, so the replica can continue from the saved hard
+        // state.
         Err(WriteError::Temporary { .. }) => None,
         Err(error) => return Err(SwapFailure::Volume(Poison::of_write(&error))),
     };
@@ -136,7 +137,7 @@ pub(super) async fn wait_until_idle<M: StateMachine>(
 ) {
     // On a full disk the final mark is not written; opening then flushes the unmarked part of the log.
     drop(io.close(transfer.spec.group).await);
-    // Checkpoints are written on this lane, in order: after this task none is left.
+    // Checkpoints are written on this pool, in order: after this task none is left.
     let last = disk_task::run(io.storage().as_ref(), IoPool::Background, || ());
     drop(last.await);
 }

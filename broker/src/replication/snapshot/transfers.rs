@@ -127,7 +127,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         self.groups.lock().get(&group).cloned()
     }
 
-    /// Starts to fetch a snapshot, unless the same transfer is under way.
+    /// Starts to fetch a snapshot, unless the same transfer is in progress.
     pub(in crate::replication) fn install(self: &Arc<Self>, install: Install) {
         let Some(transfer) = self.transfer(install.group) else {
             return self.staged(install, false);

@@ -69,7 +69,7 @@ fn logs_are_equal_after_retention_and_snapshots() {
     assert!(total.trims > 0 && total.installs > 0);
 }
 
-/// The leader names the ends of its own segments, which other replicas do not have.
+/// The leader trims at the ends of its own segments, which other replicas do not have.
 #[test]
 fn replicas_with_different_segments_are_trimmed_and_agree() {
     let total = run("resized", 60, 2000, |seed| {

@@ -1,4 +1,4 @@
-//! Idle groups, whose heartbeats the shard sends and answers without their replicas.
+//! Tests of idle Raft groups, whose heartbeats the shard sends and answers without their replicas.
 
 use quorate_protocol::Offset;
 use quorate_protocol::PeerBody;
@@ -92,7 +92,7 @@ struct QuietRun {
     rng: Rng,
     /// Without this, each tick comes with a request that changes nothing but keeps the replica from pausing.
     may_pause: bool,
-    /// Messages on this way are dropped without notice.
+    /// Messages in this direction are dropped without notice.
     one_way_cut: Option<(u64, u64)>,
     idle_ticks: u64,
 }
@@ -114,7 +114,8 @@ impl QuietRun {
         }
     }
 
-    /// One tick of most replicas, and the messages that it causes. Returns the messages that were under way.
+    /// One tick of most replicas, and the messages that it causes. Returns the messages that were
+    /// in progress.
     fn step(&mut self) -> Vec<PeerMessage> {
         self.disturb();
         let mut seen = Vec::new();

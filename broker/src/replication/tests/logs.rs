@@ -1,4 +1,4 @@
-//! Conflicting entries in several segments, and snapshots that a new leader has made useless.
+//! Conflicting entries in several segments, and snapshots that a new leader has made obsolete.
 
 use crate::replication::tests::Rng;
 use crate::replication::tests::sim::Sim;

@@ -1,4 +1,4 @@
-//! One replica of a simulated group, with its disk.
+//! One replica of a simulated Raft group, with its disk.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -66,7 +66,8 @@ pub(super) fn config(tail_bytes_max: u64) -> ReplicationConfig {
     }
 }
 
-/// The entries that a replica's disk must have: all up to the retention point, and the terms of those behind it.
+/// The entries that a replica's disk must have: all up to the retention point, and the terms of
+/// those after it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shadow {
     pub(super) point: u64,
@@ -102,7 +103,7 @@ pub(super) struct Node {
     pub(super) dir: PathBuf,
     pub(super) process: Option<Process>,
     pub(super) shadow: Shadow,
-    /// The first index of the writes that were under way at the last crash.
+    /// The first index of the writes that were in progress at the last crash.
     torn_from: u64,
     voters: Vec<u64>,
     pub(super) tail_bytes_max: u64,
@@ -292,7 +293,7 @@ impl Node {
         done
     }
 
-    /// Cuts the power while some of the waiting work is under way.
+    /// Cuts the power while some of the waiting work is in progress.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
         let Some(process) = self.process.take() else {
             return;

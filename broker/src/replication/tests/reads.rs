@@ -1,4 +1,4 @@
-//! Reads that must not be stale, and replies before the commit.
+//! Tests of linearizable reads, and of replies before the commit.
 
 use std::pin::Pin;
 use std::task::Context;

@@ -1,4 +1,4 @@
-//! Single rules that the design depends on.
+//! Tests of individual rules that the design of replication depends on.
 
 use std::future::Future as _;
 use std::task::Context;
@@ -93,7 +93,7 @@ fn a_sole_voter_with_a_write_under_way_is_not_ticked() {
     let mut sim = Sim::new(1, &[1]);
     sim.work_all(1);
     sim.propose(1, 1, 10);
-    // A message with a higher term deposes it while a write is under way.
+    // A message with a higher term deposes it while a write is in progress.
     let stray = PeerBody::Heartbeat {
         commit: index(1),
         context: 0,
@@ -492,7 +492,7 @@ fn proposals_wait_while_leadership_moves() {
     sim.converge();
     assert_eq!(sim.leader(), Some(next));
     assert_eq!(sim.outcome(sim.number()), Some(Fate::NotApplied));
-    // A transfer to a stopped replica is given up, and waiting proposals are appended.
+    // A transfer to a stopped replica is aborted, and waiting proposals are appended.
     sim.stay_down = Some(old);
     sim.crash(old);
     sim.feed(

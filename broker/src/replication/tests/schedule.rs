@@ -189,7 +189,7 @@ impl Sim {
         }
     }
 
-    /// Drops all messages that are under way between two replicas.
+    /// Drops all messages that are in progress between two replicas.
     pub(super) fn cut(&mut self, one: u64, other: u64) {
         let between = |from: u64, to: u64| (from, to) == (one, other) || (from, to) == (other, one);
         self.lanes.retain(|(from, to, _), _| !between(*from, *to));
@@ -211,7 +211,7 @@ impl Sim {
         }
     }
 
-    /// As `round`, but snapshot transfers do not end.
+    /// As `round`, but snapshot transfers do not complete.
     pub(super) fn round_without_installs(&mut self) {
         let kept = std::mem::take(&mut self.installs);
         self.round();

@@ -1,4 +1,4 @@
-//! A simulated group: its replicas, the ordered lanes between them, and the invariants.
+//! A simulated Raft group: its replicas, the ordered lanes between them, and the invariants.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -428,7 +428,7 @@ impl Sim {
         }
     }
 
-    /// Tells the sender that a message was lost.
+    /// Notifies the sender that a message was lost.
     pub(super) fn lost(&mut self, message: &PeerMessage) {
         let (from, to) = (message.from.get(), message.to.get());
         if matches!(message.body, PeerBody::Snapshot { .. }) {
@@ -481,7 +481,7 @@ impl Sim {
         full.map(|(lane, _)| *lane).collect()
     }
 
-    /// Ends a snapshot transfer: stages the checkpoint and all sealed and committed segments.
+    /// Completes a snapshot transfer: stages the checkpoint and all sealed and committed segments.
     pub(super) fn install(&mut self, at: usize) {
         let (to, install) = self.installs.swap_remove(at);
         let staged = self.is_up(to) && self.stage(to, &install).is_some();

@@ -1,4 +1,4 @@
-//! A group with one replica, through the public interface, on simulated and real disks.
+//! A Raft group with one replica, through the public interface, on simulated and real disks.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -327,7 +327,7 @@ fn refused_proposal_names_the_new_leader_after_a_transfer() {
         };
         assert_eq!(hint, Some(replica(next)));
         assert_eq!(brokers.leader(&[1, 2, 3]).await, next);
-        // A transfer to an isolated replica is given up, and waiting proposals are appended.
+        // A transfer to an isolated replica is aborted, and waiting proposals are appended.
         let isolated = next % 3 + 1;
         brokers.net.cut.lock().insert(broker(isolated));
         brokers.group(next).transfer(replica(isolated));

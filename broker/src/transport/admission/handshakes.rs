@@ -15,7 +15,7 @@ use crate::transport::settings::Limits;
 pub(crate) enum Admission {
     /// Begin the handshake; keep the guard until it ends.
     Accept(HandshakeGuard),
-    /// Make the source prove its address with a QUIC Retry packet; that costs no memory here.
+    /// Make the source validate its address with a QUIC Retry packet; that costs no memory here.
     Retry,
     /// Do not answer.
     Ignore(IgnoreReason),
@@ -57,7 +57,7 @@ impl HandshakeLimiter {
         }
     }
 
-    /// Decides about one connection attempt. `validated`: the source has proved its address.
+    /// Decides about one connection attempt. `validated`: the source has validated its address.
     pub(crate) fn check(&mut self, source: IpAddr, validated: bool, now: Duration) -> Admission {
         let in_flight = self.in_flight.load(Ordering::Relaxed);
         if in_flight >= self.limits.handshakes_max {

@@ -1,4 +1,4 @@
-//! The handshake rate of each source address, in bounded memory.
+//! The handshake rate limit of each source address, in bounded memory.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::transport::admission::bucket::TokenBucket;
 
-/// Most sources in each of the two generations.
+/// Maximum number of sources in each of the two generations.
 const GENERATION_MAX: usize = 32 * 1024;
 
 /// The unverified source of a packet: an IPv4 address, or the upper 64 bits of an IPv6 address.

@@ -16,7 +16,7 @@ const BLOCK: usize = 512;
 /// What remains after a crash of changes that were not synced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Crash {
-    /// All of them: only the process ended, not the machine.
+    /// All of them: only the process crashed, not the machine.
     Process,
     /// None of them.
     Synced,

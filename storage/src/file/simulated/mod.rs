@@ -40,7 +40,7 @@ pub struct SimulatedStorage {
 struct Machine {
     disk: Disk,
     faults: Faults,
-    /// Number of crashes so far; a handle of an earlier value is dead.
+    /// Number of crashes so far; a handle of an earlier value is invalid.
     generation: u64,
     /// Number of crashes of the machine so far.
     boots: u64,
@@ -98,8 +98,8 @@ impl SimulatedStorage {
         found
     }
 
-    /// Crashes the machine: queued work is dropped, handles die, injected faults end, and of unsynced changes
-    /// only those remain that `crash` allows.
+    /// Crashes the machine: queued work is dropped, handles become invalid, injected faults end,
+    /// and of unsynced changes only those remain that `crash` allows.
     pub fn crash(&self, crash: Crash) {
         let dropped = self
             .queue

@@ -56,7 +56,7 @@ pub enum SnapshotExportError {
     Io {
         /// The file.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -78,7 +78,7 @@ pub struct SnapshotExport {
 #[derive(Debug)]
 enum CompactedFile {
     List(Bytes),
-    /// Exists as long as this.
+    /// A file of the manifest, kept on disk for as long as this value lives.
     Listed(Arc<ListedFile>),
 }
 

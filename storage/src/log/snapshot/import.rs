@@ -44,12 +44,12 @@ pub enum SnapshotImportError {
         /// What is wrong with it.
         why: &'static str,
     },
-    /// The system lacks space, quota or open files. All received files were removed.
+    /// The system is out of disk space, quota or file descriptors. All received files were removed.
     #[error("cannot receive a snapshot for the moment: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be written.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The volume must not be used until the broker has restarted.
@@ -57,7 +57,7 @@ pub enum SnapshotImportError {
     Fatal {
         /// The file or directory concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }

@@ -1,7 +1,7 @@
 //! Installing a snapshot: its files replace those of the log.
 //!
-//! The atomic step is to write the install record. Before it, the old log is valid; after it, the new one is.
-//! Every opening of the log completes an installation that has a record before anything else.
+//! The atomic step is to write the install record. Before it, the old log is valid; after it, the
+//! new one is. Opening the log first completes any installation that has a record.
 
 use std::io;
 use std::path::Path;
@@ -26,12 +26,12 @@ use crate::log::segment_state::Segment;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InstallError {
-    /// The system lacks space, quota or open files. The old log is unchanged.
+    /// The system is out of disk space, quota or file descriptors. The old log is unchanged.
     #[error("cannot install a snapshot for the moment: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be written.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The volume must not be used until the broker has restarted. The next start finds either the old log or
@@ -40,7 +40,7 @@ pub enum InstallError {
     Fatal {
         /// The file or directory concerned.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The new log is installed, but cannot be opened.

@@ -1,4 +1,5 @@
-//! The record of a snapshot installation, and completing an installation that has one.
+//! The install record, and recovery of a snapshot installation that was interrupted after writing
+//! it.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -94,7 +94,7 @@ fn name_of(path: &Path) -> String {
 /// Removes the files of an incomplete snapshot transfer.
 ///
 /// # Errors
-/// The error of the operating system.
+/// The underlying I/O error.
 pub fn discard_incoming(storage: &dyn Storage, dir: &Path) -> std::io::Result<()> {
     for entry in storage.list(dir)? {
         if is_incoming(&entry.name) {

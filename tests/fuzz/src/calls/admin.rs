@@ -1,4 +1,4 @@
-//! Administrative calls, and those that return a text.
+//! Administrative calls, and those that return a string.
 
 use std::ffi::c_char;
 use std::ptr::null_mut;

@@ -25,7 +25,7 @@ use crate::given::Given;
 
 pub const CALLS: [Call; 3] = [status, versions, log];
 
-/// Reads a text that the library returned.
+/// Reads a string that the library returned.
 pub fn text(pointer: *const c_char) -> String {
     assert!(!pointer.is_null());
     // SAFETY: the header promises a NUL-terminated text.

@@ -1,4 +1,4 @@
-//! All handles and texts that calls have returned, including those that were closed or freed.
+//! All handles and strings that calls have returned, including those that were closed or freed.
 //!
 //! Invariant: between two inputs exactly one client, one producer and one consumer are open.
 
