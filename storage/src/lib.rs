@@ -31,7 +31,7 @@ pub use compacted::CompactionOrder;
 pub use compacted::KeyEntry;
 pub use compacted::PassError;
 pub use compaction::CompactionPass;
-pub use compaction::IndexUpkeep;
+pub use compaction::IndexMaintenance;
 pub use compaction::KeyCheck;
 pub use compaction::PassStep;
 pub use data_dir::DataDir;

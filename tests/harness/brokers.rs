@@ -10,8 +10,6 @@ use quorate::Client;
 use rustix::process::Signal;
 
 use crate::network::Network;
-use crate::patience::eventually;
-use crate::patience::within;
 use crate::plan::ClusterPlan;
 use crate::process::FailedStart;
 use crate::process::Launch;
@@ -19,6 +17,8 @@ use crate::process::Process;
 use crate::process::written;
 use crate::replicas::Comparison;
 use crate::replicas::compare_replicas;
+use crate::timeouts::eventually;
+use crate::timeouts::within;
 
 /// How many lines of each broker's log a failed test prints.
 const LOG_LINES_SHOWN: usize = 40;

@@ -13,9 +13,9 @@ use quorate_certs::Initialised;
 use tempfile::TempDir;
 
 use crate::broker::TestBroker;
-use crate::patience::within;
 use crate::process::FailedStart;
 use crate::process::Launch;
+use crate::timeouts::within;
 
 /// A cluster of one broker that is not running.
 #[derive(Debug)]

@@ -8,8 +8,8 @@ use quorate_checker::History;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::patience::eventually;
-use crate::patience::within;
+use crate::timeouts::eventually;
+use crate::timeouts::within;
 
 /// A running subscriber. Any error of its subscription fails the test.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use quorate_checker::History;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::patience::within;
+use crate::timeouts::within;
 
 /// The maximum number of messages per producer without a receipt.
 const IN_FLIGHT_MAX: usize = 64;

@@ -21,8 +21,8 @@ use tempfile::TempDir;
 use crate::brokers::Brokers;
 use crate::cluster::now;
 use crate::network::Network;
-use crate::patience::within;
 use crate::process::Launch;
+use crate::timeouts::within;
 
 const LOOPBACK: &str = "127.0.0.1";
 /// Below the range of ephemeral ports, so that no client takes the port of a stopped broker.

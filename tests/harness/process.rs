@@ -18,7 +18,7 @@ use tokio::process::Child;
 use tokio::process::ChildStdout;
 use tokio::process::Command;
 
-use crate::patience::within;
+use crate::timeouts::within;
 
 /// The result of a start that failed.
 #[derive(Debug)]

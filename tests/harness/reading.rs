@@ -6,8 +6,8 @@ use quorate::Client;
 use quorate::ErrorKind;
 use quorate_checker::ObservedRecord;
 
-use crate::patience::eventually;
-use crate::patience::within;
+use crate::timeouts::eventually;
+use crate::timeouts::within;
 
 /// All records of one partition.
 ///

@@ -28,7 +28,7 @@ const STACK_BYTES: usize = 64 << 20;
 /// With this many seeds, every counted event must occur.
 const COVERING: u64 = 100;
 /// A seed that needs more CPU time than this is assumed to loop forever. Most need a few seconds.
-const PROCESSOR_TIME_MAX: Duration = Duration::from_secs(600);
+const CPU_TIME_MAX: Duration = Duration::from_secs(600);
 /// Violations that are printed per seed.
 const PRINTED_MAX: usize = 20;
 
@@ -36,7 +36,7 @@ static PANICS: AtomicU64 = AtomicU64::new(0);
 
 /// Simulates a seed in this process; returns whether all guarantees held.
 pub(crate) fn run_here(options: Options) -> bool {
-    let seconds = Some(PROCESSOR_TIME_MAX.as_secs());
+    let seconds = Some(CPU_TIME_MAX.as_secs());
     let limit = Rlimit {
         current: seconds,
         maximum: seconds,
@@ -63,7 +63,7 @@ fn simulate(options: &Options) -> bool {
         PANICS.fetch_add(1, Relaxed);
         trace::log("panic", &panicked.to_string());
     }));
-    let began = interpose::processor_nanos();
+    let began = interpose::cpu_nanos();
     let name = format!("quorate-simulation-{:010}", process::id());
     let dir = std::env::temp_dir().join(name);
     let ran = panic::catch_unwind(|| run::run(options, &dir));
@@ -76,7 +76,7 @@ fn simulate(options: &Options) -> bool {
         let violation = format!("S3 {panics} panics");
         outcome.violations.push(violation);
     }
-    let spent = Duration::from_nanos(interpose::processor_nanos() - began);
+    let spent = Duration::from_nanos(interpose::cpu_nanos() - began);
     println!("seed={} {outcome}", options.seed);
     println!("processor_ms={}", spent.as_millis());
     if outcome.violations.is_empty() {
@@ -131,7 +131,7 @@ impl Ended {
 }
 
 /// Simulates a seed in its own process.
-pub(crate) fn run_apart(seed: u64, batch: &Batch, more: &[&str]) -> Ended {
+pub(crate) fn run_in_child(seed: u64, batch: &Batch, more: &[&str]) -> Ended {
     run_planted(seed, batch, "nothing", more)
 }
 
@@ -176,7 +176,7 @@ pub(crate) fn hunt(batch: &Batch, names: &[String]) -> bool {
         let mut found = BTreeMap::new();
         for_each_seed(batch, one.name, |seed, ended| {
             // A seed that fails without the bug does not prove that the bug was detected.
-            if ended.good || !run_apart(seed, batch, &[]).good {
+            if ended.good || !run_in_child(seed, batch, &[]).good {
                 return ControlFlow::Continue(());
             }
             found.insert(seed, ended.violation().to_owned());
@@ -292,7 +292,7 @@ impl Total {
 fn hunt_in(scenario: &str, batch: &Batch, name: &str) -> bool {
     let more = ["--scenario", scenario];
     let ended = run_planted(SCENARIO_SEED, batch, name, &more);
-    let noticed = !ended.good && run_apart(SCENARIO_SEED, batch, &more).good;
+    let noticed = !ended.good && run_in_child(SCENARIO_SEED, batch, &more).good;
     match noticed {
         true => println!(
             "| `{name}` | `--scenario {scenario}` | {} |",

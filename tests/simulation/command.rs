@@ -65,7 +65,7 @@ impl Command {
             brokers: BROKERS,
             jobs: 1,
         };
-        let (mut trace, mut aloud, mut scenario) = (None, false, None);
+        let (mut trace, mut verbose, mut scenario) = (None, false, None);
         let mut hunts = false;
         let mut rest = arguments.iter();
         while let Some(argument) = rest.next() {
@@ -84,7 +84,7 @@ impl Command {
                     words.extend(disasters::all().map(|one| one.name.to_owned()));
                     words.push(FOUND_SEED.to_owned());
                 }
-                "--aloud" => aloud = true,
+                "--aloud" => verbose = true,
                 "--help" => return Err(USAGE.to_owned()),
                 // Options of the standard test runner, which have no effect here.
                 "--test-threads" | "--skip" | "--format" | "--color" => drop(value()?),
@@ -104,7 +104,7 @@ impl Command {
                 brokers: batch.brokers,
                 scenario,
                 trace,
-                aloud,
+                verbose,
             }));
         }
         if hunts {

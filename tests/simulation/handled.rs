@@ -233,7 +233,7 @@ impl Handled {
         &self,
         partition: u32,
         (first, end): (u64, u64),
-        aside: u64,
+        parked: u64,
     ) -> Option<String> {
         if !self.flushed {
             return None;
@@ -252,9 +252,9 @@ impl Handled {
         // An answer that was not stored leaves open which of two outcomes a record had.
         let least = left.count() as u64;
         let most = (0..end).filter(may_be_parked).count() as u64;
-        (!(least..=most).contains(&aside)).then(|| {
+        (!(least..=most).contains(&parked)).then(|| {
             format!(
-                "G6 {aside} records of partition {partition} are set aside, not {least} to {most}"
+                "G6 {parked} records of partition {partition} are set aside, not {least} to {most}"
             )
         })
     }

@@ -21,7 +21,7 @@ use crate::trace;
 use crate::turn;
 
 /// Longer than any simulation.
-const FOR_GOOD: Duration = Duration::from_secs(365 * 86_400);
+const FOREVER: Duration = Duration::from_secs(365 * 86_400);
 
 thread_local! {
     /// The name of the host that is running.
@@ -79,7 +79,7 @@ impl Host {
             .build();
         let (runtime, power) = (runtime.unwrap(), Arc::new(Power::default()));
         // A runtime without timers would wait forever.
-        drop(runtime.spawn(async { tokio::time::sleep(FOR_GOOD).await }));
+        drop(runtime.spawn(async { tokio::time::sleep(FOREVER).await }));
         self.process = Some(Process {
             runtime,
             power: Arc::clone(&power),

@@ -35,7 +35,7 @@ pub(crate) fn enable(seed: u64) {
 }
 
 /// The CPU time of this process in nanoseconds.
-pub(crate) fn processor_nanos() -> u64 {
+pub(crate) fn cpu_nanos() -> u64 {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,

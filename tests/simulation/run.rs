@@ -93,7 +93,7 @@ pub(crate) struct Options {
     /// The file that receives every event.
     pub(crate) trace: Option<PathBuf>,
     /// Whether to print log lines.
-    pub(crate) aloud: bool,
+    pub(crate) verbose: bool,
 }
 
 /// The result of a seed.
@@ -135,7 +135,7 @@ impl fmt::Display for Outcome {
 
 /// Simulates one seed. The directory is for certificates; it is removed at the end.
 pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
-    trace::begin(options.trace.as_deref(), options.aloud);
+    trace::begin(options.trace.as_deref(), options.verbose);
     let mut plan = Plan::draw(options.seed, options.brokers);
     if let Some(scenario) = options.scenario {
         // Scenarios stop brokers themselves, so the random parts of the plan are fixed.

@@ -74,15 +74,15 @@ impl Step {
     pub(crate) fn apply(self, world: &mut World) {
         trace::log("scenario", &format!("{self:?}"));
         match self {
-            Self::Kill(id) => world.kill(index_of(id), false, FOR_GOOD),
-            Self::PowerCut(id) => world.kill(index_of(id), true, FOR_GOOD),
+            Self::Kill(id) => world.kill(index_of(id), false, FOREVER),
+            Self::PowerCut(id) => world.kill(index_of(id), true, FOREVER),
             Self::PowerCutAll => {
                 for at in 0..world.brokers.len() {
                     world.kill(at, true, Duration::from_secs(1));
                 }
             }
             Self::Start(id) => world.start(index_of(id)),
-            Self::Pause(id) => broker(world, id).host.pause(FOR_GOOD),
+            Self::Pause(id) => broker(world, id).host.pause(FOREVER),
             Self::Resume(id) => broker(world, id).host.resume(),
             Self::KillClient => world.clients[PRODUCING].host.kill(),
             Self::PauseClient(seconds) => {
@@ -168,4 +168,4 @@ const REORDERED: DatagramFaults = DatagramFaults {
 };
 
 /// Longer than any simulation.
-const FOR_GOOD: Duration = Duration::from_secs(86_400);
+const FOREVER: Duration = Duration::from_secs(86_400);

@@ -13,7 +13,7 @@ use std::thread;
 use parking_lot::Mutex;
 
 use crate::batch::Ended;
-use crate::batch::run_apart;
+use crate::batch::run_in_child;
 use crate::command::Batch;
 use crate::command::Command;
 use crate::command::SCENARIO_SEED;
@@ -159,7 +159,7 @@ fn same_seed_gives_the_same_history() -> Result<(), String> {
     let traced = |seed, name: &str| {
         let file = dir.path().join(name);
         let more = ["--trace", file.to_str().unwrap()];
-        let ended = run_apart(seed, &batch(3), &more);
+        let ended = run_in_child(seed, &batch(3), &more);
         match ended.good {
             true => Ok(BufReader::new(File::open(&file).unwrap())),
             false => Err(format!("{}\n{}", ended.line, ended.stderr)),
@@ -198,7 +198,7 @@ fn difference(one: impl BufRead, other: impl BufRead) -> Option<(usize, String, 
 fn guarantees_hold_under_faults() -> Result<(), String> {
     let seeds: u64 = std::env::var("SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
     let failures: Vec<_> = (0..seeds)
-        .map(|seed| run_apart(seed, &batch(5), &[]))
+        .map(|seed| run_in_child(seed, &batch(5), &[]))
         .filter(|ended| !ended.good)
         .map(|ended| format!("{}\n{}", ended.line, ended.stderr))
         .collect();
@@ -209,7 +209,7 @@ fn guarantees_hold_under_faults() -> Result<(), String> {
 }
 
 fn guarantees_hold_in(scenario: &str) -> Result<(), String> {
-    result_of(&run_apart(
+    result_of(&run_in_child(
         SCENARIO_SEED,
         &batch(0),
         &["--scenario", scenario],
@@ -221,7 +221,7 @@ fn guarantees_hold_with(seed: u64, brokers: u16) -> Result<(), String> {
         brokers,
         ..batch(120)
     };
-    result_of(&run_apart(seed, &two_minutes, &[]))
+    result_of(&run_in_child(seed, &two_minutes, &[]))
 }
 
 fn result_of(ended: &Ended) -> Result<(), String> {

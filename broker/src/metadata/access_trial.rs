@@ -20,7 +20,7 @@ use crate::replication::RaftRole;
 /// The shortest and the longest trial, in seconds.
 const TRIAL_S: std::ops::RangeInclusive<u32> = 1..=7 * 24 * 3_600;
 /// Interval between checks for an expired trial.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Metadata {
     /// Changes the access rules temporarily.
@@ -69,7 +69,7 @@ pub(super) async fn end_expired_trials(
 ) {
     let looks = async {
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(version) = expired(&applied, clock.now_micros()) else {
                 continue;
             };

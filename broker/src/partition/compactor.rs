@@ -48,17 +48,17 @@ impl Compactor {
     /// Indexes the keys of new records, so that `get` and the next pass find them.
     async fn index(&self, partition: Partition) {
         let end = partition.describe().high_watermark;
-        let mut upkeep = partition.log().keep_index();
+        let mut maintenance = partition.log().maintain_index();
         loop {
             let step = move || {
-                let stepped = upkeep.step(end);
-                (upkeep, stepped)
+                let stepped = maintenance.step(end);
+                (maintenance, stepped)
             };
             // Passes often wait for the disk, which would delay the index.
             let Some((returned, stepped)) = self.run_on(IoPool::Read, step).await else {
                 return;
             };
-            upkeep = returned;
+            maintenance = returned;
             match stepped {
                 Ok(Some(bytes)) => pause(bytes, INDEX_BYTES_PER_SECOND).await,
                 Ok(None) => return,

@@ -24,7 +24,7 @@ const SEGMENTS_KEPT: u64 = 4;
 const COMPACTED_SEGMENT_BYTES: ByteSize = ByteSize::new(8 << 20);
 
 /// Expired records may stay readable for this fraction of the retention time.
-const OVERTIME_SHARE: u32 = 64;
+const GRACE_FRACTION: u32 = 64;
 const OVERTIME_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// A segment with deleted records is closed at this age, so that it can be removed when the rest of
@@ -114,7 +114,7 @@ impl Limits {
     ) -> Option<u64> {
         let kept = self.age_max?;
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let overtime = micros((kept / OVERTIME_SHARE).min(OVERTIME_MAX));
+        let overtime = micros((kept / GRACE_FRACTION).min(OVERTIME_MAX));
         let expired = now.checked_sub(micros(kept))?;
         let oldest = segments.first()?.first_time.micros().max(hidden);
         (expired > oldest.saturating_add(overtime)).then_some(expired)

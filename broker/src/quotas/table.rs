@@ -75,8 +75,8 @@ impl QuotaTable {
     /// longest matching prefix.
     pub(super) fn of(&self, principal: &str) -> Option<&Quota> {
         let matches = |quota: &&Quota| {
-            let beginning = quota.principals.strip_suffix('*');
-            beginning.is_some_and(|beginning| principal.starts_with(beginning))
+            let prefix = quota.principals.strip_suffix('*');
+            prefix.is_some_and(|prefix| principal.starts_with(prefix))
         };
         self.named(principal).or_else(|| {
             let matching = self.list.iter().filter(matches);

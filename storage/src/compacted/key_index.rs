@@ -68,7 +68,7 @@ impl RangeWriter {
         (from, until): (Offset, Offset),
         merges: u32,
     ) -> Result<IndexedRange, Fault> {
-        let table = self.table.finish_nameless()?;
+        let table = self.table.finish_unlinked()?;
         let (path, file, end) = table.file();
         Ok(IndexedRange {
             from,
@@ -220,7 +220,7 @@ impl KeyIndex {
     pub(crate) fn range_writer(&self, from: Offset, keys: u64) -> Result<RangeWriter, Fault> {
         let name = format!("{}-{}.keys", self.name, from.get());
         Ok(RangeWriter {
-            table: KeyTableWriter::create_nameless(&*self.storage, &self.dir.join(name))?,
+            table: KeyTableWriter::create_unlinked(&*self.storage, &self.dir.join(name))?,
             filter: KeyFilterBuilder::new(keys),
         })
     }

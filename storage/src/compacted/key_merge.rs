@@ -9,7 +9,7 @@ use quorate_protocol::Offset;
 use crate::compacted::key_table::KeyEntry;
 use crate::compacted::key_table::KeyScan;
 use crate::compacted::key_table::KeyTable;
-use crate::compacted::new_keys::beginning;
+use crate::compacted::new_keys::key_prefix;
 use crate::error::ReadError;
 
 /// A key with its newest record.
@@ -24,7 +24,7 @@ pub(crate) struct MergedKey {
 /// The next entry of a table. Equal keys come in the order of their tables.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Head {
-    beginning: u64,
+    key_prefix: u64,
     key: Vec<u8>,
     table: usize,
     entry: KeyEntry,
@@ -63,7 +63,7 @@ impl KeyMerge {
                 && let Some(entry) = next_from(scan, lowest)?
             {
                 merge.heads.push(Reverse(Head {
-                    beginning: beginning(scan.key()),
+                    key_prefix: key_prefix(scan.key()),
                     key: scan.key().to_vec(),
                     table,
                     entry,
@@ -114,7 +114,7 @@ impl KeyMerge {
             return Ok(());
         };
         if let Some(entry) = next_from(scan, lowest)? {
-            first.0.beginning = beginning(scan.key());
+            first.0.key_prefix = key_prefix(scan.key());
             first.0.entry = entry;
             first.0.key.clear();
             first.0.key.extend_from_slice(scan.key());

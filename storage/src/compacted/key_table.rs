@@ -78,7 +78,7 @@ impl KeyTableWriter {
 
     /// Begins a table in an unlinked file: it takes space only as long as the writer or the table
     /// exists.
-    pub(crate) fn create_nameless(storage: &dyn Storage, path: &Path) -> Result<Self, Fault> {
+    pub(crate) fn create_unlinked(storage: &dyn Storage, path: &Path) -> Result<Self, Fault> {
         let writer = Self::create(storage, path)?;
         Staged::remove_leftover(storage, path)?;
         Ok(writer)
@@ -145,7 +145,7 @@ impl KeyTableWriter {
     }
 
     /// Completes a table in an unlinked file.
-    pub(crate) fn finish_nameless(mut self) -> Result<KeyTable, Fault> {
+    pub(crate) fn finish_unlinked(mut self) -> Result<KeyTable, Fault> {
         let root = self.write_end()?;
         Ok(KeyTable {
             path: self.staged.path().into(),

@@ -87,7 +87,7 @@ impl NewKeys {
     pub(crate) fn sorted(&self) -> impl Iterator<Item = (&[u8], KeyEntry)> {
         let keys = self.slots.iter().map(|slot| {
             let key = slot.key(&self.bytes);
-            (beginning(key), key, slot.entry)
+            (key_prefix(key), key, slot.entry)
         });
         let mut keys: Vec<_> = keys.collect();
         keys.sort_unstable();
@@ -97,7 +97,7 @@ impl NewKeys {
 }
 
 /// The prefix of a key as a number. Comparing it first is faster, and gives the same order.
-pub(crate) fn beginning(key: &[u8]) -> u64 {
+pub(crate) fn key_prefix(key: &[u8]) -> u64 {
     let mut first = [0; 8];
     first.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
     u64::from_be_bytes(first)

@@ -8,12 +8,12 @@
 //! The result depends only on the log, the end of the pass and the tombstones that it drops, so all
 //! replicas have the same files. Every record has a key: brokers reject records without one.
 
-mod index_upkeep;
+mod index_maintenance;
 mod key_check;
 mod newest;
 mod pass;
 
-pub use index_upkeep::IndexUpkeep;
+pub use index_maintenance::IndexMaintenance;
 pub use key_check::KeyCheck;
 pub use pass::CompactionPass;
 pub use pass::PassStep;

@@ -26,7 +26,7 @@ const ROUNDS_TO_ACCEPT_LOSS: u32 = 10;
 /// Rounds without a leader after which a stopped replica is opened again. This loses nothing.
 const ROUNDS_TO_REOPEN: u32 = 2;
 /// Rounds without another read error after which a reopened replica counts as healthy.
-const ROUNDS_TO_FORGIVE: u32 = 60;
+const ROUNDS_UNTIL_HEALTHY: u32 = 60;
 
 /// The state between two rounds.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ struct ReopenedReplicas(BTreeMap<ReplicaId, u32>);
 impl ReopenedReplicas {
     /// Returns whether to reopen a replica: only if it was not reopened recently.
     fn allow(&mut self, replica: ReplicaId) -> bool {
-        !self.0.contains_key(&replica) && self.0.insert(replica, ROUNDS_TO_FORGIVE).is_none()
+        !self.0.contains_key(&replica) && self.0.insert(replica, ROUNDS_UNTIL_HEALTHY).is_none()
     }
 
     /// Ends a round.
@@ -214,7 +214,7 @@ mod tests {
     fn replica_is_reopened_once_per_healthy_minute() {
         let (mut reopened, replica) = (ReopenedReplicas::default(), ReplicaId::new(1));
         assert!(reopened.allow(replica));
-        for _ in 1..ROUNDS_TO_FORGIVE {
+        for _ in 1..ROUNDS_UNTIL_HEALTHY {
             reopened.end_round();
             assert!(!reopened.allow(replica), "it must be rebuilt");
         }

@@ -46,7 +46,7 @@ const CERTIFICATE_DAYS_MIN: u64 = 7;
 const UPGRADE_DAYS_MAX: u64 = 14;
 const DAY_S: u64 = 24 * 3_600;
 /// The alarm's text about what a broker with an invalid certificate does.
-const GIVES_UP: &str = "clients refuse this broker, and others take over its leaderships";
+const CONSEQUENCE: &str = "clients refuse this broker, and others take over its leaderships";
 /// Partitions in one response. With 16 replicas each, they fit into it.
 const PARTITIONS_PER_PAGE: usize = 64;
 
@@ -306,14 +306,14 @@ fn certificate(broker: &BrokerStatus, state: CertificateState, now_s: u64) -> Op
     let (until, id) = (broker.cert_not_after_s, broker.id);
     let left_s = until.checked_sub(now_s);
     if state == CertificateState::NotYetValid {
-        let text = format!("its certificate is not valid yet: {GIVES_UP}; check its clock");
+        let text = format!("its certificate is not valid yet: {CONSEQUENCE}; check its clock");
         return Some(alarm("certificate_not_yet_valid", id, &text));
     }
     let text = match left_s.filter(|_| state == CertificateState::Valid) {
         _ if until == 0 => return None,
         Some(left_s) if left_s > CERTIFICATE_DAYS_MIN * DAY_S => return None,
         Some(left_s) => format!("its certificate expires in {} hours", left_s / 3_600),
-        None => format!("its certificate has expired: {GIVES_UP}; issue a new one"),
+        None => format!("its certificate has expired: {CONSEQUENCE}; issue a new one"),
     };
     Some(alarm("certificate_expiring", id, &text))
 }

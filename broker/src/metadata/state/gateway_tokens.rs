@@ -14,7 +14,7 @@ use crate::partition::codec::Writer;
 
 /// Maximum number each of bearer tokens, unused login links, and logouts of unexpired cookies in a
 /// cluster.
-const EACH_MAX: usize = 1_000;
+const PER_KIND_MAX: usize = 1_000;
 /// How many digits of its hash identify a token for administrators.
 pub(crate) const ID_DIGITS: usize = 16;
 const TEXT_BYTES_MAX: usize = 160;
@@ -247,7 +247,7 @@ impl GatewayTokens {
             ..Self::default()
         };
         let twice = CodecError::Invalid("a gateway token or a logout appears twice");
-        for _ in 0..reader.count("gateway tokens", 2 * EACH_MAX)? {
+        for _ in 0..reader.count("gateway tokens", 2 * PER_KIND_MAX)? {
             if all
                 .tokens
                 .insert(text(reader)?, GatewayToken::decode(reader)?)
@@ -256,7 +256,7 @@ impl GatewayTokens {
                 return Err(twice);
             }
         }
-        for _ in 0..reader.count("logouts", EACH_MAX)? {
+        for _ in 0..reader.count("logouts", PER_KIND_MAX)? {
             if all.logouts.insert(text(reader)?, reader.u64()?).is_some() {
                 return Err(twice);
             }
@@ -266,10 +266,10 @@ impl GatewayTokens {
 }
 
 fn check_room(count: usize, what: &str) -> Result<(), MetadataError> {
-    if count < EACH_MAX {
+    if count < PER_KIND_MAX {
         return Ok(());
     }
-    let detail = format!("a cluster stores at most {EACH_MAX} {what}");
+    let detail = format!("a cluster stores at most {PER_KIND_MAX} {what}");
     Err(MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail))
 }
 
@@ -334,7 +334,7 @@ mod tests {
             [create(number, false, now_us), link, logout(number, now_us)]
         };
         let mut all = GatewayTokens::default();
-        for command in (0..EACH_MAX).flat_map(|number| each(number, 0)) {
+        for command in (0..PER_KIND_MAX).flat_map(|number| each(number, 0)) {
             assert_eq!(refusal(&mut all, command), None);
         }
         let mut writer = Writer::default();
@@ -342,7 +342,7 @@ mod tests {
         let decoded = GatewayTokens::decode(&mut Reader::new(&writer.into_bytes()));
         assert_eq!(decoded.as_ref(), Ok(&all));
         for (now_us, expected) in [(99, Some(ErrorCode::QUOTA_EXCEEDED)), (101, None)] {
-            for command in each(EACH_MAX, now_us) {
+            for command in each(PER_KIND_MAX, now_us) {
                 assert_eq!(refusal(&mut all, command), expected);
             }
         }

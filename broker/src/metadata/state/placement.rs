@@ -156,8 +156,15 @@ impl Placement {
                     let down = one.fitness == Fitness::Down;
                     let cannot_lead = needs_leader && !one.may_lead;
                     let leads = needs_leader.then_some(one.leads);
-                    let lot = lot(group, **id, 0);
-                    (down, cannot_lead, one.fitness, one.replicas, leads, lot)
+                    let tie_breaker = tie_breaker(group, **id, 0);
+                    (
+                        down,
+                        cannot_lead,
+                        one.fitness,
+                        one.replicas,
+                        leads,
+                        tie_breaker,
+                    )
                 }),
                 false => free.min_by_key(|(id, one)| (one.replicas.cluster, **id)),
             }?;
@@ -180,7 +187,10 @@ impl Placement {
         let leader = brokers.iter().enumerate().filter_map(|(at, id)| {
             let one = candidate(id)?;
             let down = one.fitness == Fitness::Down;
-            Some(((down, !one.may_lead, one.leads, lot(group, *id, 1)), at))
+            Some((
+                (down, !one.may_lead, one.leads, tie_breaker(group, *id, 1)),
+                at,
+            ))
         });
         if let Some((_, at)) = leader.min() {
             brokers.swap(0, at);
@@ -188,7 +198,7 @@ impl Placement {
         if let (true, [leader, followers @ ..]) = (is_new, brokers) {
             followers.sort_by_key(|id| {
                 let followed = self.successions.get(&(*leader, *id)).copied();
-                std::cmp::Reverse((followed.unwrap_or(0), lot(group, *id, 2)))
+                std::cmp::Reverse((followed.unwrap_or(0), tie_breaker(group, *id, 2)))
             });
         }
     }
@@ -218,6 +228,6 @@ fn brokers_in(replicas: &[AssignedReplica]) -> Vec<BrokerId> {
 
 /// A deterministic tie-breaker between equal brokers, different for each Raft group and each
 /// `purpose`.
-fn lot(group: GroupId, broker: BrokerId, purpose: u8) -> u64 {
+fn tie_breaker(group: GroupId, broker: BrokerId, purpose: u8) -> u64 {
     mix(u64::from(group.get()) << 24 | u64::from(broker.get()) << 8 | u64::from(purpose))
 }

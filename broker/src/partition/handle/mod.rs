@@ -1,6 +1,6 @@
 //! [`Partition`]: the handle of one open partition, to append, read, watch and describe it.
 
-mod upkeep;
+mod cleanup;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

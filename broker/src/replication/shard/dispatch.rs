@@ -113,7 +113,7 @@ impl<M: StateMachine> Shard<M> {
     pub(super) fn peer_event(&mut self, event: PeerEvent, out: &mut Vec<Action<M>>) {
         match event {
             // The leader sends the entries again once it learns that they are missing.
-            PeerEvent::Message(message) if self.crowded && has_entries(&message) => {}
+            PeerEvent::Message(message) if self.backlogged && has_entries(&message) => {}
             PeerEvent::Message(message) => {
                 let send = |reply| out.push(Action::Send(reply));
                 if !self.idle.receive(&message, send) {

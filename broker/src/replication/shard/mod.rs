@@ -76,7 +76,7 @@ pub struct Shard<M: StateMachine> {
     panics: u64,
     /// Entries that wait for the disk exceed their memory limit: nothing is appended until they
     /// fall below it.
-    crowded: bool,
+    backlogged: bool,
 }
 
 impl<M: StateMachine> Shard<M> {
@@ -92,7 +92,7 @@ impl<M: StateMachine> Shard<M> {
             idle: IdleReplicas::default(),
             openings: 0,
             panics: 0,
-            crowded: false,
+            backlogged: false,
         }
     }
 
@@ -111,14 +111,16 @@ impl<M: StateMachine> Shard<M> {
         if tick {
             self.tick(out);
         }
-        let crowded = self.crowded;
+        let backlogged = self.backlogged;
         for group in std::mem::take(&mut self.dirty) {
-            self.call(group, out, |replica, out| replica.turn(now, crowded, out));
+            self.call(group, out, |replica, out| {
+                replica.turn(now, backlogged, out)
+            });
             self.fetch(group, out);
             let Some(replica) = self.groups.get(&group) else {
                 continue;
             };
-            if replica.can_propose() && !crowded {
+            if replica.can_propose() && !backlogged {
                 self.dirty.insert(group);
             }
             if replica.needs_ticks() {
@@ -158,7 +160,7 @@ impl<M: StateMachine> Shard<M> {
 
     /// Whether a tick would do anything.
     pub fn needs_ticks(&self) -> bool {
-        !self.ticking.is_empty() || !self.idle.is_empty() || self.crowded
+        !self.ticking.is_empty() || !self.idle.is_empty() || self.backlogged
     }
 
     /// The state of a group's replica.
@@ -288,10 +290,10 @@ impl<M: StateMachine> Shard<M> {
         let most = max.saturating_add(bytes(self.config.uncommitted_bytes_total_max));
         // Entries that are durable but not committed wait for other replicas, whose messages must come in:
         // they do not count.
-        let crowded =
+        let backlogged =
             held > most && self.groups.values().map(Replica::unwritten).sum::<usize>() > most;
-        let was = std::mem::replace(&mut self.crowded, crowded);
-        if was && !self.crowded {
+        let was = std::mem::replace(&mut self.backlogged, backlogged);
+        if was && !self.backlogged {
             let waiting = self.groups.iter().filter(|(_, one)| one.can_propose());
             self.dirty.extend(waiting.map(|(group, _)| *group));
         }

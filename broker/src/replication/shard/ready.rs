@@ -37,13 +37,13 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn turn(
         &mut self,
         now: HybridTime,
-        crowded: bool,
+        backlogged: bool,
         out: &mut Vec<Action<M>>,
     ) -> Result<(), Halt> {
         self.drain_ready(now, out)?;
         self.leave_joint(now)?;
         self.drain_ready(now, out)?;
-        if !crowded {
+        if !backlogged {
             self.propose(now)?;
         }
         self.request_reads();

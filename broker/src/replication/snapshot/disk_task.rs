@@ -34,14 +34,14 @@ pub(super) enum StagingFailure {
 #[derive(Debug)]
 pub(super) struct Offloaded<T> {
     here: Option<T>,
-    lent: Option<oneshot::Receiver<(T, Result<(), SnapshotImportError>)>>,
+    pending: Option<oneshot::Receiver<(T, Result<(), SnapshotImportError>)>>,
 }
 
 impl<T: Send + 'static> Offloaded<T> {
     pub(super) const fn new(value: T) -> Self {
         Self {
             here: Some(value),
-            lent: None,
+            pending: None,
         }
     }
 
@@ -50,9 +50,9 @@ impl<T: Send + 'static> Offloaded<T> {
     /// # Errors
     /// If that work failed.
     pub(super) async fn returned(&mut self) -> Result<&mut T, StagingFailure> {
-        if let Some(lent) = &mut self.lent {
-            let returned = lent.await;
-            self.lent = None;
+        if let Some(pending) = &mut self.pending {
+            let returned = pending.await;
+            self.pending = None;
             let (value, outcome) = returned.map_err(|_| WorkerPanicked)?;
             self.here = Some(value);
             outcome?;
@@ -61,7 +61,7 @@ impl<T: Send + 'static> Offloaded<T> {
     }
 
     /// Moves the value to work on an I/O thread. Does nothing if it is already offloaded.
-    pub(super) fn lend(
+    pub(super) fn offload(
         &mut self,
         storage: &dyn Storage,
         work: impl FnOnce(&mut T) -> Result<(), SnapshotImportError> + Send + 'static,
@@ -73,7 +73,7 @@ impl<T: Send + 'static> Offloaded<T> {
             let outcome = work(&mut value);
             (value, outcome)
         };
-        self.lent = Some(run(storage, IoPool::Flush, work));
+        self.pending = Some(run(storage, IoPool::Flush, work));
     }
 
     /// Takes the value out, if it is here.

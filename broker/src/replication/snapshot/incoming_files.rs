@@ -65,7 +65,7 @@ impl IncomingFiles {
             self.complete = number + 1;
         }
         let write = move |staging: &mut SnapshotImport| staging.write(number, at, &bytes).map(drop);
-        self.staging.lend(&*self.storage, write);
+        self.staging.offload(&*self.storage, write);
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl IncomingFiles {
         if until > 0 {
             self.proof.returned().await?;
             self.proof
-                .lend(&*self.storage, move |proof| proof.verify_up_to(until));
+                .offload(&*self.storage, move |proof| proof.verify_up_to(until));
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::replication::tests::sim::Sim;
 impl Sim {
     /// Runs rounds without faults until all replicas have applied the same entries, then compares their logs and states.
     pub(super) fn converge(&mut self) {
-        self.unruly = false;
+        self.reordering = false;
         (self.isolating, self.silent) = (false, None);
         for _ in 0..300 {
             self.round();

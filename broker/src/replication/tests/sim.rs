@@ -101,7 +101,7 @@ pub(super) struct Sim {
     pub(super) stats: Stats,
     pub(super) trimming: bool,
     /// Messages are duplicated and reordered, which real connections never do.
-    pub(super) unruly: bool,
+    pub(super) reordering: bool,
     pub(super) transferring: bool,
     pub(super) stay_down: Option<u64>,
     pub(super) silent: Option<u64>,
@@ -137,7 +137,7 @@ impl Sim {
             now: 1,
             stats: Stats::default(),
             trimming: false,
-            unruly: false,
+            reordering: false,
             transferring: false,
             stay_down: None,
             silent: None,
@@ -447,8 +447,8 @@ impl Sim {
         let Some(queue) = self.lanes.get_mut(&lane) else {
             return;
         };
-        let unruly = self.unruly && self.rng.one_in(6) && queue.len() > 1;
-        let at = if unruly {
+        let reordering = self.reordering && self.rng.one_in(6) && queue.len() > 1;
+        let at = if reordering {
             self.rng.below(queue.len())
         } else {
             0
@@ -456,7 +456,7 @@ impl Sim {
         let Some(message) = queue.remove(at) else {
             return;
         };
-        if self.unruly && self.rng.one_in(12) {
+        if self.reordering && self.rng.one_in(12) {
             self.stats.duplicated += 1;
             let queue = self.lanes.entry(lane).or_default();
             queue.push_back(message.clone());

@@ -272,12 +272,12 @@ fn sealed_after(
     commit: LogIndex,
 ) -> Result<Vec<(FirstPage, Footer)>, SnapshotExportError> {
     let state = shared.state.read();
-    let behind = |segment: &&Segment| segment.header.base_index > point;
-    let first = state.segments().find(behind);
+    let after_point = |segment: &&Segment| segment.header.base_index > point;
+    let first = state.segments().find(after_point);
     if first.is_none_or(|first| first.header.base_index != point.next()) {
         return Err(SnapshotExportError::Absent { index: point });
     }
-    let whole = state.sealed.iter().filter(behind);
+    let whole = state.sealed.iter().filter(after_point);
     let whole = whole.take_while(|segment| segment.last_index() <= commit);
     let part = |segment: &Segment| {
         let (header, mark) = (segment.header, DurableMark::at(&segment.end));

@@ -12,9 +12,9 @@ use crate::compacted::pass_error::PassError;
 use crate::log::LogReader;
 
 /// Number of adjacent ranges that are merged into one.
-const MERGED: usize = 8;
+const MERGE_FAN_IN: usize = 8;
 /// The newest ranges stay as they are: the next pass probably ends at one of them.
-const NEWEST_STAY: usize = 8;
+const NEWEST_UNMERGED: usize = 8;
 /// Bytes of records that one step reads.
 const STEP_BYTES: usize = 2 << 20;
 /// Keys that one step merges.
@@ -22,7 +22,7 @@ const STEP_KEYS: usize = 30_000;
 
 /// Background maintenance of one log's key index, in steps of a few milliseconds.
 #[derive(Debug)]
-pub struct IndexUpkeep {
+pub struct IndexMaintenance {
     log: LogReader,
     merging: Option<Merging>,
 }
@@ -37,15 +37,15 @@ struct Merging {
 impl LogReader {
     /// Starts maintenance of the key index.
     #[must_use]
-    pub fn keep_index(&self) -> IndexUpkeep {
-        IndexUpkeep {
+    pub fn maintain_index(&self) -> IndexMaintenance {
+        IndexMaintenance {
             log: self.clone(),
             merging: None,
         }
     }
 }
 
-impl IndexUpkeep {
+impl IndexMaintenance {
     /// Does the next piece of work for the closed segments below `end`, which must be committed.
     /// Returns about how many bytes it has read and written; `None` if nothing is left to do.
     /// Blocks on disk I/O.
@@ -70,18 +70,18 @@ impl IndexUpkeep {
         // Logs whose keys are never looked up take no memory.
         index.store_below(end)?;
         let ranges = index.ranges();
-        let Some(crowded) = crowded(&ranges) else {
+        let Some(mergeable) = mergeable(&ranges) else {
             return Ok(None);
         };
-        let Some(first) = crowded.first() else {
+        let Some(first) = mergeable.first() else {
             return Ok(None);
         };
-        let tables = crowded.iter().map(|range| &range.table);
+        let tables = mergeable.iter().map(|range| &range.table);
         let keys = tables.clone().map(KeyTable::entries).sum();
         self.merging = Some(Merging {
             merge: KeyMerge::new(None, tables, self.log.keys_until())?,
             writer: index.range_writer(first.from, keys)?,
-            ranges: crowded.to_vec(),
+            ranges: mergeable.to_vec(),
         });
         Ok(Some(0))
     }
@@ -107,9 +107,9 @@ impl IndexUpkeep {
 }
 
 /// Neighbouring ranges that were merged equally often, if there are enough.
-fn crowded(ranges: &[Arc<IndexedRange>]) -> Option<&[Arc<IndexedRange>]> {
-    let older = ranges.len().saturating_sub(NEWEST_STAY);
-    let mut windows = ranges.get(..older)?.windows(MERGED).rev();
+fn mergeable(ranges: &[Arc<IndexedRange>]) -> Option<&[Arc<IndexedRange>]> {
+    let older = ranges.len().saturating_sub(NEWEST_UNMERGED);
+    let mut windows = ranges.get(..older)?.windows(MERGE_FAN_IN).rev();
     windows.find(|window| {
         let merges = window.iter().map(|range| range.merges);
         merges.clone().min() == merges.max()
