@@ -260,7 +260,8 @@ mod tests {
     #[test]
     fn existing_file_is_named_and_nothing_is_written() {
         let dir = tempfile::tempdir().unwrap();
-        let (first, second) = (dir.path().join("first"), dir.path().join("second"));
+        let first = dir.path().join("first");
+        let second = dir.path().join("second");
         fs::write(&second, "mine").unwrap();
         let mut files = NewFiles::default();
         files.public(&first, "new");

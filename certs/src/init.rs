@@ -86,7 +86,8 @@ pub fn init(request: &InitRequest) -> Result<Initialised, InitError> {
     let mut files = NewFiles::default();
     let (peer_key, peer) = authority(request, AuthorityKind::Peer, &mut files)?;
     let (client_key, client) = authority(request, AuthorityKind::Client, &mut files)?;
-    let (peer_ca, client_ca) = (peer.path.clone(), client.path.clone());
+    let peer_ca = peer.path.clone();
+    let client_ca = client.path.clone();
     let authority = Authority::assemble(&request.out, &request.cluster, peer, client);
     let mut brokers: Vec<Issued> = Vec::with_capacity(request.brokers.len());
     for broker in &request.brokers {
@@ -105,7 +106,8 @@ pub fn init(request: &InitRequest) -> Result<Initialised, InitError> {
     let leaf = leaf(Role::Admin, FIRST_ADMIN, Vec::new(), request.now);
     let admin = add(&authority, &leaf, &client_key, &mut files)?;
     files.write().map_err(IssueError::from)?;
-    let (cluster, dir) = (request.cluster.clone(), request.out.clone());
+    let cluster = request.cluster.clone();
+    let dir = request.out.clone();
     Ok(Initialised {
         cluster,
         dir,

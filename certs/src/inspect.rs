@@ -84,10 +84,8 @@ impl CertificateReport {
     /// Whether clients that connect to this host name or address accept the certificate.
     #[must_use]
     pub fn names_host(&self, host: &str) -> bool {
-        let (wanted, parent) = (
-            Host::parse(host),
-            host.split_once('.').map(|(_, parent)| parent),
-        );
+        let wanted = Host::parse(host);
+        let parent = host.split_once('.').map(|(_, parent)| parent);
         self.sans
             .iter()
             .any(|named| match named.strip_prefix("*.") {

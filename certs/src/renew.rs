@@ -69,8 +69,8 @@ impl Authority {
             self.signing_key(kind, role)
                 .map_err(|error| error.to_string())?;
             let own = self.certificate(kind);
-            let der = quorate_pem::certificate(own.pem.as_bytes());
-            let der = der.map_err(|error| error.explained(own.path.display()))?;
+            let der = quorate_pem::certificate(own.pem.as_bytes())
+                .map_err(|error| error.explained(own.path.display()))?;
             let trusted = quorate_pem::certificates(trusted).unwrap_or_default();
             if !trusted.contains(&der) {
                 let path = own.path.display();
@@ -297,7 +297,8 @@ mod tests {
 
     #[test]
     fn certificate_of_another_authority_is_not_renewed() {
-        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let authority = Authority::load(&cluster(dir.path()).dir).unwrap();
         let foreign = der(&cluster(other.path()).admin.cert_file);
         for certificate in [foreign.as_slice(), b"no certificate"] {
@@ -327,10 +328,8 @@ mod tests {
     fn first_certificate_of_a_broker_keeps_its_key() {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::load(&cluster(dir.path()).dir).unwrap();
-        let (cert, key) = (
-            dir.path().join("tls/cert.pem"),
-            dir.path().join("tls/key.pem"),
-        );
+        let cert = dir.path().join("tls/cert.pem");
+        let key = dir.path().join("tls/key.pem");
         let issue = || {
             let hosts = vec!["b2.example.org".to_owned()];
             authority.issue_first(("broker-2", hosts), (&cert, &key), now())
@@ -345,11 +344,14 @@ mod tests {
 
     #[test]
     fn authority_that_brokers_do_not_trust_is_reported() {
-        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (own, foreign) = (cluster(dir.path()), cluster(other.path()));
+        let dir = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
+        let own = cluster(dir.path());
+        let foreign = cluster(other.path());
         let authority = Authority::load(&own.dir).unwrap();
         let read = |path: &Path| fs::read(path).unwrap();
-        let (peer, client) = (read(&own.peer_ca), read(&own.client_ca));
+        let peer = read(&own.peer_ca);
+        let client = read(&own.client_ca);
         authority.check(&peer, &client).unwrap();
         let both = [read(&foreign.client_ca), client].concat();
         authority.check(&peer, &both).unwrap();

@@ -53,8 +53,10 @@ impl fmt::Debug for SigningRequest {
 pub fn key_number(request: &str) -> Result<u128, IssueError> {
     let key = csr_public_key(request)?;
     // The first byte of an uncompressed point is its form. The first coordinate follows.
-    let start = key.der_bytes().get(1..17);
-    let start = start.and_then(|bytes| bytes.try_into().ok());
+    let start = key
+        .der_bytes()
+        .get(1..17)
+        .and_then(|bytes| bytes.try_into().ok());
     let number = start.map(u128::from_be_bytes);
     number.ok_or_else(|| IssueError::Csr("its key is too short".to_owned()))
 }

@@ -105,8 +105,10 @@ impl Validity {
         end: SystemTime,
     ) -> Option<Self> {
         let length = self.not_after.duration_since(self.not_before).ok()?;
-        let lifetime = length.checked_sub(BACKDATED).filter(|left| !left.is_zero());
-        let lifetime = lifetime.unwrap_or(length);
+        let lifetime = length
+            .checked_sub(BACKDATED)
+            .filter(|left| !left.is_zero())
+            .unwrap_or(length);
         let mut renewed = Self::starting(now, longest.map_or(lifetime, |max| max.min(lifetime)))?;
         renewed.not_after = renewed.not_after.min(end);
         Some(renewed)
@@ -280,7 +282,8 @@ mod tests {
 
     #[test]
     fn renewed_validity_is_as_long_as_before() {
-        let (issued, end) = (UNIX_EPOCH + DAY * 100, UNIX_EPOCH + DAY * 107);
+        let issued = UNIX_EPOCH + DAY * 100;
+        let end = UNIX_EPOCH + DAY * 107;
         let first = Validity::starting(issued, DAY * 3).unwrap();
         let renewed = first.renewed(issued + DAY * 2, None, end).unwrap();
         assert_eq!(renewed.not_after, issued + DAY * 5);

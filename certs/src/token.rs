@@ -88,8 +88,8 @@ impl JoinToken {
         let certificate = |pem: &str| quorate_pem::certificate(pem.as_bytes());
         let ca = certificate(&self.files.ca).map_err(|_| TokenError::Pem)?;
         let own = certificate(&self.files.certificate).map_err(|_| TokenError::Pem)?;
-        let key = quorate_pem::private_key(self.files.key.as_bytes());
-        let key = key.map_err(|_| TokenError::Pem)?;
+        let key =
+            quorate_pem::private_key(self.files.key.as_bytes()).map_err(|_| TokenError::Pem)?;
         let mut bytes = Vec::new();
         let texts = [self.holder.as_bytes(), self.servers.as_bytes()];
         let parts: [&[u8]; 3] = [&ca, &own, key.secret_der()];
@@ -121,8 +121,9 @@ impl JoinToken {
         let is_added = |c: &char| c.is_whitespace() || ADDED.contains(*c);
         let text: String = text.chars().filter(|c| !is_added(c)).collect();
         let coded = text.strip_prefix(START).ok_or(TokenError::Start)?;
-        let bytes = URL_SAFE_NO_PAD.decode(coded);
-        let bytes = bytes.map_err(|_| TokenError::Damaged)?;
+        let bytes = URL_SAFE_NO_PAD
+            .decode(coded)
+            .map_err(|_| TokenError::Damaged)?;
         let mut rest = bytes.as_slice();
         let mut part = || {
             let (length, after) = rest.split_first_chunk().ok_or(TokenError::Damaged)?;
@@ -131,8 +132,11 @@ impl JoinToken {
             rest = after;
             Ok(part)
         };
-        let (holder, servers) = (part()?, part()?);
-        let (ca, certificate, key) = (part()?, part()?, part()?);
+        let holder = part()?;
+        let servers = part()?;
+        let ca = part()?;
+        let certificate = part()?;
+        let key = part()?;
         let text = |part: &[u8]| String::from_utf8(part.to_vec()).map_err(|_| TokenError::Damaged);
         if !rest.is_empty() {
             return Err(TokenError::Damaged);

@@ -317,10 +317,8 @@ fn readable_or_wrong_ca_key_does_not_sign() {
     let dir = tempfile::tempdir().unwrap();
     cluster(dir.path());
     let authority = Authority::load(dir.path()).unwrap();
-    let (peer, client) = (
-        dir.path().join("peer-ca.key"),
-        dir.path().join("client-ca.key"),
-    );
+    let peer = dir.path().join("peer-ca.key");
+    let client = dir.path().join("client-ca.key");
     fs::set_permissions(&client, fs::Permissions::from_mode(0o644)).unwrap();
     let error = authority.issue(&request(Role::Client, "c")).unwrap_err();
     let readable = |source: &KeyFileError| matches!(source, KeyFileError::ReadableByOthers { .. });

@@ -189,7 +189,8 @@ fn log(
 
 fn read_all(reader: &quorate_storage::LogReader) -> Outcome<f64> {
     let start = Instant::now();
-    let (mut from, mut bytes) = (reader.log_start(), 0_u32);
+    let mut from = reader.log_start();
+    let mut bytes = 0_u32;
     while from < reader.log_end() {
         let mut outcome = reader.read(from, reader.log_end(), 1 << 20, ReadMode::NoWait)?;
         if matches!(outcome, ReadOutcome::WouldBlock) {

@@ -217,7 +217,8 @@ impl DataDir {
         };
         let (mut found, confirmed) = StorageIdentity::decode(&bytes, id).map_err(unreadable)?;
         if found.broker != broker || found.cluster != cluster {
-            let (broker, cluster) = (found.broker, found.cluster);
+            let broker = found.broker;
+            let cluster = found.cluster;
             return Err(DataDirError::Foreign {
                 path,
                 broker,

@@ -170,7 +170,8 @@ mod tests {
     fn recorded_start_survives_a_power_cut() {
         let memory = Arc::new(SimulatedStorage::inline());
         let volume: Arc<dyn Storage> = Arc::clone(&memory) as Arc<dyn Storage>;
-        let (root, broker) = (Path::new("."), BrokerId::new(2));
+        let root = Path::new(".");
+        let broker = BrokerId::new(2);
         let known = KnownStarts::load(&volume, root);
         assert_eq!(known.get(broker), None);
         assert!(known.note(broker, start(3)));
@@ -184,7 +185,8 @@ mod tests {
     fn unreadable_file_is_replaced() {
         let memory = Arc::new(SimulatedStorage::inline());
         let volume: Arc<dyn Storage> = Arc::clone(&memory) as Arc<dyn Storage>;
-        let (root, broker) = (Path::new("."), BrokerId::new(2));
+        let root = Path::new(".");
+        let broker = BrokerId::new(2);
         assert!(KnownStarts::load(&volume, root).note(broker, start(3)));
         let path = root.join(FILE);
         let whole = memory.contents(&path).unwrap();

@@ -10,7 +10,8 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
 
 /// CRC32C of two adjacent pieces, from the checksums of each and the length of the second.
 pub(crate) fn crc32c_joined(front: u32, back: u32, back_len: u64) -> u32 {
-    let (front, back) = (u64::from(front), u64::from(back));
+    let front = u64::from(front);
+    let back = u64::from(back);
     narrow(crc_fast::checksum_combine(
         CrcAlgorithm::Crc32Iscsi,
         front,

@@ -62,7 +62,8 @@ async fn compacted(brokers: &Brokers, id: u16, times: usize) {
 async fn check(client: &Client, expected: &Values) {
     let subscribe = client.subscribe("users").from(Start::Earliest);
     let mut subscription = within(subscribe.until(End::Tail)).await.unwrap();
-    let (mut found, mut records) = (Values::new(), 0);
+    let mut found = Values::new();
+    let mut records = 0;
     while let Some(record) = within(subscription.next()).await {
         let record = record.unwrap();
         let key = String::from_utf8(record.key.clone().unwrap().to_vec()).unwrap();
@@ -76,8 +77,10 @@ async fn check(client: &Client, expected: &Values) {
     assert!(records < 6_000, "{records} records are left");
     for number in 0..KEYS {
         let key = format!("user-{number}");
-        let newest = within(client.get("users", key.clone())).await.unwrap();
-        let newest = newest.map(|record| record.text().unwrap().to_owned());
+        let newest = within(client.get("users", key.clone()))
+            .await
+            .unwrap()
+            .map(|record| record.text().unwrap().to_owned());
         assert_eq!(newest.as_ref(), expected.get(&key), "{key}");
     }
 }
@@ -108,8 +111,9 @@ async fn consume_all(client: &Client) {
 /// The compacted records of all logs in a data directory, by file name.
 fn parts(data: &Path) -> BTreeMap<String, Vec<u8>> {
     let groups = fs::read_dir(data.join("g")).unwrap();
-    let files = groups.flat_map(|group| fs::read_dir(group.unwrap().path()).unwrap());
-    let files = files.map(|file| file.unwrap().path());
+    let files = groups
+        .flat_map(|group| fs::read_dir(group.unwrap().path()).unwrap())
+        .map(|file| file.unwrap().path());
     let parts = files.filter(|path| path.extension().is_some_and(|ending| ending == "part"));
     let name = |path: &Path| path.file_name().unwrap().to_string_lossy().into_owned();
     parts
@@ -218,8 +222,9 @@ async fn work_queues_and_more_partitions_are_refused() {
 /// Removes the compacted files of all logs in a data directory that `is_removed` names.
 fn remove(data: &Path, is_removed: impl Fn(&str) -> bool) -> usize {
     let groups = fs::read_dir(data.join("g")).unwrap();
-    let files = groups.flat_map(|group| fs::read_dir(group.unwrap().path()).unwrap());
-    let files = files.map(|file| file.unwrap().path());
+    let files = groups
+        .flat_map(|group| fs::read_dir(group.unwrap().path()).unwrap())
+        .map(|file| file.unwrap().path());
     let removed = files.filter(|path| {
         let name = path.file_name().unwrap().to_string_lossy();
         let compacted = name == "compacted" || name.ends_with(".part") || name.ends_with(".keys");
@@ -300,7 +305,8 @@ async fn full_disk_delays_a_pass_and_keeps_every_value() {
     create(&client, 1).await;
     let passes = || brokers.stderr(1).matches("compacted a log").count();
     // The values are more than a segment, and more than the space that a broker reserves.
-    let (keys, value) = (0..90, "x".repeat(100_000));
+    let keys = 0..90;
+    let value = "x".repeat(100_000);
     let before = loop {
         let before = passes();
         for key in keys.clone() {

@@ -21,7 +21,8 @@ async fn count(client: &Client) -> (u64, Option<u64>) {
 
 /// Adds one to the value until this writer has done so often enough.
 async fn add(client: Client) -> u64 {
-    let (mut changes, mut conflicts) = (0, 0);
+    let mut changes = 0;
+    let mut conflicts = 0;
     while changes < CHANGES {
         let (count, offset) = count(&client).await;
         let message = Message::new((count + 1).to_string()).key("apples");

@@ -59,8 +59,10 @@ async fn ids_are_known_after_retention_removed_their_records() {
         .start()
         .await;
     let client = broker.client().await;
-    let create = client.admin().create_topic("orders");
-    let create = create.set("topic.retention_bytes", "2MiB");
+    let create = client
+        .admin()
+        .create_topic("orders")
+        .set("topic.retention_bytes", "2MiB");
     within(create).await.unwrap();
     let first = topic::publish(&client, 0, 0..200, 100).await;
     topic::publish(&client, 0, 1000..1040, 200_000).await;

@@ -125,7 +125,8 @@ async fn fast_producers_cannot_use_up_the_disk() {
     topic::create(&client, 1).await;
     let producer = within(client.producer("orders")).await.unwrap();
     let value = vec![1; 500_000];
-    let (mut in_flight, mut stored) = (VecDeque::new(), 0);
+    let mut in_flight = VecDeque::new();
+    let mut stored = 0;
     let refused = loop {
         let sent = within(producer.send(Message::new(value.clone()))).await;
         in_flight.push_back(sent.unwrap());

@@ -32,8 +32,10 @@ async fn publishing_continues_when_a_full_queue_is_done() {
     };
     assert_eq!(refused.kind(), ErrorKind::DiskFull, "{refused:?}");
     let (_, jobs) = kept_offsets(&client, "orders").await.unwrap()[&0];
-    let joining = client.group("workers").topics(["orders"]);
-    let joining = joining.set("group.order", "none");
+    let joining = client
+        .group("workers")
+        .topics(["orders"])
+        .set("group.order", "none");
     let mut group = within(joining.set("group.release", "true")).await.unwrap();
     for _ in 0..jobs {
         within(group.next()).await.unwrap().unwrap().ack();

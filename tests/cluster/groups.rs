@@ -30,8 +30,11 @@ async fn publish_jobs(brokers: &Brokers) -> Client {
 }
 
 async fn join(client: &Client, session: Duration) -> Group {
-    let joining = client.group("workers").topics(["orders"]);
-    let joining = joining.set("group.order", "none").session_timeout(session);
+    let joining = client
+        .group("workers")
+        .topics(["orders"])
+        .set("group.order", "none")
+        .session_timeout(session);
     within(joining).await.unwrap()
 }
 
@@ -99,7 +102,8 @@ async fn ack_is_confirmed_only_when_a_majority_is_back() {
 /// timeouts.
 #[tokio::test]
 async fn jobs_wait_when_leader_and_member_end_together() {
-    let (session, election) = (Duration::from_secs(2), Duration::from_secs(1));
+    let session = Duration::from_secs(2);
+    let election = Duration::from_secs(1);
     let mut brokers = ClusterPlan::of(3).start().await;
     let client = publish_jobs(&brokers).await;
     let leader = brokers.leader(&client, "orders", 0).await;
@@ -233,10 +237,8 @@ async fn member_begins_anew_with_a_topic_in_memory() {
 
 #[tokio::test]
 async fn next_leader_keeps_leases_and_delays() {
-    let (mut brokers, day) = (
-        ClusterPlan::of(3).start().await,
-        Duration::from_secs(86_400),
-    );
+    let mut brokers = ClusterPlan::of(3).start().await;
+    let day = Duration::from_secs(86_400);
     let client = brokers.client().await;
     topic::create(&client, 1).await;
     brokers.wait_in_sync(&client, "orders").await;

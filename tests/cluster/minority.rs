@@ -83,7 +83,8 @@ async fn new_subscription_waits_for_what_the_leader_has_not_flushed() {
     let client = brokers.client_at(2, &[]).await;
     topic::create(&client, 1).await;
     brokers.wait_in_sync(&client, "orders").await;
-    let (admin, partition) = (client.admin(), PartitionId::new(0));
+    let admin = client.admin();
+    let partition = PartitionId::new(0);
     within(admin.transfer("orders", partition, BrokerId::new(1)))
         .await
         .unwrap();
@@ -167,7 +168,8 @@ async fn damage(damage: Damage) {
     brokers.wait_caught_up(&client, "orders").await;
     let victim = 2;
     assert_eq!(brokers.terminate(victim).await, Some(0));
-    let (early, late) = (topic::text(30), topic::text(99));
+    let early = topic::text(30);
+    let late = topic::text(99);
     let dir = LogFolder::holding(&brokers.data_dir(victim), early.as_bytes());
     let place = |text: &str| dir.place_of(text.as_bytes()).unwrap();
     let segments = dir.segments();
@@ -194,7 +196,8 @@ async fn damage(damage: Damage) {
     };
     brokers.restart(victim).await;
     // If it became leader, the broker would have to serve the damaged records.
-    let (partition, target) = (PartitionId::new(0), BrokerId::new(victim));
+    let partition = PartitionId::new(0);
+    let target = BrokerId::new(victim);
     let transfer = client.admin().transfer("orders", partition, target);
     let _refused_or_not = within(transfer).await;
     let log = eventually("all records can be read", async || {

@@ -20,10 +20,8 @@ async fn older_copy_of_a_data_directory_is_rejected_at_every_start() {
     let victim = 2;
     assert_eq!(brokers.terminate(victim).await, Some(0));
     let data = brokers.data_dir(victim);
-    let (copy, newest) = (
-        brokers.folder().join("copy"),
-        brokers.folder().join("newest"),
-    );
+    let copy = brokers.folder().join("copy");
+    let newest = brokers.folder().join("newest");
     copy_folder(&data, &copy);
     brokers.restart(victim).await;
     let since = topic::publish(&client, 0, 10..20, 100).await;
@@ -55,10 +53,8 @@ async fn copy_of_a_running_broker_is_refused() {
     topic::publish(&client, 0, 0..10, 100).await;
     let victim = 2;
     let data = brokers.data_dir(victim);
-    let (copy, newest) = (
-        brokers.folder().join("copy"),
-        brokers.folder().join("newest"),
-    );
+    let copy = brokers.folder().join("copy");
+    let newest = brokers.folder().join("newest");
     copy_folder(&data, &copy);
     topic::publish(&client, 0, 10..20, 100).await;
     brokers.kill(victim).await;
@@ -82,7 +78,8 @@ async fn older_storage_file_continues_at_the_newest_start() {
     topic::create(&client, 1).await;
     topic::publish(&client, 0, 0..10, 100).await;
     let victim = 2;
-    let (data, copy) = (brokers.data_dir(victim), brokers.folder().join("copy"));
+    let data = brokers.data_dir(victim);
+    let copy = brokers.folder().join("copy");
     assert_eq!(brokers.terminate(victim).await, Some(0));
     let older = fs::read(data.join("storage.json")).unwrap();
     for _ in 0..2 {

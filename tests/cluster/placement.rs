@@ -73,8 +73,10 @@ async fn small_topics_are_spread_over_the_brokers_that_are_up() {
     publish(&client, "wide").await;
     brokers.kill(3).await;
     wait_until_up(&client, &[1, 2]).await;
-    let refused = within(client.admin().create_topic("wider").replicas(4)).await;
-    let refused = refused.unwrap_err().to_string();
+    let refused = within(client.admin().create_topic("wider").replicas(4))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("start broker 3, broker 4"), "{refused}");
 }
 
@@ -82,7 +84,8 @@ async fn small_topics_are_spread_over_the_brokers_that_are_up() {
 async fn early_topic_works_and_is_reported_once_others_start() {
     let mut brokers = ClusterPlan::of(1).start().await;
     let client = brokers.client().await;
-    let (admin, id) = (client.admin(), brokers.create_broker());
+    let admin = client.admin();
+    let id = brokers.create_broker();
     within(admin.add_broker(BrokerId::new(id), "broker-2", &brokers.peer_address(id)))
         .await
         .unwrap();

@@ -34,8 +34,10 @@ async fn assert_removed_are_reported(client: &Client, (start, end): (u64, u64)) 
     let refused = within(client.subscribe("orders").from(Start::Offset(0))).await;
     let error = refused.expect_err("the first records were removed");
     assert_eq!(error.kind(), ErrorKind::OffsetOutOfRange, "{error:?}");
-    let subscribe = client.subscribe("orders").from(Start::Offset(0));
-    let subscribe = subscribe.on_truncated(OnTruncated::Earliest);
+    let subscribe = client
+        .subscribe("orders")
+        .from(Start::Offset(0))
+        .on_truncated(OnTruncated::Earliest);
     let mut subscription = within(subscribe).await.unwrap();
     let first = within(subscription.next()).await.unwrap();
     let error = first.expect_err("the gap is reported first");

@@ -105,14 +105,16 @@ async fn assert_ranges_are_exact(client: &Client, partition: u32, log: &[Observe
     let Some(first) = mine.first() else {
         return;
     };
-    let (from, to) = (mine.len() / 3, mine.len() / 3 * 2);
+    let from = mine.len() / 3;
+    let to = mine.len() / 3 * 2;
     let at = |index: usize| first.position.offset + u64::try_from(index).unwrap();
     let read = client.read("orders").partition(partition).limit(100_000);
     let page = within(read.clone().offsets(at(from)..at(to)))
         .await
         .unwrap();
     assert_same(&page.records, &mine[from..to]);
-    let (begin, end) = (mine[from].time, mine[to].time);
+    let begin = mine[from].time;
+    let end = mine[to].time;
     let time = |micros| SystemTime::UNIX_EPOCH + Duration::from_micros(micros);
     let page = within(read.times(time(begin)..time(end))).await.unwrap();
     let held = mine.iter().filter(|seen| (begin..end).contains(&seen.time));

@@ -150,8 +150,10 @@ impl TestCluster {
 
     fn configuration(&self, address: &str) -> String {
         let issued = self.certificates.brokers.first().unwrap();
-        let (cluster, data) = (&self.certificates.cluster, self.data.display());
-        let (peer_ca, cert) = (issued.ca_file.display(), issued.cert_file.display());
+        let cluster = &self.certificates.cluster;
+        let data = self.data.display();
+        let peer_ca = issued.ca_file.display();
+        let cert = issued.cert_file.display();
         let client_ca = issued.client_ca_file.as_ref().unwrap().display();
         let key = issued.key_file.as_ref().unwrap().display();
         format!(

@@ -27,7 +27,8 @@ impl Follower {
         let mut subscription = within(subscription).await.unwrap();
         let stop = watch::Sender::new(false);
         let mut stopped = stop.subscribe();
-        let (consumer, seen) = (name.to_owned(), Arc::clone(history));
+        let consumer = name.to_owned();
+        let seen = Arc::clone(history);
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             loop {

@@ -55,7 +55,8 @@ impl Network {
 
     /// Drops all packets from one host to another; the other direction still works.
     pub fn cut(&self, from: u16, to: u16) {
-        let (space, source) = (self.space(to), Self::address(from));
+        let space = self.space(to);
+        let source = Self::address(from);
         let rule = [
             "netns", "exec", &space, "nft", "add", "rule", "inet", "cut", "in", "ip", "saddr",
             &source, "drop",
@@ -115,8 +116,10 @@ impl Network {
     }
 
     fn add_broker(&self, host: u16) -> Result<(), String> {
-        let (space, client) = (self.space(host), self.space(CLIENT));
-        let (link, address) = (format!("to{host}"), format!("{}/24", Self::address(host)));
+        let space = self.space(host);
+        let client = self.space(CLIENT);
+        let link = format!("to{host}");
+        let address = format!("{}/24", Self::address(host));
         run("ip", &["netns", "add", &space])?;
         run(
             "ip",
@@ -226,7 +229,8 @@ mod tests {
             Ok(network) => network,
             Err(why) => return could_not_run(name, &why),
         };
-        let (long, short) = (Duration::from_secs(10), Duration::from_millis(100));
+        let long = Duration::from_secs(10);
+        let short = Duration::from_millis(100);
         let echoes = [echo(&network, 1), echo(&network, 2)];
         assert!(answers(1, long) && answers(2, long));
         network.cut(CLIENT, 1);

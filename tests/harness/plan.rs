@@ -276,14 +276,16 @@ impl ClusterPlan {
 
     fn configuration(&self, id: u16) -> String {
         let leaf = self.certificates.dir.join("brokers").join(name(id));
-        let (leaf, cluster) = (leaf.display(), &self.certificates.cluster);
+        let leaf = leaf.display();
+        let cluster = &self.certificates.cluster;
         let Host {
             address,
             ports: [client, peer],
             data,
             ..
         } = self.host(id);
-        let (name, data) = (name(id), data.display());
+        let name = name(id);
+        let data = data.display();
         let mut text = format!(
             "[node]\nid = {id}\nname = '{name}'\ncluster = '{cluster}'\ndata_dir = '{data}'\n\
              [listeners]\nclient = '{address}:{client}'\npeer = '{address}:{peer}'\n\
@@ -333,7 +335,8 @@ fn name(id: u16) -> String {
 /// Two consecutive free ports, in a range that depends on the process so that parallel tests do not
 /// collide.
 fn free_ports() -> [u16; 2] {
-    let (count, process) = (PORTS.end - PORTS.start, std::process::id());
+    let count = PORTS.end - PORTS.start;
+    let process = std::process::id();
     for _ in 0..count {
         let taken = PORTS_TAKEN.fetch_add(2, Ordering::Relaxed);
         let first = PORTS.start + process.wrapping_mul(62).wrapping_add(taken) % count;

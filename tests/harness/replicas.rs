@@ -158,7 +158,8 @@ fn compacted_files(
 fn read(storage: &Arc<dyn Storage>, dir: PathBuf) -> Result<ReplicaLog, String> {
     let compacted = compacted_files(storage, &dir).map_err(|error| error.to_string())?;
     let opened = open_log(storage, &dir, CONFIG).map_err(|error| error.to_string())?;
-    let (mut next, end) = (opened.reader.first_index(), opened.reader.last_index());
+    let mut next = opened.reader.first_index();
+    let end = opened.reader.last_index();
     let first = next.get();
     let mut entries = BTreeMap::new();
     while next <= end {
@@ -220,7 +221,8 @@ fn compare(logs: &[ReplicaLog], comparison: &mut Comparison) {
     for (name, crc) in &one.compacted {
         let differs = |log: &&ReplicaLog| log.compacted.get(name).is_some_and(|other| other != crc);
         if let Some(log) = others.iter().find(differs) {
-            let (one, other) = (one.dir.display(), log.dir.display());
+            let one = one.dir.display();
+            let other = log.dir.display();
             comparison
                 .differences
                 .push(format!("{name} differs in {one} and {other}"));

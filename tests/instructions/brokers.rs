@@ -76,7 +76,8 @@ pub(crate) fn with_partition(
         .enable_time()
         .build()?;
     runtime.block_on(async {
-        let (receivers, stop) = (Receivers::default(), CancellationToken::new());
+        let receivers = Receivers::default();
+        let stop = CancellationToken::new();
         let members = (1..=replicas).map(|id| (BrokerId::new(id), ReplicaId::new(id.into())));
         let members: Vec<_> = members.collect();
         let mut replicas = Vec::new();

@@ -35,7 +35,8 @@ impl Budgets {
 
     /// The count and the budget of a path as text.
     pub(crate) fn line(&self, path: &Path, count: f64) -> String {
-        let (name, unit) = (path.name, path.unit);
+        let name = path.name;
+        let unit = path.unit;
         let budget = self.of(path).map_or_else(
             || "no budget".to_owned(),
             |budget| format!("budget {budget:.0}, {:+.1} %", change(budget, count)),
@@ -45,7 +46,8 @@ impl Budgets {
 
     /// An error text if a count exceeds its budget.
     pub(crate) fn violation(&self, path: &Path, count: f64) -> Option<String> {
-        let (name, unit) = (path.name, path.unit);
+        let name = path.name;
+        let unit = path.unit;
         let Some(budget) = self.of(path) else {
             return Some(format!(
                 "{name} has no budget in {}: run cargo xtask generate budgets",

@@ -19,7 +19,8 @@ pub(crate) fn is_installed() -> bool {
 /// Instructions for one unit of a path.
 pub(crate) fn count(path: &Path) -> Outcome<f64> {
     let warm = path.rounds / 4;
-    let (few, many) = (run(path, warm)?, run(path, warm + path.rounds)?);
+    let few = run(path, warm)?;
+    let many = run(path, warm + path.rounds)?;
     let units = f64::from(path.rounds) * f64::from(path.units_per_round);
     Ok((many - few) / units)
 }

@@ -221,7 +221,8 @@ async fn read(partition: &Partition, rounds: u64) -> Outcome<()> {
     let written = 100;
     fill(partition, written, MESSAGES).await?;
     let end = Offset::new(written * u64::from(MESSAGES));
-    let (mut from, mut left) = (Offset::ZERO, rounds);
+    let mut from = Offset::ZERO;
+    let mut left = rounds;
     while left > 0 {
         let batches = partition.read(from, 64 << 10).await?;
         left = left.saturating_sub(u64::try_from(batches.len())?);

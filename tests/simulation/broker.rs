@@ -178,7 +178,8 @@ impl BrokerHost {
     }
 
     fn environment(&mut self, power: &Arc<Power>) -> Environment {
-        let (network, address) = (Arc::clone(&self.network), self.host.address);
+        let network = Arc::clone(&self.network);
+        let address = self.host.address;
         let bound = Arc::clone(power);
         let entropy = Mutex::new(Random::new(self.random.next(), "life"));
         Environment {
@@ -272,7 +273,8 @@ pub(crate) fn client_environment(
     power: &Arc<Power>,
     address: IpAddr,
 ) -> quorate::Environment {
-    let (network, power) = (Arc::clone(network), Arc::clone(power));
+    let network = Arc::clone(network);
+    let power = Arc::clone(power);
     let bind = move |wanted: SocketAddr| -> io::Result<Arc<dyn AsyncUdpSocket>> {
         Ok(Socket::bind(&network, &power, address, wanted.port()))
     };

@@ -58,14 +58,17 @@ pub(crate) struct Batch {
 impl Command {
     pub(crate) fn parse(arguments: &[String]) -> Result<Self, String> {
         let mut words = Vec::new();
-        let (mut seed, mut seeds) = (None, None);
+        let mut seed = None;
+        let mut seeds = None;
         let mut batch = Batch {
             seeds: 0..0,
             seconds: SECONDS,
             brokers: BROKERS,
             jobs: 1,
         };
-        let (mut trace, mut verbose, mut scenario) = (None, false, None);
+        let mut trace = None;
+        let mut aloud = false;
+        let mut scenario = None;
         let mut hunts = false;
         let mut rest = arguments.iter();
         while let Some(argument) = rest.next() {
@@ -84,7 +87,7 @@ impl Command {
                     words.extend(disasters::all().map(|one| one.name.to_owned()));
                     words.push(FOUND_SEED.to_owned());
                 }
-                "--aloud" => verbose = true,
+                "--aloud" => aloud = true,
                 "--help" => return Err(USAGE.to_owned()),
                 // Options of the standard test runner, which have no effect here.
                 "--test-threads" | "--skip" | "--format" | "--color" => drop(value()?),
@@ -104,7 +107,7 @@ impl Command {
                 brokers: batch.brokers,
                 scenario,
                 trace,
-                verbose,
+                aloud,
             }));
         }
         if hunts {

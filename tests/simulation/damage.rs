@@ -69,8 +69,11 @@ pub(crate) fn inflict(
             continue;
         }
         volume.plant(path, &after);
-        let at = before.iter().zip(&after).position(|(old, new)| old != new);
-        let at = at.unwrap_or(after.len());
+        let at = before
+            .iter()
+            .zip(&after)
+            .position(|(old, new)| old != new)
+            .unwrap_or(after.len());
         return Some(format!("{damage:?} of {} at {at}", path.display()));
     }
     None

@@ -419,7 +419,8 @@ impl Storage for Mounted {
             queue.waiting.push_back(work);
             self.delay(lane, &mut queue)
         };
-        let (queue, power) = (Arc::clone(queue), Arc::clone(&self.power));
+        let queue = Arc::clone(queue);
+        let power = Arc::clone(&self.power);
         drop(runtime.spawn(async move {
             tokio::time::sleep(delay).await;
             // Work is done in the order in which it was submitted, even if its timers fire out of order.

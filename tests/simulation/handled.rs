@@ -103,7 +103,8 @@ impl Handled {
 
     /// A member gets a record, and has it as long as the `Arc` exists. Returns the promise that this breaks.
     pub(crate) fn deliver(&mut self, member: &str, record: &Arc<GroupRecord>) -> Option<String> {
-        let (id, attempt) = (id_of(record), record.attempt());
+        let id = id_of(record);
+        let attempt = record.attempt();
         self.delivered_at.insert(id.0, clock::now());
         let shared = self.hold(member, record);
         let unit = self.unit(record);
@@ -144,7 +145,8 @@ impl Handled {
     /// Notes that a member has a record. Returns the member that still holds one that must not be
     /// handled at the same time.
     fn hold(&mut self, member: &str, record: &Arc<GroupRecord>) -> Option<String> {
-        let (unit, whole_partition) = (self.unit(record), self.order == "partition");
+        let unit = self.unit(record);
+        let whole_partition = self.order == "partition";
         let held = self.held.entry(unit).or_default();
         held.retain(|(_, other)| other.strong_count() > 0);
         let shared = held.iter().find_map(|(holder, other)| {
@@ -159,7 +161,8 @@ impl Handled {
 
     /// A member is about to acknowledge a record. It counts as alive as long as the `Arc` of its name exists.
     pub(crate) fn acknowledge(&mut self, member: &Arc<str>, record: &GroupRecord) -> Acknowledged {
-        let (id, owned) = (id_of(record), record.is_owned());
+        let id = id_of(record);
+        let owned = record.is_owned();
         if owned {
             let highest = self.highest.entry(self.unit(record)).or_default();
             *highest = id.1.max(*highest);

@@ -77,7 +77,8 @@ impl Host {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build();
-        let (runtime, power) = (runtime.unwrap(), Arc::new(Power::default()));
+        let runtime = runtime.unwrap();
+        let power = Arc::new(Power::default());
         // A runtime without timers would wait forever.
         drop(runtime.spawn(async { tokio::time::sleep(FOREVER).await }));
         self.process = Some(Process {

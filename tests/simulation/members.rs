@@ -109,8 +109,11 @@ pub(crate) async fn work(connecting: Connecting, name: String, shared: Shared) {
         while is_absent(&shared) {
             tokio::time::sleep(PAUSE).await;
         }
-        let joining = client.group(GROUP).topics([TOPIC]).session_timeout(SESSION);
-        let joining = joining.set("group.retry_attempts_max", &attempts_max);
+        let joining = client
+            .group(GROUP)
+            .topics([TOPIC])
+            .session_timeout(SESSION)
+            .set("group.retry_attempts_max", &attempts_max);
         let joining = joining.set("group.order", order);
         let collects = random.chance(3_000);
         let joining = match collects {
@@ -234,7 +237,8 @@ impl Member<'_> {
 
     /// `waits`: until the acknowledgement is stored.
     async fn handle(&mut self, record: Arc<GroupRecord>, waits: bool) -> Handling {
-        let (id, shared) = (id_of(&record), self.shared);
+        let id = id_of(&record);
+        let shared = self.shared;
         let is_calm = shared.stopped();
         if self.random.chance(20) && !is_calm {
             let time = self.random.within(0..WORK_MAX.as_millis() as u64);
@@ -319,7 +323,8 @@ pub(crate) async fn check(client: Client, shared: Shared) -> bool {
         return false;
     };
     for at in &group.partitions {
-        let (partition, end) = (at.partition.get(), at.tail.get());
+        let partition = at.partition.get();
+        let end = at.tail.get();
         // Retention may have removed a record before the group got it.
         let first = match shared.plan.retention_bytes {
             Some(_) => first_kept(&client, partition).await.unwrap_or(end),
@@ -337,7 +342,8 @@ pub(crate) async fn check(client: Client, shared: Shared) -> bool {
 /// The description of the group once it has no lag. An order of partitions allows one record at a time, so a long backlog takes
 /// longer.
 async fn catch_up(client: &Client, shared: &Shared) -> Option<GroupDescription> {
-    let (mut most, mut since) = (u64::MAX, clock::now());
+    let mut most = u64::MAX;
+    let mut since = clock::now();
     while clock::now() <= since + HALVED {
         match client.admin().group(GROUP).await {
             Ok(group) => {

@@ -144,10 +144,14 @@ pub(crate) async fn read_history(client: Client, shared: Shared) -> Vec<RecordNa
 
 async fn read_range(client: &Client, shared: &Shared) -> quorate::Result<Option<Vec<RecordName>>> {
     let before = terms(client).await?;
-    let subscribe = client.subscribe_topics([TOPIC, COUNTERS]);
-    let subscribe = subscribe.from(Start::Last(RANGE)).until(End::Tail);
+    let subscribe = client
+        .subscribe_topics([TOPIC, COUNTERS])
+        .from(Start::Last(RANGE))
+        .until(End::Tail);
     let mut subscription = subscribe.ordered_within(WITHIN).await?;
-    let (mut received, mut order, mut late) = (Received::default(), Vec::new(), None);
+    let mut received = Received::default();
+    let mut order = Vec::new();
+    let mut late = None;
     while let Some(record) = subscription.next().await {
         let record = record?;
         shared.violated_if(received.add(&record));

@@ -267,7 +267,8 @@ impl Nemesis {
 
     /// Cuts links between brokers, and for some faults also kills brokers.
     fn divide(&mut self, fault: Fault, at: usize, world: &mut World) -> String {
-        let (victim, brokers) = (format!("broker-{}", at + 1), world.brokers.len());
+        let victim = format!("broker-{}", at + 1);
+        let brokers = world.brokers.len();
         match fault {
             Fault::DividedVote => {
                 self.cut(Fault::CutPair, at, world);

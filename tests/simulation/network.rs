@@ -181,7 +181,8 @@ impl Network {
         let mut state = self.state.lock();
         let later = state.in_transit.split_off(&(clock::now() + TICK / 2, 0));
         let due = std::mem::replace(&mut state.in_transit, later);
-        let (mut readers, mut reached) = (Vec::new(), BTreeSet::new());
+        let mut readers = Vec::new();
+        let mut reached = BTreeSet::new();
         for (to, datagram) in due.into_values() {
             let Some(mailbox) = state.mailboxes.get(&to) else {
                 continue;

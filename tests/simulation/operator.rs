@@ -123,7 +123,8 @@ impl Operator {
     }
 
     async fn transfer(&mut self) -> quorate::Result<()> {
-        let (broker, partition) = (self.broker(), self.partition());
+        let broker = self.broker();
+        let partition = self.partition();
         let admin = self.client.admin();
         let changed = admin.transfer(TOPIC, partition, broker).await?;
         trace::log(

@@ -93,7 +93,7 @@ pub(crate) struct Options {
     /// The file that receives every event.
     pub(crate) trace: Option<PathBuf>,
     /// Whether to print log lines.
-    pub(crate) verbose: bool,
+    pub(crate) aloud: bool,
 }
 
 /// The result of a seed.
@@ -135,7 +135,7 @@ impl fmt::Display for Outcome {
 
 /// Simulates one seed. The directory is for certificates; it is removed at the end.
 pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
-    trace::begin(options.trace.as_deref(), options.verbose);
+    trace::begin(options.trace.as_deref(), options.aloud);
     let mut plan = Plan::draw(options.seed, options.brokers);
     if let Some(scenario) = options.scenario {
         // Scenarios stop brokers themselves, so the random parts of the plan are fixed.
@@ -267,8 +267,11 @@ impl Run {
         let plan = self.plan.clone();
         let made = self.world.clients[PROBING].host.spawn(async move {
             loop {
-                let topic = client.admin().create_topic(TOPIC);
-                let topic = topic.partitions(plan.partitions).replicas(plan.replicas);
+                let topic = client
+                    .admin()
+                    .create_topic(TOPIC)
+                    .partitions(plan.partitions)
+                    .replicas(plan.replicas);
                 let topic = match plan.retention_bytes {
                     Some(bytes) => topic.retention_bytes(bytes),
                     None => topic,
@@ -277,10 +280,16 @@ impl Run {
                     true => topic,
                     false => topic.flush(Flush::Interval(FLUSH_INTERVAL)),
                 };
-                let counters = client.admin().create_topic(COUNTERS);
-                let counters = counters.replicas(plan.replicas).if_not_exists();
-                let copies = client.admin().create_topic(COPIES);
-                let copies = copies.replicas(plan.replicas).if_not_exists();
+                let counters = client
+                    .admin()
+                    .create_topic(COUNTERS)
+                    .replicas(plan.replicas)
+                    .if_not_exists();
+                let copies = client
+                    .admin()
+                    .create_topic(COPIES)
+                    .replicas(plan.replicas)
+                    .if_not_exists();
                 let created = async {
                     topic.if_not_exists().await?;
                     let window = "topic.dedup_window_ms";
@@ -362,7 +371,8 @@ impl Run {
         let Some(shared) = self.shared.clone() else {
             return;
         };
-        let (machines, done) = (self.world.machines.clone(), Arc::clone(&self.operated));
+        let machines = self.world.machines.clone();
+        let done = Arc::clone(&self.operated);
         let connecting = self.world.clients[OPERATING].start(&self.world.network);
         let finished = Slot::default();
         let finishing = Arc::clone(&finished);
@@ -434,7 +444,8 @@ impl Run {
             self.violated("L1 not all brokers become ready");
             return None;
         }
-        let (since, partitions) = (clock::now(), self.plan.partitions);
+        let since = clock::now();
+        let partitions = self.plan.partitions;
         // The probe gives the group a record to handle in each partition.
         let probe = self.serve()?;
         let handled = Arc::clone(&self.shared.as_ref()?.handled);
@@ -454,7 +465,8 @@ impl Run {
     /// L1: a new client can publish to each partition.
     fn serve(&mut self) -> Option<Client> {
         self.world.clients[PROBING].host.kill();
-        let (began, connected) = (clock::now(), self.connect(PROBING));
+        let began = clock::now();
+        let connected = self.connect(PROBING);
         let probe = self.expect("L1 no new client can connect", RECOVERY, &connected)?;
         let history = Arc::clone(&self.shared.as_ref()?.history);
         let number = PROBE + self.probes;
@@ -556,10 +568,8 @@ impl Run {
             self.world.clients[at].host.spawn(reading)
         });
         let what = "C12 a closed range cannot be read in order";
-        let (one, other) = (
-            self.expect(what, CALM, &one)?,
-            self.expect(what, CALM, &other)?,
-        );
+        let one = self.expect(what, CALM, &one)?;
+        let other = self.expect(what, CALM, &other)?;
         shared.violated_if(merged::difference(&one, &other));
         Some(())
     }
@@ -641,7 +651,8 @@ async fn read_all(
     client: &Client,
     shared: &Shared,
 ) -> quorate::Result<(Vec<ObservedRecord>, BTreeMap<u32, (u64, u64)>)> {
-    let (mut seen, mut kept) = (Vec::new(), BTreeMap::new());
+    let mut seen = Vec::new();
+    let mut kept = BTreeMap::new();
     let plan = &shared.plan;
     for partition in 0..plan.partitions {
         let page = client.read(TOPIC).partition(partition).last(1).await?;

@@ -87,7 +87,8 @@ pub(crate) fn run(words: &[String], jobs: usize) -> bool {
         words => words.iter().any(|word| name.contains(word)),
     };
     let waiting = Mutex::new(all().into_iter().filter(|(name, _)| wanted(name)));
-    let (passed, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let passed = AtomicUsize::new(0);
+    let failed = AtomicUsize::new(0);
     let next = || waiting.lock().next();
     let work = || {
         while let Some((name, test)) = next() {
@@ -108,7 +109,8 @@ pub(crate) fn run(words: &[String], jobs: usize) -> bool {
             scope.spawn(work);
         }
     });
-    let (passed, failed) = (passed.into_inner(), failed.into_inner());
+    let passed = passed.into_inner();
+    let failed = failed.into_inner();
     let verdict = if failed == 0 { "ok" } else { "FAILED" };
     println!("\ntest result: {verdict}. {passed} passed; {failed} failed");
     failed == 0
@@ -177,7 +179,8 @@ fn same_seed_gives_the_same_history() -> Result<(), String> {
 
 /// The first line that differs, with its number.
 fn difference(one: impl BufRead, other: impl BufRead) -> Option<(usize, String, String)> {
-    let (mut one, mut other) = (one.lines(), other.lines());
+    let mut one = one.lines();
+    let mut other = other.lines();
     for number in 1.. {
         let next = |lines: &mut dyn Iterator<Item = io::Result<String>>| {
             lines.next().map(|line| line.unwrap())

@@ -72,7 +72,7 @@ struct Trace {
     events: u64,
     file: Option<BufWriter<File>>,
     lines: VecDeque<String>,
-    verbose: bool,
+    aloud: bool,
 }
 
 thread_local! {
@@ -92,12 +92,12 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Starts the trace; writes every event to `file`, and prints log lines if `verbose`.
-pub(crate) fn begin(file: Option<&Path>, verbose: bool) {
+/// Starts the trace; writes every event to `file`, and prints log lines if `aloud`.
+pub(crate) fn begin(file: Option<&Path>, aloud: bool) {
     let file = file.map(|path| BufWriter::new(File::create(path).unwrap()));
     TRACE.with_borrow_mut(|trace| {
         trace.file = file;
-        trace.verbose = verbose;
+        trace.aloud = aloud;
     });
 }
 
@@ -119,7 +119,7 @@ pub(crate) fn log(source: &str, text: &str) {
         if let Some(file) = &mut trace.file {
             writeln!(file, "{line}").unwrap();
         }
-        if trace.verbose {
+        if trace.aloud {
             eprintln!("{line}");
         }
         if trace.lines.len() == KEPT_MAX {

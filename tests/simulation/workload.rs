@@ -231,8 +231,11 @@ async fn produce(client: Client, number: u32, shared: Shared) {
 
 async fn open(client: &Client, number: u32, shared: &Shared) -> Option<Producer> {
     let weak_ack = number.is_multiple_of(PRODUCERS_MAX);
-    let level = shared.plan.weak_ack.filter(|_| weak_ack);
-    let level = level.unwrap_or(AckLevel::Quorum);
+    let level = shared
+        .plan
+        .weak_ack
+        .filter(|_| weak_ack)
+        .unwrap_or(AckLevel::Quorum);
     while !shared.stopped() {
         let producer = client.producer(TOPIC).ack(level);
         match producer

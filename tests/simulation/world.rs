@@ -190,7 +190,8 @@ impl World {
         if self.duties[at] != Duty::Runs {
             return;
         }
-        let (broker, restart) = (&mut self.brokers[at], &mut self.restarts[at]);
+        let broker = &mut self.brokers[at];
+        let restart = &mut self.restarts[at];
         if restart.is_some_and(|at| at <= clock::now()) {
             *restart = None;
             broker.start();

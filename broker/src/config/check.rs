@@ -39,7 +39,8 @@ fn check_number(raw: &RawSetting, unit: Unit, range: (u64, u64)) -> Result<Value
         RawValue::List(_) | RawValue::Other(_) => None,
     };
     let base = base.ok_or_else(|| wrong_form(raw, unit.form()))?;
-    let (min, max) = (range.0 * unit.factor(), range.1 * unit.factor());
+    let min = range.0 * unit.factor();
+    let max = range.1 * unit.factor();
     if (min..=max).contains(&base) {
         return Ok(Value::Number(base));
     }

@@ -54,8 +54,12 @@ impl KnownMembers {
             Some(id) => Some(id.as_str()?.parse().ok()?),
             None => None,
         };
-        let peers = table.get("peers")?.as_array()?.iter().map(peer);
-        let peers = peers.collect::<Option<_>>()?;
+        let peers = table
+            .get("peers")?
+            .as_array()?
+            .iter()
+            .map(peer)
+            .collect::<Option<_>>()?;
         Some(Self { cluster_id, peers })
     }
 }

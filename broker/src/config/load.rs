@@ -78,7 +78,8 @@ impl Config {
     ) -> Result<Self, Vec<ConfigError>> {
         let mut errors = Vec::new();
         let variables: Vec<_> = variables.into_iter().collect();
-        let (mut raw, mut peers) = (Vec::new(), Vec::new());
+        let mut raw = Vec::new();
+        let mut peers = Vec::new();
         if let Some(path) = file {
             let shown = path.display().to_string();
             match read_text(path) {

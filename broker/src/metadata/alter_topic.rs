@@ -46,8 +46,11 @@ impl Metadata {
         let named = request.changes.iter();
         let change =
             TopicChange::parse(named.map(|(name, value)| (name.as_str(), value.as_str())))?;
-        let before = self.topology().topic_named(&name).cloned();
-        let before = before.ok_or_else(|| MetadataError::unknown_topic(name.as_str()))?;
+        let before = self
+            .topology()
+            .topic_named(&name)
+            .cloned()
+            .ok_or_else(|| MetadataError::unknown_topic(name.as_str()))?;
         self.check_change(&before, &change)?;
         let context = &self.shared.context;
         let command = context.placed(Command::AlterTopic {
@@ -58,8 +61,11 @@ impl Metadata {
         // All brokers apply a command in the same way, so the result is known in advance.
         let mut state = self.shared.applied.state.read().clone();
         state.apply(command.clone())?;
-        let after = state.topology.topic(before.id).cloned();
-        let after = after.ok_or_else(unexpected_effect)?;
+        let after = state
+            .topology
+            .topic(before.id)
+            .cloned()
+            .ok_or_else(unexpected_effect)?;
         self.check_remaining_replicas(&after)?;
         let count = |length| u32::try_from(length).unwrap_or(u32::MAX);
         if after.partitions.len() > before.partitions.len()
@@ -87,12 +93,14 @@ impl Metadata {
     /// Checks the changed values against this broker's limits. Unchanged values may exceed them.
     fn check_change(&self, topic: &Topic, change: &TopicChange) -> Result<(), MetadataError> {
         let mut limits = self.shared.limits();
-        let (old, new) = (topic.settings, change.apply_to(&topic.settings)?);
+        let old = topic.settings;
+        let new = change.apply_to(&topic.settings)?;
         if new.record_bytes_max == old.record_bytes_max {
             limits.record_bytes_max = limits.record_bytes_max.max(old.record_bytes_max);
         }
         validate::settings(&new, &limits)?;
-        let (partitions, replicas) = (change.partitions.unwrap_or(1), change.replicas.unwrap_or(1));
+        let partitions = change.partitions.unwrap_or(1);
+        let replicas = change.replicas.unwrap_or(1);
         validate::counts(partitions, replicas, &limits)?;
         let held = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         if topic.settings.is_compacted() && partitions > held {
@@ -175,8 +183,11 @@ impl Metadata {
             );
         }
         let planned = after.planned_replica_count();
-        let moves = after.partitions.iter().filter(|one| one.moving.is_some());
-        let moves = moves.count();
+        let moves = after
+            .partitions
+            .iter()
+            .filter(|one| one.moving.is_some())
+            .count();
         match planned.cmp(&before.replica_count()) {
             std::cmp::Ordering::Greater => {
                 effects.push(format!(
@@ -216,8 +227,10 @@ impl Metadata {
                 request.to_bytes(),
                 EXPIRED_TIME_MAX,
             );
-            let reply = asked.await.ok();
-            let reply = reply.and_then(|reply| PeerExpiredReply::from_bytes(&reply).ok());
+            let reply = asked
+                .await
+                .ok()
+                .and_then(|reply| PeerExpiredReply::from_bytes(&reply).ok());
             bytes = bytes.saturating_add(reply.map_or(0, |reply| reply.bytes));
         }
         bytes

@@ -44,7 +44,8 @@ impl Metadata {
             });
             let made = noting.create_topic(&request).await?;
             if made.created {
-                let (topic, setting) = (name.as_str(), "limits.auto_create_partitions");
+                let topic = name.as_str();
+                let setting = "limits.auto_create_partitions";
                 tracing::info!(topic, partitions, setting, "topic created automatically");
             }
         }

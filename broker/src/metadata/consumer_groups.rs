@@ -154,7 +154,8 @@ fn check_settings(group: &ConsumerGroup, expected: &[GroupSetting]) -> Result<()
         wanted
             .set(name.as_str(), value.as_str())
             .map_err(|error| MetadataError::invalid(error.to_string()))?;
-        let (has, wants) = (group.settings.get(name.as_str()), wanted.get(name.as_str()));
+        let has = group.settings.get(name.as_str());
+        let wants = wanted.get(name.as_str());
         if has != wants {
             let other_way = match GroupSettings::can_change(name.as_str()) {
                 true => "change it with `quorate group set`",

@@ -85,7 +85,8 @@ impl Metadata {
         check(wanted, &self.shared.config.cluster)?;
         self.shared.proposer.catch_up().await?;
         self.check_not_revoked(author)?;
-        let (hash, created_us) = (wanted.hash.to_string(), self.shared.clock.now_micros());
+        let hash = wanted.hash.to_string();
+        let created_us = self.shared.clock.now_micros();
         let token = GatewayToken {
             principal: wanted.principal.to_string(),
             author: author.principal.short_name(),
@@ -118,7 +119,8 @@ impl Metadata {
 
     /// The valid tokens and links of a principal; all for an empty text.
     pub(crate) fn list_gateway_tokens(&self, principal: &str) -> GatewayTokenList {
-        let (topology, now_us) = (self.topology(), self.shared.clock.now_micros());
+        let topology = self.topology();
+        let now_us = self.shared.clock.now_micros();
         let is_wanted = |token: &GatewayToken| {
             token.is_valid(now_us) && (principal.is_empty() || token.principal == principal)
         };

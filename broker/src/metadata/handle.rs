@@ -278,7 +278,8 @@ impl Metadata {
                 request.replicas,
             )?;
             let replicas = u32::try_from(replicas).unwrap_or(u32::MAX);
-            let (id, partitions) = (TopicId::new(0), request.partitions);
+            let id = TopicId::new(0);
+            let partitions = request.partitions;
             return Ok(TopicCreated {
                 id,
                 partitions,
@@ -315,8 +316,9 @@ impl Metadata {
         let name = validate::topic_name(request.name.as_str())?;
         if request.dry_run {
             let topology = self.topology();
-            let topic = topology.topic_named(&name);
-            let topic = topic.ok_or_else(|| MetadataError::unknown_topic(name.as_str()))?;
+            let topic = topology
+                .topic_named(&name)
+                .ok_or_else(|| MetadataError::unknown_topic(name.as_str()))?;
             return Ok(TopicDeleted { id: topic.id });
         }
         match self.propose(Command::DeleteTopic { name }).await? {

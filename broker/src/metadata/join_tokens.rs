@@ -67,8 +67,10 @@ impl Metadata {
     /// Makes a token invalid. Returns how many programs had used it.
     pub(crate) async fn withdraw_join_token(&self, id: u64) -> Result<usize, MetadataError> {
         let tokens = self.join_tokens();
-        let used = tokens.iter().find(|token| token.id == id);
-        let used = used.map_or(0, |token| token.keys.len());
+        let used = tokens
+            .iter()
+            .find(|token| token.id == id)
+            .map_or(0, |token| token.keys.len());
         self.change_join_tokens(JoinTokenCommand::Withdraw { id })
             .await?;
         Ok(used)

@@ -39,8 +39,10 @@ impl Metadata {
     #[must_use]
     pub fn list_revocations(&self, principal: &str) -> RevocationList {
         let revocations = self.revocations();
-        let wanted = revocations.list.iter();
-        let wanted = wanted.filter(|one| principal.is_empty() || one.principal == principal);
+        let wanted = revocations
+            .list
+            .iter()
+            .filter(|one| principal.is_empty() || one.principal == principal);
         RevocationList {
             revocations: Bounded::clipped(wanted.map(to_text)),
         }
@@ -80,7 +82,8 @@ impl Metadata {
     ) -> Result<RevocationChanged, MetadataError> {
         let command = Command::Credential(CredentialCommand::Revoke(wanted.clone()));
         let mut state = self.shared.applied.state.read().clone();
-        let (mut revocation, mut ended) = (state.widened(wanted), state.join_tokens.sorted());
+        let mut revocation = state.widened(wanted);
+        let mut ended = state.join_tokens.sorted();
         ended.retain(|token| token.ends_with(wanted));
         state.apply(command.clone())?;
         if !dry_run {
@@ -161,8 +164,8 @@ impl Metadata {
 
     fn checked_principal(&self, text: &str) -> Result<String, MetadataError> {
         let cluster = &self.shared.config.cluster;
-        let domain = TrustDomain::parse(cluster);
-        let domain = domain.map_err(|error| MetadataError::invalid(error.to_string()))?;
+        let domain = TrustDomain::parse(cluster)
+            .map_err(|error| MetadataError::invalid(error.to_string()))?;
         let principal = Principal::parse(&format!("spiffe://{cluster}/{text}"), &domain);
         match principal.map(|principal| principal.role()) {
             Ok(Role::Client | Role::Admin | Role::Gateway) => Ok(text.to_owned()),
@@ -186,8 +189,9 @@ fn checked_serial(text: &str) -> Result<String, MetadataError> {
         return Ok(String::new());
     }
     let text = text.trim().to_ascii_lowercase();
-    let number = ["serial=", "0x"].iter();
-    let number = number.fold(text.as_str(), |text, start| text.trim_start_matches(start));
+    let number = ["serial=", "0x"]
+        .iter()
+        .fold(text.as_str(), |text, start| text.trim_start_matches(start));
     let digits = number.replace([':', ' '], "");
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(MetadataError::invalid(

@@ -148,7 +148,8 @@ fn start_group_tasks(
     tracker.spawn(voters);
     let raising = raise_without_topics(Arc::clone(proposer), newest_level, stop.clone());
     tracker.spawn(raising);
-    let (applied, clock) = (Arc::clone(applied), Arc::clone(clock));
+    let applied = Arc::clone(applied);
+    let clock = Arc::clone(clock);
     tracker.spawn(end_expired_trials(
         Arc::clone(proposer),
         applied,
@@ -211,7 +212,8 @@ async fn open_metadata_group(
     };
     let publishing = publish_members(directory.clone(), replication, group.clone());
     let storage = Arc::clone(&environment.storage);
-    let (level, data_dir) = (*config.feature_levels.start(), config.data_dir.clone());
+    let level = *config.feature_levels.start();
+    let data_dir = config.data_dir.clone();
     let levels = publish_level(level, directory.clone(), storage, data_dir);
     let stop = environment.stop.clone();
     environment.tracker.spawn(async move {

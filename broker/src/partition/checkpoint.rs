@@ -174,7 +174,8 @@ mod tests {
         let window = WindowLimits::new(u32::MAX, u64::MAX);
         let mut dedup = Dedup::new(window);
         for number in 0..160_000u64 {
-            let (producer, sequence) = (number % 10_000, number / 10_000);
+            let producer = number % 10_000;
+            let sequence = number / 10_000;
             let id = u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
             let ids = Some(std::iter::once(MessageId::new(id)));
             let index = LogIndex::new(number + 1);
@@ -189,7 +190,8 @@ mod tests {
 
     #[test]
     fn duplicates_record_is_decoded_as_encoded() {
-        let (fingerprint, position) = (fingerprint(4, 9), at(5));
+        let fingerprint = fingerprint(4, 9);
+        let position = at(5);
         let ControlRecord::Duplicates(note) = duplicates_record(fingerprint, position) else {
             panic!("another record")
         };
@@ -206,7 +208,8 @@ mod tests {
     #[test]
     fn state_has_the_first_version_that_can_hold_it() {
         let window = WindowLimits::new(10, 10);
-        let (dedup, mut cursors) = (Dedup::new(window), Cursors::default());
+        let dedup = Dedup::new(window);
+        let mut cursors = Cursors::default();
         let mut removed = RemovedRecords::default();
         assert!(encode(&dedup, &cursors, &removed).starts_with(&[1, 0]));
         let begin = CursorChange::Begin {

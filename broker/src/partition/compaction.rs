@@ -125,7 +125,9 @@ pub(crate) fn plan(
         let age = now_micros.saturating_sub(segment.first_time.micros());
         Duration::from_micros(age) > COMPACTED_WITHIN
     };
-    let (mut bytes, mut until, mut overdue) = (0, before.until, false);
+    let mut bytes = 0;
+    let mut until = before.until;
+    let mut overdue = false;
     for (segment, successor) in log.segments.iter().zip(log.segments.iter().skip(1)) {
         // While the successor is uncommitted, the segment may get other entries.
         if successor.base_index > log.applied {

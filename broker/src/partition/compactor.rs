@@ -114,7 +114,8 @@ impl Compactor {
         if log.newest_pass() != Some((order, true)) {
             return;
         }
-        let (partition, bytes) = (partition.spec().label(), log.compacted_bytes());
+        let partition = partition.spec().label();
+        let bytes = log.compacted_bytes();
         tracing::info!(partition, pass = order.pass, %bytes, "compacted a log");
     }
 

@@ -230,10 +230,8 @@ impl PartitionMachine {
     }
 
     fn apply_data(&mut self, index: LogIndex, batch: &RecordBatch) {
-        let (fingerprint, position) = (
-            BatchFingerprint::of_batch(batch),
-            BatchPosition::from(batch),
-        );
+        let fingerprint = BatchFingerprint::of_batch(batch);
+        let position = BatchPosition::from(batch);
         let ids = batch.attributes().has_ids.then(|| batch.message_ids());
         self.dedup.apply_batch(index, fingerprint, position, ids);
     }

@@ -22,8 +22,10 @@ impl Registry {
             retention_time_ms: request.retention_time_ms,
             ..TopicSettings::default()
         };
-        let led = self.led().into_iter();
-        let led = led.filter(|partition| partition.spec().topic == request.topic);
+        let led = self
+            .led()
+            .into_iter()
+            .filter(|partition| partition.spec().topic == request.topic);
         led.map(|partition| partition.expired_bytes(&limits, now_micros))
             .sum()
     }
@@ -31,11 +33,10 @@ impl Registry {
     /// An empty registry with its periodic tasks, which end with `stop`.
     #[must_use]
     pub fn new(config: Config, environment: Environment) -> Self {
-        let (tracker, stop) = (environment.tracker.clone(), environment.stop.clone());
-        let (storage, clock) = (
-            Arc::clone(&environment.storage),
-            Arc::clone(&environment.clock),
-        );
+        let tracker = environment.tracker.clone();
+        let stop = environment.stop.clone();
+        let storage = Arc::clone(&environment.storage);
+        let clock = Arc::clone(&environment.clock);
         let interval = config.retention_interval;
         let registry = Self::without_tasks(config, environment);
         let compactor = Compactor {

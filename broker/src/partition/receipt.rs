@@ -44,7 +44,8 @@ impl Receipt {
 
     /// For a duplicate that is older than the remembered batches: it is in the log, at an unknown offset.
     pub(crate) fn forgotten(count: u32) -> Self {
-        let (term, append_time) = (Term::new(0), HybridTime::new(0));
+        let term = Term::new(0);
+        let append_time = HybridTime::new(0);
         Self {
             base_offset: None,
             count,

@@ -71,8 +71,11 @@ impl RecentKeys {
             return Err(Forgotten);
         }
         let wanted = hash(key);
-        let since = self.keys.iter().rev();
-        let mut since = since.take_while(|(offset, _)| *offset >= from);
+        let mut since = self
+            .keys
+            .iter()
+            .rev()
+            .take_while(|(offset, _)| *offset >= from);
         let newest = since.find(|(_, hash)| hash | 1 == wanted | 1);
         Ok(newest.map(|(offset, hash)| Some(*offset).filter(|_| hash & 1 == 0)))
     }
@@ -84,7 +87,8 @@ pub(crate) fn first_key(draft: &DraftBatch) -> Option<&[u8]> {
 }
 
 fn views(draft: &DraftBatch) -> impl Iterator<Item = RecordView<'_>> {
-    let (count, time) = (draft.record_count(), draft.base_timestamp_us());
+    let count = draft.record_count();
+    let time = draft.base_timestamp_us();
     let records = records(draft.payload(), count, time);
     records.map_while(Result::ok)
 }

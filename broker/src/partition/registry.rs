@@ -540,8 +540,11 @@ impl Registry {
 
     /// Runs one retention step in every partition that this broker leads.
     pub async fn retain(&self, now_micros: u64) {
-        let level = self.shared.feature_level.get();
-        let level = level.map_or(1, |level| *level.borrow());
+        let level = self
+            .shared
+            .feature_level
+            .get()
+            .map_or(1, |level| *level.borrow());
         let hides = level >= HIDING_LEVEL;
         for partition in self.all() {
             let spec = partition.spec();

@@ -157,10 +157,8 @@ pub(crate) fn needs_smaller_segments(
     now: &TopicSettings,
     segment_bytes: ByteSize,
 ) -> bool {
-    let (open, wanted) = (
-        log_config(before, segment_bytes),
-        log_config(now, segment_bytes),
-    );
+    let open = log_config(before, segment_bytes);
+    let wanted = log_config(now, segment_bytes);
     wanted.segment_bytes < open.segment_bytes || wanted.segment_age < open.segment_age
 }
 

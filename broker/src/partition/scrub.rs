@@ -47,7 +47,8 @@ impl Scrubber {
             let partitions = self.registry.all();
             read.retain(|group, _| self.registry.by_group(*group).is_some());
             for partition in partitions {
-                let (group, replica) = (partition.spec().group, partition.spec().replica);
+                let group = partition.spec().group;
+                let replica = partition.spec().replica;
                 let now = self.clock.monotonic();
                 let fresh = read.get(&group).is_some_and(|(known, at)| {
                     *known == replica && now.saturating_sub(*at) < REPEAT_AFTER
@@ -67,7 +68,8 @@ impl Scrubber {
     /// Reads the compacted records, their keys, and all sealed segments of one replica.
     async fn read(&self, partition: &Partition) {
         let log = partition.log();
-        let (mut next, end) = (log.log_start(), log.compacted_until());
+        let mut next = log.log_start();
+        let end = log.compacted_until();
         while next < end {
             let reader = log.clone();
             let read = move || match reader.read(next, end, STEP_BYTES, ReadMode::Blocking)? {

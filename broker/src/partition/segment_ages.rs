@@ -44,8 +44,9 @@ impl SegmentAges {
     ) {
         let mut observed = BTreeMap::new();
         for segment in &mut *segments {
-            let dated = now_micros.checked_sub(segment.last_time.micros());
-            let dated = dated.map(Duration::from_micros);
+            let dated = now_micros
+                .checked_sub(segment.last_time.micros())
+                .map(Duration::from_micros);
             let known = self.observed.get(&segment.last_index).copied();
             let arrived = self.previous.filter(|(last, _)| segment.last_index > *last);
             let age = known.or_else(|| match (arrived, dated) {
@@ -103,7 +104,8 @@ mod tests {
 
     /// The ages of the segments `at` microseconds after the start; the wall clock is `ahead`.
     fn ages_of(ages: &mut SegmentAges, log: &[SegmentInfo], at: u64, ahead: u64) -> Vec<u64> {
-        let (mut log, now) = (log.to_vec(), START + at + ahead);
+        let mut log = log.to_vec();
+        let now = START + at + ahead;
         ages.correct(&mut log, now, Duration::from_micros(at));
         let age = |segment: &SegmentInfo| now - segment.last_time.micros();
         log.iter().map(age).collect()
@@ -111,14 +113,16 @@ mod tests {
 
     #[test]
     fn existing_segment_has_the_age_of_its_append_time() {
-        let (mut ages, log) = (SegmentAges::default(), [segment(5, START - 3 * HOUR)]);
+        let mut ages = SegmentAges::default();
+        let log = [segment(5, START - 3 * HOUR)];
         assert_eq!(ages_of(&mut ages, &log, 0, 0), [3 * HOUR]);
         assert_eq!(ages_of(&mut ages, &log, HOUR, 0), [4 * HOUR]);
     }
 
     #[test]
     fn segment_dated_in_the_future_ages_from_the_first_call() {
-        let (mut ages, log) = (SegmentAges::default(), [segment(5, START + 999 * HOUR)]);
+        let mut ages = SegmentAges::default();
+        let log = [segment(5, START + 999 * HOUR)];
         assert_eq!(ages_of(&mut ages, &log, 0, 0), [0]);
         assert_eq!(ages_of(&mut ages, &log, 2 * HOUR, 0), [2 * HOUR]);
     }

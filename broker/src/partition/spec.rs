@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn directory_name_identifies_its_group() {
-        let (group, tag) = (GroupId::new(17), GroupTag::new(0xabc));
+        let group = GroupId::new(17);
+        let tag = GroupTag::new(0xabc);
         let dir = group_dir(Path::new("/data"), group, tag);
         assert_eq!(dir, Path::new("/data/g/17-0000000000000abc"));
         assert_eq!(group_of_dir("17-0000000000000abc"), Some((group, tag)));

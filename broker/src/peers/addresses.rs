@@ -41,7 +41,8 @@ async fn first_success<T, E>(
     first: impl Future<Output = Result<T, E>>,
     second: impl Future<Output = Result<T, E>>,
 ) -> Result<T, [E; 2]> {
-    let (mut first, mut second) = (pin!(first), pin!(second));
+    let mut first = pin!(first);
+    let mut second = pin!(second);
     if let Ok(answer) = timeout(HEAD_START, &mut first).await {
         return or_other(answer, second).await;
     }

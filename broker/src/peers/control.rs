@@ -89,7 +89,8 @@ pub(crate) async fn run(
 }
 
 fn spawn_writer(hub: &Hub, peer: &Arc<Peer>, sender: FrameSender, token: &CancellationToken) {
-    let (peer, token) = (peer.clone(), token.clone());
+    let peer = peer.clone();
+    let token = token.clone();
     hub.environment.tracker.spawn(async move {
         let ended = token.run_until_cancelled(write(&peer, sender)).await;
         if let Some(Err(error)) = ended {
@@ -156,8 +157,8 @@ fn handle_frame(
     if frame.header.kind == Kind::PONG {
         return Ok(());
     }
-    let reply = Reply::decode_frame(&frame.header, &frame.body);
-    let reply = reply.map_err(|error| format!("invalid response frame: {error}"))?;
+    let reply = Reply::decode_frame(&frame.header, &frame.body)
+        .map_err(|error| format!("invalid response frame: {error}"))?;
     let probe = probes
         .iter()
         .position(|probe| probe.correlation == reply.correlation)

@@ -147,7 +147,8 @@ async fn greet(
 > {
     let (mut sender, mut receiver) = connection.open_stream().await?;
     sender.set_priority(CONTROL_PRIORITY);
-    let (levels, now) = (hub.feature_levels(), (hub.environment.now)());
+    let levels = hub.feature_levels();
+    let now = (hub.environment.now)();
     let hello = greeting::hello(&hub.config, &levels, peer.id, purpose, now);
     // If the peer rejects this broker, sending may fail; the reason comes with the response.
     drop(sender.send(hello.to_frame()).await);
@@ -171,8 +172,8 @@ async fn greet(
             },
         ));
     }
-    let ack = PeerHelloAck::decode_frame(&frame.header, &frame.body);
-    let ack = ack.map_err(|error| invalid_response(&error))?;
+    let ack = PeerHelloAck::decode_frame(&frame.header, &frame.body)
+        .map_err(|error| invalid_response(&error))?;
     receiver.set_limits(PeerConnection::LIMITS);
     match starts::receive(&mut receiver, ack.features).await {
         Ok(starts) => Ok((sender, receiver, (ack, starts))),

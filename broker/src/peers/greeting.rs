@@ -74,7 +74,8 @@ pub(crate) fn hello(
 
 /// Checks that a greeting is meant for this broker and its cluster, and that the versions overlap.
 pub(crate) fn check(config: &Config, levels: &Levels, hello: &PeerHello) -> Result<(), Rejection> {
-    let (oldest, newest) = (hello.min_version, hello.max_version);
+    let oldest = hello.min_version;
+    let newest = hello.max_version;
     if !(oldest..=newest).contains(&PROTOCOL_VERSION) {
         let text = format!(
             "broker {} speaks protocol version {PROTOCOL_VERSION}, broker {} {oldest} to {newest}",
@@ -285,7 +286,8 @@ mod tests {
 
     #[test]
     fn ack_is_refused_when_broker_or_version_differ() {
-        let (own, levels) = (config(2, "prod"), 1..=2);
+        let own = config(2, "prod");
+        let levels = 1..=2;
         let check = |id, ack: &PeerHelloAck| check_ack(&own, &levels, BrokerId::new(id), ack);
         let good = ack(
             &config(1, "prod"),
@@ -321,7 +323,8 @@ mod tests {
             ..greeting("prod", 1)
         };
         for (levels, accepted) in [(1..=2, true), (2..=2, false)] {
-            let (own, purpose) = (config(1, "prod"), PeerPurpose::RAFT);
+            let own = config(1, "prod");
+            let purpose = PeerPurpose::RAFT;
             let dialled = hello(&own, &levels, BrokerId::new(2), purpose, HybridTime::new(0));
             assert_eq!(is_accepted_by_0_1(&dialled), accepted);
             let checked = check(&own, &levels, &older).map_err(|rejection| rejection.text);

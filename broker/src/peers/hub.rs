@@ -147,7 +147,9 @@ impl Hub {
     pub(crate) fn update_members(&self, members: Vec<Member>) -> Vec<Arc<Peer>> {
         let others = members.into_iter().filter(|one| one.id != self.config.me);
         let mut others: BTreeMap<_, _> = others.map(|one| (one.id, one)).collect();
-        let (mut removed, mut replaced, mut new) = (Vec::new(), Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut replaced = Vec::new();
+        let mut new = Vec::new();
         let mut peers = self.peers.write();
         peers.retain(|id, peer| {
             let Some(member) = others.remove(id) else {

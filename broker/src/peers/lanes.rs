@@ -42,7 +42,8 @@ pub(crate) async fn open(
     for (number, lane, channel, priority) in LANES {
         let (sender, _) = connection.open_stream().await?;
         sender.set_priority(priority);
-        let (peer, token) = (peer.clone(), token.clone());
+        let peer = peer.clone();
+        let token = token.clone();
         hub.environment.tracker.spawn(async move {
             let queue = peer.lane(channel, lane);
             let sending = send(number, queue, sender);
@@ -67,7 +68,8 @@ async fn send(lane: u8, queue: &Queue<Queued>, mut sender: FrameSender) -> Resul
 
 /// The first queued messages, as many as one envelope may hold: all of one channel.
 fn next_envelope(queue: &Queue<Queued>) -> Option<Envelope> {
-    let (mut channel, mut bytes) = (None, 0);
+    let mut channel = None;
+    let mut bytes = 0;
     let taken = queue.take_while(|(of, _), len| {
         bytes += len;
         let first = channel.is_none();

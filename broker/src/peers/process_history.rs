@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn older_copy_of_a_directory_is_rejected_at_every_start() {
-        let (history, member) = (ProcessHistory::default(), member(Some(7)));
+        let history = ProcessHistory::default();
+        let member = member(Some(7));
         let newest = started(7, 4, &[11, 12, 13, 14]).known_start();
         let check = |shown: &ProcessIdentity| code(history.check(&member, shown, newest));
         assert_eq!(check(&started(7, 4, &[11, 12, 13, 14])), None);

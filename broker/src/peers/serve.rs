@@ -89,7 +89,8 @@ impl Streams {
         faults: &mpsc::Sender<Fault>,
         stream: impl Future<Output = Result<(), Fault>> + Send + 'static,
     ) {
-        let (token, faults) = (self.token.clone(), faults.clone());
+        let token = self.token.clone();
+        let faults = faults.clone();
         self.hub.environment.tracker.spawn(async move {
             if let Some(Err(fault)) = token.run_until_cancelled(stream).await {
                 // The first fault ends the connection, so later ones are dropped.
@@ -145,7 +146,8 @@ impl Streams {
         };
         let deadline = deadline(request.deadline_ms);
         let answer = handler.answer(self.peer.id, request.op, request.body.into_bytes());
-        let (token, replies) = (self.token.clone(), replies.clone());
+        let token = self.token.clone();
+        let replies = replies.clone();
         self.hub.environment.tracker.spawn(async move {
             let answering = tokio::time::timeout(deadline, answer);
             let Some(answer) = token.run_until_cancelled(answering).await else {

@@ -27,8 +27,9 @@ pub(crate) async fn open(
         match peer.snapshots.get(hub.now()) {
             Some(connection) => connection,
             None => {
-                let dialled = dial::connect(hub, peer, PeerPurpose::SNAPSHOT).await;
-                let dialled = dialled.map_err(disconnected)?;
+                let dialled = dial::connect(hub, peer, PeerPurpose::SNAPSHOT)
+                    .await
+                    .map_err(disconnected)?;
                 peer.snapshots.set(dialled, hub.now())
             }
         }

@@ -32,7 +32,8 @@ pub(crate) async fn receive(
 /// exchange messages: this broker then refuses an older copy of that directory even after a restart.
 pub(crate) async fn remember(known: &Arc<KnownStarts>, broker: BrokerId, start: KnownStart) {
     let (sender, receiver) = oneshot::channel();
-    let (volume, known) = (Arc::clone(known.volume()), Arc::clone(known));
+    let volume = Arc::clone(known.volume());
+    let known = Arc::clone(known);
     let note = move || {
         // The connection may have ended meanwhile.
         let _sent = sender.send(known.note(broker, start)).is_ok();

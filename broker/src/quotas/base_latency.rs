@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn ack_is_slow_far_above_the_base_of_its_stream() {
-        let (mut broker, mut stream) = (Broker::default(), BaseLatency::default());
+        let mut broker = Broker::default();
+        let mut stream = BaseLatency::default();
         broker.slow(&mut stream, 10, 10);
         assert_eq!(broker.slow(&mut stream, 10, 20), 0);
         assert_eq!(broker.slow(&mut stream, 10, 21), 100);
@@ -155,7 +156,8 @@ mod tests {
 
     #[test]
     fn base_follows_a_lasting_change_of_the_latency() {
-        let (mut broker, mut stream) = (Broker::default(), BaseLatency::default());
+        let mut broker = Broker::default();
+        let mut stream = BaseLatency::default();
         broker.slow(&mut stream, 10, 1);
         assert_eq!(broker.slow(&mut stream, 580, 50), 5_800);
         broker.slow(&mut stream, 20, 50);

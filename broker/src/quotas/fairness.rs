@@ -178,7 +178,8 @@ mod tests {
     #[test]
     fn only_other_identities_are_paced_and_all_their_streams() {
         let fairness = Fairness::new(Counter::default());
-        let (one, other) = (PrincipalKey::new(1), PrincipalKey::new(2));
+        let one = PrincipalKey::new(1);
+        let other = PrincipalKey::new(2);
         let mut streams = [one, other, other].map(|key| fairness.join(key, Duration::ZERO));
         fairness.protect(one);
         for stream in &mut streams[..2] {

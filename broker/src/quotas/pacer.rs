@@ -97,7 +97,8 @@ impl Pacer {
             return None;
         }
         self.last_number += 1;
-        let (number, due) = (QueueNumber(self.last_number), self.asked);
+        let number = QueueNumber(self.last_number);
+        let due = self.asked;
         self.queue.push_back(QueuedBytes {
             number,
             amount,
@@ -264,7 +265,8 @@ mod tests {
             sizes in proptest::collection::vec(100_u64..200_000, 1..40),
             reconnect_every in 2_u64..500,
         ) {
-            let (rate, steps) = (100_000, 10_000);
+            let rate = 100_000;
+            let steps = 10_000;
             let mut pacer = pacer(rate);
             let mut streams: Vec<_> = sizes.iter().map(|size| (*size, None)).collect();
             let mut passed = 0;

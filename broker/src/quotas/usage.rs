@@ -223,7 +223,9 @@ impl Quotas {
             return Ok(());
         }
         traffic.throttled.increment();
-        let (quota, limit, rate) = (&traffic.quota, direction.name(), rounded_size(pacer.rate()));
+        let quota = &traffic.quota;
+        let limit = direction.name();
+        let rate = rounded_size(pacer.rate());
         Err(QuotaRefusal {
             code: ErrorCode::QUOTA_EXCEEDED,
             detail: format!(

@@ -242,7 +242,8 @@ fn context_of(message: &eraftpb::Message) -> u64 {
 /// A message of the engine in its wire form, with `entries` in place of its own. None if peers have
 /// no message for it.
 pub(super) fn outbound(message: &eraftpb::Message, entries: Vec<PeerEntry>) -> Option<PeerBody> {
-    let (index, commit) = (LogIndex::new(message.index), LogIndex::new(message.commit));
+    let index = LogIndex::new(message.index);
+    let commit = LogIndex::new(message.commit);
     let log_term = Term::new(message.log_term);
     let commit_term = Term::new(message.commit_term);
     Some(match message.get_msg_type() {

@@ -63,7 +63,8 @@ mod tests {
     #[test]
     fn flush_is_due_once_per_interval() {
         let timer = FlushTimer::new(Duration::from_millis(50));
-        let (fast, slow) = (GroupId::new(1), GroupId::new(2));
+        let fast = GroupId::new(1);
+        let slow = GroupId::new(2);
         let mut flushes = Vec::new();
         for _ in 0..40 {
             for _ in 0..3 {

@@ -50,7 +50,8 @@ impl ProposalBudget {
         let units = u32::try_from(bytes.div_ceil(UNIT))
             .unwrap_or(u32::MAX)
             .max(1);
-        let (own, all) = (units.min(self.group_units), units.min(self.total_units));
+        let own = units.min(self.group_units);
+        let all = units.min(self.total_units);
         let closed = |_| GroupError::Closed;
         let own = Arc::clone(&self.group)
             .acquire_many_owned(own)

@@ -274,7 +274,8 @@ impl<M: StateMachine> IoScheduler<M> {
             queue.running = true;
         }
         let storage = Arc::clone(files.reader.storage());
-        let (io, files) = (Arc::clone(self), Arc::clone(files));
+        let io = Arc::clone(self);
+        let files = Arc::clone(files);
         let work = move || {
             if catch_unwind(AssertUnwindSafe(|| io.work(&files))).is_err() {
                 let error = "a write to the log panicked; see standard error".to_owned();
@@ -369,7 +370,9 @@ impl<M: StateMachine> IoScheduler<M> {
         job: WriteJob,
     ) -> Result<(), IoFailure> {
         let Some(writer) = writer else { return Ok(()) };
-        let (group, epoch, number) = (job.group, job.epoch, job.number);
+        let group = job.group;
+        let epoch = job.epoch;
+        let number = job.number;
         let saved = job
             .hard
             .map_or(Ok(()), |hard| self.states.save(job.replica, hard));
@@ -443,7 +446,8 @@ impl<M: StateMachine> IoScheduler<M> {
         let Some(files) = self.files(group) else {
             return;
         };
-        let (io, storage) = (Arc::clone(self), Arc::clone(files.reader.storage()));
+        let io = Arc::clone(self);
+        let storage = Arc::clone(files.reader.storage());
         let read = move || {
             let entries = match files.reader.entries(from, until, bytes_max) {
                 Err(ReadError::NoEntry { .. }) => Ok(Vec::new()),
@@ -464,7 +468,8 @@ impl<M: StateMachine> IoScheduler<M> {
         let Some(files) = self.files(job.group) else {
             return;
         };
-        let (io, storage) = (Arc::clone(self), Arc::clone(files.reader.storage()));
+        let io = Arc::clone(self);
+        let storage = Arc::clone(files.reader.storage());
         let save = move || io.checkpoint_now(&files, job);
         storage.submit(IoPool::Background, Box::new(save));
     }
@@ -481,7 +486,9 @@ impl<M: StateMachine> IoScheduler<M> {
         else {
             return;
         };
-        let (group, epoch, index) = (job.group, job.epoch, job.index);
+        let group = job.group;
+        let epoch = job.epoch;
+        let index = job.index;
         match files.checkpoints.write(&checkpoint_of(&job, end.chain)) {
             Ok(()) => self.complete(Completion::Checkpointed {
                 group,

@@ -33,7 +33,8 @@ impl LogEnd {
     pub(super) fn after(&self, entry: &Entry) -> Result<Self, Discontinuity> {
         let found = entry.batch.base_offset();
         if found != self.next_offset || entry.index != self.index.next() {
-            let (index, expected) = (entry.index, self.next_offset);
+            let index = entry.index;
+            let expected = self.next_offset;
             return Err(Discontinuity {
                 index,
                 found,

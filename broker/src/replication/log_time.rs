@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn log_ahead_of_the_clock_advances_at_half_speed() {
-        let (mut time, ahead) = (LogTime::default(), 100 * MINUTE);
+        let mut time = LogTime::default();
+        let ahead = 100 * MINUTE;
         let mut last = at(ahead);
         let mut now = 0;
         while now < last.micros() {
@@ -72,7 +73,8 @@ mod tests {
 
     #[test]
     fn clock_set_forward_moves_the_log_by_minutes_only() {
-        let (mut time, day) = (LogTime::default(), 1_440 * MINUTE);
+        let mut time = LogTime::default();
+        let day = 1_440 * MINUTE;
         let last = time.next(at(MINUTE), at(10 * day));
         assert_eq!(last, at(10 * day));
         let next = time.next(at(9 * day), last);

@@ -126,7 +126,10 @@ impl Membership {
     pub fn decode(bytes: &[u8]) -> Result<Self, MembershipError> {
         let mut rest = bytes;
         let mut list = || take_ids(&mut rest).ok_or(MembershipError(bytes.len()));
-        let (voters, outgoing, learners, next_learners) = (list()?, list()?, list()?, list()?);
+        let voters = list()?;
+        let outgoing = list()?;
+        let learners = list()?;
+        let next_learners = list()?;
         if rest.is_empty() {
             Ok(Self {
                 voters,

@@ -50,7 +50,9 @@ impl Outbox {
     }
 
     pub(super) fn put(&mut self, message: PeerMessage) {
-        let (group, to, lane) = (message.group, message.to, lane_of(&message.body));
+        let group = message.group;
+        let to = message.to;
+        let lane = lane_of(&message.body);
         let sender = self.sender.as_ref();
         match sender.and_then(|_| self.routes.broker_of(group, to)) {
             Some(broker) => self

@@ -57,10 +57,11 @@ pub fn recover<M: StateMachine>(
         create_log(storage, &spec.dir, identity, &first).map_err(|error| context.storage(error))?;
     }
     let committed = saved.map_or(LogIndex::ZERO, |saved| saved.commit);
-    let opened = open_committed_log(storage, &spec.dir, spec.log, committed);
-    let opened = opened.map_err(|error| context.storage(error))?;
+    let opened = open_committed_log(storage, &spec.dir, spec.log, committed)
+        .map_err(|error| context.storage(error))?;
     if opened.recovery.identity != identity {
-        let (dir, found) = (spec.dir.clone(), opened.recovery.identity);
+        let dir = spec.dir.clone();
+        let found = opened.recovery.identity;
         return Err(OpenError::Identity {
             dir,
             found,
@@ -92,7 +93,9 @@ pub(super) fn restore<M: StateMachine>(
         dir: &spec.dir,
         log: spec.log,
     };
-    let (writer, reader, checkpoints) = (opened.writer, opened.reader, opened.checkpoints);
+    let writer = opened.writer;
+    let reader = opened.reader;
+    let checkpoints = opened.checkpoints;
     let files = ReplicaFiles {
         writer,
         reader,

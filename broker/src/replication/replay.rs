@@ -158,8 +158,11 @@ impl<'a, M: StateMachine> Replay<'a, M> {
 
     fn read(&self, from: LogIndex) -> Result<Vec<Entry>, OpenError> {
         let end = self.recovery.last_index.next();
-        let entries = self.files.reader.entries(from, end, CHUNK_BYTES);
-        let entries = entries.map_err(|error| self.context.storage(error))?;
+        let entries = self
+            .files
+            .reader
+            .entries(from, end, CHUNK_BYTES)
+            .map_err(|error| self.context.storage(error))?;
         if entries.is_empty() {
             return Err(self.context.state(format!("entry {from} is missing")));
         }
@@ -241,7 +244,8 @@ impl<'a, M: StateMachine> Replay<'a, M> {
     /// Keeps the roller in step with the segment that holds the entry.
     fn note_stored(&mut self, entry: &Entry) {
         let begins = self.bases.contains_key(&entry.index);
-        let (len, time) = (frame_len(entry.batch.len()), entry.batch.append_time());
+        let len = frame_len(entry.batch.len());
+        let time = entry.batch.append_time();
         self.roller.note_stored(len, time, begins);
     }
 

@@ -427,7 +427,8 @@ impl<M: StateMachine> ReplicationCore<M> {
         spec: &GroupSpec,
         machine: M,
     ) -> Result<(Recovered<M>, ReplicaFiles), OpenError> {
-        let (disk, memory) = (self.io.storage(), self.io.memory());
+        let disk = self.io.storage();
+        let memory = self.io.memory();
         let volumes = Volumes { disk, memory };
         let volume = volumes.volume_of(spec)?;
         let mut saved = self.io.saved(spec.replica);

@@ -149,7 +149,9 @@ impl Store {
         entry: Entry,
         keep: bool,
     ) -> std::result::Result<(), Discontinuity> {
-        let (index, term, base) = (entry.index, entry.batch.term(), entry.batch.base_offset());
+        let index = entry.index;
+        let term = entry.batch.term();
+        let base = entry.batch.base_offset();
         if index <= self.last() {
             self.tail.truncate(index);
             drop(self.bases.split_off(&index));
@@ -263,7 +265,8 @@ impl Store {
         high: u64,
         max: Option<u64>,
     ) -> Vec<eraftpb::Entry> {
-        let (mut out, mut bytes) = (Vec::new(), 0_u64);
+        let mut out = Vec::new();
+        let mut bytes = 0_u64;
         for entry in entries {
             bytes = bytes.saturating_add(u64::try_from(entry.batch.len()).unwrap_or(u64::MAX));
             let full = max.is_some_and(|max| bytes > max) && !out.is_empty();
@@ -363,7 +366,8 @@ impl raft::Storage for Store {
     }
 
     fn term(&self, index: u64) -> Result<u64> {
-        let (point, index) = (self.point.index, LogIndex::new(index));
+        let point = self.point.index;
+        let index = LogIndex::new(index);
         if index < point {
             return Err(Error::Store(StorageError::Compacted));
         }

@@ -64,8 +64,11 @@ impl Tail {
 
     /// Bytes of the entries in memory that come after `index`.
     pub(super) fn bytes_behind(&self, index: LogIndex) -> usize {
-        let newest = self.slots.iter().rev();
-        let newest = newest.take_while(|slot| slot.end.index > index);
+        let newest = self
+            .slots
+            .iter()
+            .rev()
+            .take_while(|slot| slot.end.index > index);
         let held = newest.filter(|slot| slot.entry.is_some());
         held.map(|slot| slot.bytes).sum()
     }
@@ -131,7 +134,8 @@ impl Tail {
             .back()
             .map_or(self.before, |slot| (slot.end, slot.roller));
         let end = end.after(&entry)?;
-        let (len, time) = (frame_len(entry.batch.len()), entry.batch.append_time());
+        let len = frame_len(entry.batch.len());
+        let time = entry.batch.append_time();
         let begins_segment = match stored {
             Some(begins) => {
                 roller.note_stored(len, time, begins);
@@ -139,7 +143,8 @@ impl Tail {
             }
             None => roller.note(&entry),
         };
-        let (kind, bytes) = (entry.kind, entry.batch.len());
+        let kind = entry.kind;
+        let bytes = entry.batch.len();
         self.bytes += if keep { bytes } else { 0 };
         let entry = keep.then_some(entry);
         self.slots.push_back(Slot {

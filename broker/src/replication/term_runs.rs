@@ -80,7 +80,8 @@ mod tests {
     proptest! {
         #[test]
         fn runs_match_a_plain_list(steps in prop::collection::vec((0_u64..4, 0_u64..3, 0_u64..8), 1..60)) {
-            let (mut model, mut base) = (vec![1_u64], 1_u64);
+            let mut model = vec![1_u64];
+            let mut base = 1_u64;
             let mut terms = TermRuns::new(vec![(index(1), Term::new(1))], index(1));
             for (what, step, back) in steps {
                 let last = base + model.len() as u64 - 1;

@@ -44,7 +44,8 @@ impl Volumes<'_> {
             Durability::Memory => self.in_memory(spec)?,
         };
         if volume.may_have_lost && !spec.release {
-            let (group, replica) = (spec.group, spec.replica);
+            let group = spec.group;
+            let replica = spec.replica;
             let dir = spec.dir.clone();
             return Err(OpenError::Forgetful {
                 group,

@@ -51,7 +51,8 @@ impl Connection {
         let stream_rate = StreamRate::new(clock.monotonic());
         let principal = authenticated.principal.clone();
         let certificate = &authenticated.certificate;
-        let (not_after, issued) = (certificate.not_after(), certificate.issued());
+        let not_after = certificate.not_after();
+        let issued = certificate.issued();
         let serial = certificate.serial().into();
         Self {
             shared: SharedConnection::new(authenticated, clock, timings),

@@ -95,10 +95,12 @@ impl AcceptConfigs {
             };
             let profile = quic::accepted_profile(spec.plane);
             let tls = Arc::clone(&made_with.accept(spec.plane).config);
-            let (clock, closing) = (Arc::clone(clock), closing.clone());
+            let clock = Arc::clone(clock);
+            let closing = closing.clone();
             Arc::new(quic::server_config(profile, tls, clock, path, closing))
         };
-        let (loopback, network) = (config(true), config(false));
+        let loopback = config(true);
+        let network = config(false);
         Self {
             plane: spec.plane,
             tls: Arc::clone(spec.tls),

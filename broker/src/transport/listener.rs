@@ -115,7 +115,8 @@ impl Listener {
     /// once the listener is closed or its endpoint has failed. Cancel-safe.
     pub async fn accept(&self) -> Option<Connection> {
         let authenticated = self.accepted.lock().await.recv().await?;
-        let (clock, timings) = (self.clock.clone(), self.timings.clone());
+        let clock = self.clock.clone();
+        let timings = self.timings.clone();
         let limit = self.batch_bytes_max;
         Some(Connection::new(authenticated, clock, timings, limit))
     }
@@ -127,7 +128,8 @@ impl Listener {
 
     /// Closes the listener and every connection, with a code and a text.
     pub fn close(&self, code: ErrorCode, text: &str) {
-        let (code, reason) = (to_varint(code), close_reason(text));
+        let code = to_varint(code);
+        let reason = close_reason(text);
         self.closing.close(&self.endpoint, code, reason);
     }
 

@@ -234,7 +234,8 @@ impl PeerEndpoint {
             loopback: address.ip().to_canonical().is_loopback(),
             datagram_bytes_max: self.datagram_bytes_max,
         };
-        let (tls, closing) = (Arc::clone(&self.tls.current().dial), self.closing.clone());
+        let tls = Arc::clone(&self.tls.current().dial);
+        let closing = self.closing.clone();
         let config = quic::client_config(profile, tls, path, closing);
         let connecting = self.endpoint.connect_with(config, address, SERVER_NAME);
         let connecting = connecting.map_err(|error| DialError::Address {
@@ -250,7 +251,8 @@ impl PeerEndpoint {
 
     /// Closes the endpoint and every connection, with a code and a text.
     pub fn close(&self, code: ErrorCode, text: &str) {
-        let (code, reason) = (to_varint(code), close_reason(text));
+        let code = to_varint(code);
+        let reason = close_reason(text);
         self.closing.close(&self.endpoint, code, reason);
     }
 

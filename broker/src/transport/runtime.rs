@@ -78,7 +78,8 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_task_ends_and_drops_its_socket() {
-        let (tracker, cancel) = (TaskTracker::new(), CancellationToken::new());
+        let tracker = TaskTracker::new();
+        let cancel = CancellationToken::new();
         let runtime = TrackedRuntime {
             tracker: tracker.clone(),
             cancel: cancel.clone(),

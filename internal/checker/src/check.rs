@@ -82,7 +82,8 @@ impl<'a> Check<'a> {
             next.insert(partition, (offset + 1, seen.time));
             self.check_sent(seen);
             if let Some(first) = self.by_key.insert(&seen.key, seen.position) {
-                let (key, position) = (&seen.key, seen.position);
+                let key = &seen.key;
+                let position = seen.position;
                 let what = format_args!("{key} is twice in the log: {first}, {position}");
                 self.violated(Rule::Duplicate, what);
             }
@@ -99,7 +100,8 @@ impl<'a> Check<'a> {
 
     /// Checks that a record was sent with this content and to this partition.
     fn check_sent(&mut self, seen: &ObservedRecord) {
-        let (key, position) = (&seen.key, seen.position);
+        let key = &seen.key;
+        let position = seen.position;
         let Some(sent) = self.sent.get(key) else {
             return self.violated(
                 Rule::Phantom,
@@ -107,11 +109,13 @@ impl<'a> Check<'a> {
             );
         };
         if sent.content != seen.content {
-            let (is, was) = (seen.content, sent.content);
+            let is = seen.content;
+            let was = sent.content;
             let what = format_args!("{key} at {position} is {is:?}, was {was:?}");
             self.violated(Rule::Phantom, what);
         } else if sent.partition != position.partition {
-            let (is, was) = (position.partition, sent.partition);
+            let is = position.partition;
+            let was = sent.partition;
             let what = format_args!("{key} was sent to {was}, is in {is}");
             self.violated(Rule::Phantom, what);
         }
@@ -206,7 +210,8 @@ impl<'a> Check<'a> {
                 Entry::Occupied(mut before) => {
                     let before = before.insert(attempt.number);
                     if attempt.number <= before {
-                        let (key, position) = (&seen.key, seen.position);
+                        let key = &seen.key;
+                        let position = seen.position;
                         let what = format_args!("{key} at {position} is after {before}");
                         self.violated(Rule::ProducerOrder, what);
                     }
@@ -222,7 +227,8 @@ impl<'a> Check<'a> {
     fn consumer(&mut self, consumer: &str, stream: &[ObservedRecord]) {
         let mut next: BTreeMap<u32, u64> = BTreeMap::new();
         for seen in stream {
-            let (position, key) = (seen.position, &seen.key);
+            let position = seen.position;
+            let key = &seen.key;
             let RecordPosition { partition, offset } = position;
             let expected = next.insert(partition, offset + 1).unwrap_or(offset);
             if offset != expected {

@@ -126,8 +126,9 @@ impl ObservedRecord {
 impl From<&Record> for ObservedRecord {
     fn from(record: &Record) -> Self {
         let name = record.headers.get(NAME_HEADER);
-        let key = name.or(record.key.as_deref());
-        let key = key.unwrap_or_else(|| record.value_bytes());
+        let key = name
+            .or(record.key.as_deref())
+            .unwrap_or_else(|| record.value_bytes());
         Self {
             position: RecordPosition {
                 partition: record.partition.get(),

@@ -96,7 +96,8 @@ impl ChainVerifier {
             purpose,
             is_leaf: Cell::new(true),
         };
-        let (algorithms, anchors) = (self.algorithms.all, &self.anchors);
+        let algorithms = self.algorithms.all;
+        let anchors = &self.anchors;
         EndEntityCert::try_from(leaf)?
             .verify_for_usage(algorithms, anchors, intermediates, now, usage, None, None)
             .map(drop)

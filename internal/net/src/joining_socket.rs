@@ -355,7 +355,8 @@ mod tests {
 
         #[test]
         fn each_address_gets_its_datagrams_once_and_in_order(steps in prop::collection::vec(step(), 1..80)) {
-            let (endpoint, accepted) = (Endpoint::new(), RecordedSocket::default());
+            let endpoint = Endpoint::new();
+            let accepted = RecordedSocket::default();
             for (number, step) in (0u8..).zip(steps) {
                 match step {
                     Step::Send { port, len, segment } => {

@@ -25,7 +25,10 @@ impl TraceContext {
             let fits = part.len() == count && part.bytes().all(lower);
             fits.then(|| u128::from_str_radix(part, 16).ok()).flatten()
         };
-        let (version, trace, parent, flags) = (digits(2)?, digits(32)?, digits(16)?, digits(2)?);
+        let version = digits(2)?;
+        let trace = digits(32)?;
+        let parent = digits(16)?;
+        let flags = digits(2)?;
         let complete = version != 0xff && (version != 0 || parts.next().is_none());
         let parent = u64::try_from(parent).ok()?;
         let flags = u8::try_from(flags).ok()?;

@@ -188,8 +188,9 @@ mod tests {
     fn unreadable_key_returns_its_reason() {
         let encrypted = KEY.replace("PRIVATE", "ENCRYPTED PRIVATE");
         let header = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
-        let old = KEY.replace("PRIVATE", "RSA PRIVATE");
-        let old = old.replacen("KEY-----\n", header, 1);
+        let old = KEY
+            .replace("PRIVATE", "RSA PRIVATE")
+            .replacen("KEY-----\n", header, 1);
         for (text, expected) in [
             (String::new(), PemError::EMPTY),
             ("\u{feff}\n".to_owned(), PemError::EMPTY),

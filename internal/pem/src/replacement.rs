@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn replaced_file_keeps_its_mode_and_its_link() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, link) = (dir.path().join("cert.pem"), dir.path().join("link.pem"));
+        let file = dir.path().join("cert.pem");
+        let link = dir.path().join("link.pem");
         fs::write(&file, "old").unwrap();
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink("cert.pem", &link).unwrap();

@@ -37,8 +37,8 @@ pub(crate) fn all(text: &[u8]) -> Vec<Section<'_>> {
         let Some((label, content)) = cut(section, DASHES) else {
             break;
         };
-        let ended = cut(content, &[END, label, DASHES].concat());
-        let ended = ended.filter(|(body, _)| cut(body, BEGIN).is_none());
+        let ended = cut(content, &[END, label, DASHES].concat())
+            .filter(|(body, _)| cut(body, BEGIN).is_none());
         let body = ended.map(|(body, after)| {
             rest = after;
             body

@@ -202,7 +202,8 @@ impl KeyIndex {
     }
 
     fn store(&self, indexed: &mut IndexedKeys) -> Result<(), Fault> {
-        let (from, until) = (indexed.new_from, indexed.next);
+        let from = indexed.new_from;
+        let until = indexed.next;
         if !indexed.new.is_empty() {
             let mut writer = self.range_writer(from, indexed.new.len())?;
             for (key, entry) in indexed.new.sorted() {

@@ -207,7 +207,9 @@ impl KeyTable {
         let table = (|| {
             let mut fields = FieldReader::new(checked(&trailer)?);
             (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
-            let (root, pages, entries) = (fields.u64()?, fields.u64()?, fields.u64()?);
+            let root = fields.u64()?;
+            let pages = fields.u64()?;
+            let entries = fields.u64()?;
             (pages.checked_mul(PAGE_BYTES as u64)? == at).then_some(())?;
             Some(Self {
                 path: path.into(),

@@ -84,8 +84,10 @@ impl Manifest {
 
     /// Names of all files of the compacted log.
     pub(crate) fn files(&self) -> Vec<String> {
-        let parts = self.parts.iter();
-        let parts = parts.map(|(pass, part)| part_name(part.first, *pass));
+        let parts = self
+            .parts
+            .iter()
+            .map(|(pass, part)| part_name(part.first, *pass));
         let keys = (self.order.pass > 0).then(|| keys_name(self.order.pass));
         parts.chain(keys).collect()
     }
@@ -168,8 +170,10 @@ impl Manifest {
 
     /// Checks that the files exist and have their lengths. Their bytes are checked when they are read.
     fn check_files(&self, storage: &dyn Storage, dir: &Path) -> Result<(), OpenError> {
-        let parts = self.parts.iter();
-        let parts = parts.map(|(pass, part)| (part_path(dir, part.first, *pass), part.bytes));
+        let parts = self
+            .parts
+            .iter()
+            .map(|(pass, part)| (part_path(dir, part.first, *pass), part.bytes));
         let keys = (keys_path(dir, self.order.pass), self.keys.bytes);
         for (path, bytes) in parts.chain([keys]) {
             let file = storage.open(&path, Access::Read);

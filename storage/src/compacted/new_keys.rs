@@ -38,7 +38,8 @@ pub(crate) struct NewKeys {
 impl NewKeys {
     /// Adds a key, or replaces what is known about it. There must be less than 4 GiB of keys.
     pub(crate) fn insert(&mut self, key: &[u8], entry: KeyEntry) {
-        let (hasher, bytes) = (&self.hasher, &self.bytes);
+        let hasher = &self.hasher;
+        let bytes = &self.bytes;
         let found = self.slots.entry(
             hasher.hash_one(key),
             |slot| slot.key(bytes) == key,

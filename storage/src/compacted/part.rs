@@ -75,7 +75,9 @@ impl PartHead {
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader::new(checked(bytes)?);
         (fields.bytes(MAGIC.len())? == MAGIC).then_some(())?;
-        let (group, tag, topic_hash) = (fields.u32()?, fields.u64()?, fields.u32()?);
+        let group = fields.u32()?;
+        let tag = fields.u64()?;
+        let topic_hash = fields.u32()?;
         Some(Self {
             tag: GroupTag::new(tag),
             origin: RunOrigin {
@@ -305,13 +307,15 @@ impl Part {
             .blocks
             .partition_point(|block| block.offset <= from)
             .saturating_sub(1);
-        let (mut batches, mut bytes) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         let blocks = self.blocks.iter().enumerate().skip(first);
         for (number, block) in blocks.take_while(|(_, block)| block.offset < until) {
             let Some(runs) = self.runs(number, block, mode)? else {
                 return Ok((!batches.is_empty()).then_some(batches));
             };
-            let (mut rest, mut at) = (&*runs, block.before());
+            let mut rest = &*runs;
+            let mut at = block.before();
             while !rest.is_empty() {
                 let damaged = || self.damaged(block, "a run of records is damaged");
                 let run = RecordRun::decode(&mut rest, &mut at).ok_or_else(damaged)?;
@@ -350,7 +354,8 @@ impl Part {
         };
         bytes.truncate(count);
         let mut fields = FieldReader::new(&bytes);
-        let (length, crc) = (fields.u32(), fields.u32());
+        let length = fields.u32();
+        let crc = fields.u32();
         let runs = bytes.split_off(BLOCK_HEAD_BYTES.min(bytes.len()));
         let whole = length.map(|length| in_memory(length.into())) == Some(runs.len())
             && crc == Some(crc32c(&runs));

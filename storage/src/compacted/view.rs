@@ -40,7 +40,8 @@ impl Drop for ListedFile {
         if !self.unlisted.load(Ordering::Relaxed) {
             return;
         }
-        let (storage, path) = (Arc::clone(&self.storage), std::mem::take(&mut self.path));
+        let storage = Arc::clone(&self.storage);
+        let path = std::mem::take(&mut self.path);
         let remove = move || {
             // The next start removes it otherwise.
             if let Err(error) = storage.remove(&path) {
@@ -92,8 +93,10 @@ impl CompactedView {
             })
         };
         let keys_file = listed(keys_path(dir, manifest.order.pass));
-        let parts = manifest.parts.iter();
-        let parts = parts.map(|(pass, part)| listed(part_path(dir, part.first, *pass)));
+        let parts = manifest
+            .parts
+            .iter()
+            .map(|(pass, part)| listed(part_path(dir, part.first, *pass)));
         Ok(Self {
             keys: KeyTable::open(&**storage, &keys_file.path)?,
             parts: parts.collect(),

@@ -214,7 +214,8 @@ impl CompactionPass {
     }
 
     fn index(&mut self, from: Offset) -> Result<usize, PassError> {
-        let (index, until) = (&self.log.shared().keys, self.order.until);
+        let index = &self.log.shared().keys;
+        let until = self.order.until;
         if let Some(bytes) = self.log.extend_index(index, until)? {
             self.work = Work::Index { from };
             return Ok(bytes);
@@ -389,14 +390,17 @@ impl CompactionPass {
 
     /// Completes a part and commits it in place of the files that it was copied from.
     fn end_part(&mut self, next: Offset) -> Result<(), PassError> {
-        let part = self.part.take();
-        let part = part.map(|part| part.finish(&**self.log.storage(), next));
+        let part = self
+            .part
+            .take()
+            .map(|part| part.finish(&**self.log.storage(), next));
         let part = part.transpose()?;
         let Some(before) = self.log.shared().compacted() else {
             return Ok(());
         };
         let mut manifest = before.manifest.clone();
-        let (pass, done) = (self.order.pass, manifest.done);
+        let pass = self.order.pass;
+        let done = manifest.done;
         let new = manifest
             .parts
             .partition_point(|(_, part)| part.next <= done);

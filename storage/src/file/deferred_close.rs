@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn only_a_large_removed_file_is_closed_by_a_storage_thread() {
-        let (dir, storage) = (tempfile::tempdir().unwrap(), DiskStorage::new());
+        let dir = tempfile::tempdir().unwrap();
+        let storage = DiskStorage::new();
         let (proceed, waiting) = mpsc::channel();
         let block = move || waiting.recv().unwrap();
         storage.submit(IoPool::Background, Box::new(block));

@@ -173,10 +173,8 @@ impl Storage for RamStorage {
     }
 
     fn space(&self, _path: &Path) -> io::Result<Space> {
-        let (used, total) = (
-            self.budget.used.load(Ordering::Relaxed),
-            self.budget.bytes_max,
-        );
+        let used = self.budget.used.load(Ordering::Relaxed);
+        let total = self.budget.bytes_max;
         Ok(Space {
             free: total.saturating_sub(used),
             total,
@@ -251,7 +249,8 @@ impl FilePages {
     fn read(&self, buffer: &mut [u8], position: u64) -> usize {
         let rest = usize::try_from(self.len.saturating_sub(position)).unwrap_or(usize::MAX);
         let count = buffer.len().min(rest);
-        let (mut at, mut out) = (position, buffer.get_mut(..count).unwrap_or_default());
+        let mut at = position;
+        let mut out = buffer.get_mut(..count).unwrap_or_default();
         while !out.is_empty() {
             let (page, offset) = page_and_offset(at);
             let (now, later) = out.split_at_mut((PAGE - offset).min(out.len()));
@@ -267,7 +266,8 @@ impl FilePages {
     }
 
     fn write(&mut self, bytes: &[u8], position: u64, budget: &PageBudget) -> io::Result<()> {
-        let (mut at, mut rest) = (position, bytes);
+        let mut at = position;
+        let mut rest = bytes;
         while !rest.is_empty() {
             let (page, offset) = page_and_offset(at);
             let (now, later) = rest.split_at((PAGE - offset).min(rest.len()));

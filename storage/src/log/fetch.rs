@@ -173,7 +173,8 @@ impl FoundFrame {
     }
 
     pub(crate) fn entry(self) -> Result<Entry, (u64, &'static str)> {
-        let (index, kind) = (self.frame.index, self.frame.kind);
+        let index = self.frame.index;
+        let kind = self.frame.kind;
         Ok(Entry {
             index,
             kind,

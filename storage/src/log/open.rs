@@ -157,7 +157,8 @@ pub(crate) fn open_with(
         ));
     }
     scan.make_durable(&**storage)?;
-    let (torn, crc) = (scan.torn, scan.crc);
+    let torn = scan.torn;
+    let crc = scan.crc;
     let state = SegmentMap::new(sealed, scan.segment);
     let indices = checkpoints
         .indices()
@@ -353,7 +354,8 @@ fn open_writer(
             let why = "the newest segment was not scanned";
             return Err(OpenError::damaged(&active.path, 0, why));
         };
-        let (file, limit) = (Arc::clone(&loaded.file), config.preallocation_limit());
+        let file = Arc::clone(&loaded.file);
+        let limit = config.preallocation_limit();
         ActiveFile::new(file, &active.path, active.fingerprint, active.end, limit)
     };
     active_file.crc = Some(crc);
@@ -368,7 +370,8 @@ fn newest_checkpoint(
     state: &SegmentMap,
     dir: &Path,
 ) -> Result<Checkpoint, OpenError> {
-    let (before_first, last) = (state.first_index().prev(), state.last_index());
+    let before_first = state.first_index().prev();
+    let last = state.last_index();
     if let Some(beyond) = indices.last().filter(|index| **index > last) {
         let why = "the log ends before this checkpoint";
         return Err(OpenError::damaged(&checkpoint_path(dir, *beyond), 0, why));

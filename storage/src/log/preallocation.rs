@@ -91,7 +91,8 @@ impl Preallocation {
 
     /// Starts preallocating the next chunk if the writer is close to the frontier. `written`: the range that the last flush covered.
     pub(crate) fn advance(&mut self, storage: &Arc<dyn Storage>, path: &Path, written: Range<u64>) {
-        let (flushed, written) = (written.end.saturating_sub(written.start), written.end);
+        let flushed = written.end.saturating_sub(written.start);
+        let written = written.end;
         self.small_flushes = match flushed > FLUSH_MAX {
             true => 0,
             false => self.small_flushes.saturating_add(1),

@@ -164,7 +164,8 @@ impl LogReader {
             let next = match view {
                 None => from,
                 Some(view) if from < view.manifest.start => {
-                    let (start, end) = (view.manifest.start, self.log_end());
+                    let start = view.manifest.start;
+                    let end = self.log_end();
                     return Err(ReadError::OutOfRange { start, end });
                 }
                 Some(view) => match view.read(from, until, bytes_max, mode)? {
@@ -192,7 +193,8 @@ impl LogReader {
     ) -> Result<ReadOutcome, ReadError> {
         {
             let state = self.shared.state.read();
-            let (start, end) = (state.log_start(), state.log_end());
+            let start = state.log_start();
+            let end = state.log_end();
             if from < start || from > end {
                 return Err(ReadError::OutOfRange { start, end });
             }
@@ -224,7 +226,8 @@ impl LogReader {
         }
         let to = to.min(last.next());
         let mut entries: Vec<Entry> = Vec::new();
-        let (mut next, mut bytes_left) = (from, bytes_max);
+        let mut next = from;
+        let mut bytes_left = bytes_max;
         while next < to && (entries.is_empty() || bytes_left > 0) {
             let wanted = ReadTarget::Entries(next, to);
             let more = self.visit(&wanted, bytes_left, ReadMode::Blocking, |_, frames| {
@@ -346,14 +349,16 @@ fn busy() -> std::io::Error {
 fn locate<'a>(state: &'a SegmentMap, wanted: &ReadTarget) -> Result<&'a Segment, ReadError> {
     match wanted {
         ReadTarget::Offsets(from, _) => {
-            let (start, end) = (state.log_start(), state.log_end());
+            let start = state.log_start();
+            let end = state.log_end();
             if *from < start || *from >= end {
                 return Err(ReadError::OutOfRange { start, end });
             }
             Ok(state.segment_after(|segment| segment.next_offset() <= *from))
         }
         ReadTarget::Entries(from, _) => {
-            let (first, last) = (state.first_index(), state.last_index());
+            let first = state.first_index();
+            let last = state.last_index();
             if *from < first || *from > last {
                 return Err(ReadError::NoEntry { first, last });
             }

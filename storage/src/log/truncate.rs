@@ -233,8 +233,11 @@ impl LogWriter {
             later.map(|segment| segment.path.clone()).collect()
         };
         for path in &later {
-            let file = self.shared.storage.open(path, Access::Write);
-            let file = file.map_err(|error| Fault::of(path, error))?;
+            let file = self
+                .shared
+                .storage
+                .open(path, Access::Write)
+                .map_err(|error| Fault::of(path, error))?;
             clear_successor_mark(&*file, path)?;
         }
         clear_successor_mark(&*kept.file, &kept.path)

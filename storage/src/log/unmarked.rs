@@ -148,7 +148,9 @@ impl SegmentScan {
         mut take: impl FnMut(&[u8], u64) -> Result<(), Fault>,
     ) -> Result<(), OpenError> {
         let end = self.segment.end.position;
-        let (mut at, mut crc, mut bytes) = (from, Crc::new(), Vec::new());
+        let mut at = from;
+        let mut crc = Crc::new();
+        let mut bytes = Vec::new();
         while at < end {
             self.read(at, CHUNK, end, &mut bytes)?;
             if bytes.is_empty() {

@@ -60,7 +60,8 @@ impl SegmentRoller {
     /// Adds the next entry; returns whether it begins a new segment.
     pub fn note(&mut self, entry: &Entry) -> bool {
         let rolls = self.rolls_before(entry);
-        let (len, time) = (frame_len(entry.batch.len()), entry.batch.append_time());
+        let len = frame_len(entry.batch.len());
+        let time = entry.batch.append_time();
         self.note_stored(len, time, rolls);
         rolls
     }

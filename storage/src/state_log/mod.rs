@@ -260,7 +260,8 @@ fn decode_block(bytes: &[u8]) -> Option<Block> {
     let mut records = Vec::with_capacity(count);
     while !fields.is_empty() {
         let replica = ReplicaId::new(fields.u64()?);
-        let (term, vote) = (Term::new(fields.u64()?), ReplicaId::new(fields.u64()?));
+        let term = Term::new(fields.u64()?);
+        let vote = ReplicaId::new(fields.u64()?);
         let commit = LogIndex::new(fields.u64()?);
         records.push((replica, HardState { term, vote, commit }));
     }

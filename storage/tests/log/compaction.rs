@@ -94,7 +94,8 @@ fn written_values(all: &[Entry]) -> Values {
 
 /// All records of a log, read in small pieces.
 fn stored(reader: &LogReader) -> Vec<(u64, String, Option<String>)> {
-    let (mut next, end) = (reader.log_start().get(), reader.log_end().get());
+    let mut next = reader.log_start().get();
+    let end = reader.log_end().get();
     let mut all: Vec<(u64, _, _)> = Vec::new();
     while next < end {
         let batches = read(reader, next, end, 700);
@@ -121,8 +122,9 @@ fn check(opened: &OpenedLog, all: &[Entry], what: &str) {
     assert_eq!(values(stored(&opened.reader)), expected, "{what}");
     let end = opened.reader.log_end();
     for key in (0..40).map(|number| format!("key-{number}")) {
-        let found = newest_record(&opened.reader, &key, end).unwrap();
-        let found = found.map(|batch| decoded(&batch).remove(0));
+        let found = newest_record(&opened.reader, &key, end)
+            .unwrap()
+            .map(|batch| decoded(&batch).remove(0));
         let found = found.map(|(offset, _, value)| (offset, value.unwrap()));
         assert_eq!(found, expected.get(&key).cloned(), "{what}: {key}");
     }
@@ -176,8 +178,9 @@ fn trim(memory: &SimulatedStorage, opened: &mut OpenedLog) {
 
 /// The compacted files and their bytes.
 fn files(memory: &SimulatedStorage, storage: &Arc<dyn Storage>) -> BTreeMap<String, Vec<u8>> {
-    let names = names(storage).into_iter();
-    let names = names.filter(|name| name.ends_with(".part") || name.ends_with(".keys"));
+    let names = names(storage)
+        .into_iter()
+        .filter(|name| name.ends_with(".part") || name.ends_with(".keys"));
     let names = names.filter(|name| !name.starts_with("newest"));
     names
         .map(|name| (name.clone(), memory.contents(&dir().join(&name)).unwrap()))
@@ -203,7 +206,8 @@ proptest! {
         let all = history(seed, total + 5, keys);
         let (memory, storage) = memory();
         let mut opened = create(&storage, SEGMENT);
-        let (mut written, mut before) = (0, 0);
+        let mut written = 0;
+        let mut before = 0;
         for (pass, count) in (1..).zip(&cuts) {
             opened.writer.write(&all[written..written + count], true).unwrap();
             written += count;
@@ -336,8 +340,9 @@ fn missing_or_empty_compacted_file_is_damage() {
                 }
             }
             let left = contents(&memory, &storage);
-            let refused = try_open(&storage, SEGMENT).map(drop);
-            let refused = refused.expect_err("a file is missing or empty");
+            let refused = try_open(&storage, SEGMENT)
+                .map(drop)
+                .expect_err("a file is missing or empty");
             assert!(
                 matches!(refused, OpenError::Damaged { .. }),
                 "{name}: {refused}"
@@ -438,8 +443,11 @@ fn key_is_found_after_a_pass_has_removed_the_indexed_record() {
     let mut replaced = 0;
     for (key, (offset, _)) in written_values(&all) {
         if let Some((before, _)) = earlier.get(&key) {
-            let found = opened.reader.record_of_key(key.as_bytes(), indexed[&key]);
-            let found = found.unwrap().unwrap();
+            let found = opened
+                .reader
+                .record_of_key(key.as_bytes(), indexed[&key])
+                .unwrap()
+                .unwrap();
             assert_eq!(found.base_offset().get(), offset, "{key}");
             replaced += u64::from(*before < offset);
         }
@@ -499,11 +507,13 @@ fn keys_are_found_on_a_full_disk_without_its_reserve() {
             found.and_then(|batch| decoded(&batch).remove(0).2)
         };
         let found = [0, 1, 2, 3_998, 3_999, 4_000].map(value);
-        let (old, new) = (Some("old"), Some("new"));
+        let old = Some("old");
+        let new = Some("new");
         let found = found.each_ref().map(Option::as_deref);
         assert_eq!(found, [old, new, None, new, old, None]);
     };
-    let (files, length) = (names(&storage), memory.contents(reserve).unwrap().len());
+    let files = names(&storage);
+    let length = memory.contents(reserve).unwrap().len();
     memory.limit_space(Some(100_000));
     check();
     let pass = compact(&opened.reader, order(1, end, 0));

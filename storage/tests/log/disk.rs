@@ -64,7 +64,8 @@ fn preallocation_never_overwrites_entries() {
 
 #[test]
 fn zeros_are_written_only_ahead_of_many_small_flushes() {
-    let (root, disk) = (tempfile::tempdir().unwrap(), Arc::new(DiskStorage::new()));
+    let root = tempfile::tempdir().unwrap();
+    let disk = Arc::new(DiskStorage::new());
     let storage: Arc<dyn Storage> = disk.clone();
     let mut opened = start(&storage, root.path(), 64 << 20);
     let has_zeros = || {
@@ -133,7 +134,8 @@ fn readers_stay_correct_while_the_log_is_truncated() {
                 // No truncation reaches the first third.
                 let from = worker.log_end().get() / 3;
                 assert!(!read_from_memory_if_possible(&worker, from).is_empty());
-                let (first, last) = (worker.first_index(), worker.last_index());
+                let first = worker.first_index();
+                let last = worker.last_index();
                 match worker.entries(last, last.next(), 1 << 20) {
                     Ok(found) => assert!(found.len() <= 1),
                     Err(quorate_storage::ReadError::NoEntry { .. }) => {}

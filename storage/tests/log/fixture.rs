@@ -238,7 +238,8 @@ pub fn entries(count: usize, len: usize) -> Vec<Entry> {
 }
 
 pub fn all_entries(reader: &LogReader) -> Vec<Entry> {
-    let (first, last) = (reader.first_index(), reader.last_index());
+    let first = reader.first_index();
+    let last = reader.last_index();
     if first > last {
         return Vec::new();
     }

@@ -196,7 +196,8 @@ impl Pair {
 
     fn read_offset(&self, at: u16, bytes: usize) {
         let reader = &self.log.as_ref().unwrap().reader;
-        let (start, end) = (reader.log_start().get(), reader.log_end().get());
+        let start = reader.log_start().get();
+        let end = reader.log_end().get();
         if start == end {
             return;
         }
@@ -320,7 +321,8 @@ proptest! {
         opened.writer.close().unwrap();
         for name in names(&straight).iter().filter(|name| name.ends_with(".seg")) {
             let path = dir().join(name);
-            let (a, b) = (one.contents(&path).unwrap(), other.contents(&path).unwrap_or_default());
+            let a = one.contents(&path).unwrap();
+            let b = other.contents(&path).unwrap_or_default();
             prop_assert!(a[4096..] == b[4096..], "{name} differs");
         }
     }

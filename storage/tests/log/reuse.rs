@@ -154,7 +154,8 @@ fn crash_while_few_of_many_removed_files_are_kept_leaves_no_gap() {
 /// which has a further spare file. Also returns how many entries are written.
 fn reusing(all: &[Entry]) -> (Arc<SimulatedStorage>, Arc<dyn Storage>, OpenedLog, usize) {
     let (memory, storage, mut opened) = trimmed(&all[..16]);
-    let (count, mut written) = (opened.reader.segments().len(), 16);
+    let count = opened.reader.segments().len();
+    let mut written = 16;
     while opened.reader.segments().len() == count {
         opened.writer.write(&all[written..=written], true).unwrap();
         written += 1;

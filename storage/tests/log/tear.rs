@@ -454,7 +454,8 @@ proptest::proptest! {
             memory.plant(&path, &bytes);
         }
         let Ok(mut opened) = try_open(&storage, 8_000) else { return Ok(()) };
-        let (first, last) = (opened.reader.first_index(), opened.reader.last_index());
+        let first = opened.reader.first_index();
+        let last = opened.reader.last_index();
         if first <= last {
             if let Ok(found) = opened.reader.entries(first, last.next(), usize::MAX) {
                 assert!(same(&found, &written[..found.len()]));

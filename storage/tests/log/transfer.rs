@@ -304,8 +304,8 @@ fn interrupted_installation_gives_the_old_or_the_new_log() {
                 memory.stop_after(stop % 7);
                 drop(try_open(&storage, SEGMENT));
                 memory.crash(crash);
-                let opened = try_open(&storage, SEGMENT);
-                let mut opened = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
+                let mut opened =
+                    try_open(&storage, SEGMENT).unwrap_or_else(|error| panic!("{what}: {error}"));
                 let found = all_entries(&opened.reader);
                 let is_new = opened.recovery.newest.index == source.point && same(&found, new);
                 let is_old = opened.recovery.newest == initial_checkpoint() && same(&found, &own);
@@ -459,7 +459,8 @@ fn files_of_another_snapshot_are_reused_only_if_equal() {
     let first = Source::trimmed(60, 2);
     let later = Source::trimmed(60, 4);
     assert!(first.point < later.point);
-    let (mut one, two) = (first.export_snapshot(), later.export_snapshot());
+    let mut one = first.export_snapshot();
+    let two = later.export_snapshot();
     let (_, storage, _old) = receiver(&[]);
     let mut import = begin(&storage, &one).unwrap();
     transfer(&mut import, &mut one, 5000, usize::MAX);
@@ -612,7 +613,8 @@ fn snapshot_larger_than_the_free_space_is_refused() {
 #[test]
 fn exported_segments_are_kept_when_the_log_is_trimmed() {
     let mut source = Source::new(60);
-    let (mut early, mut late) = (source.export_snapshot(), source.export_snapshot());
+    let mut early = source.export_snapshot();
+    let mut late = source.export_snapshot();
     let whole: Vec<_> = (0..early.files().len())
         .map(|file| early.read(file, 0, 1 << 20).unwrap())
         .collect();

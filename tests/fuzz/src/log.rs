@@ -166,9 +166,11 @@ fn examine(storage: &Arc<dyn Storage>) {
 
 /// Reads the log. Opening does not verify sealed segments completely, so reading may still report damage.
 fn read(reader: &LogReader) {
-    let (first, last) = (reader.first_index(), reader.last_index());
+    let first = reader.first_index();
+    let last = reader.last_index();
     drop(reader.entries(first, last.next(), usize::MAX));
-    let (start, end) = (reader.log_start(), reader.log_end());
+    let start = reader.log_start();
+    let end = reader.log_end();
     drop(reader.read(start, end, usize::MAX, ReadMode::Blocking));
     drop(reader.offset_at_time(1_020));
 }

@@ -179,7 +179,8 @@ async fn fenced(peers: Option<&Peers>) -> String {
     let Some(peers) = peers else {
         return pending().await;
     };
-    let (states, mut rounds) = (peers.states(), 0);
+    let states = peers.states();
+    let mut rounds = 0;
     loop {
         let states = Arc::clone(&states.borrow());
         let reason = states.values().filter(|peer| peer.fences);

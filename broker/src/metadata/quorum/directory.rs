@@ -158,8 +158,9 @@ impl BrokerDirectory {
             if state.is_some_and(|state| state.state == Reach::Up) {
                 return None;
             }
-            let obstacle = state.and_then(PeerState::obstacle);
-            let obstacle = obstacle.unwrap_or("no connection");
+            let obstacle = state
+                .and_then(PeerState::obstacle)
+                .unwrap_or("no connection");
             Some(format!("broker {other} ({obstacle})"))
         });
         unreachable.collect::<Vec<_>>().join(", ")

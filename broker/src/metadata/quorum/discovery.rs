@@ -54,8 +54,10 @@ async fn members_from_peers(
 ) -> PeerJoined {
     let mut rounds_without_leader = 0;
     loop {
-        let leader = group.status().leader;
-        let leader = leader.and_then(|leader| directory.broker_of(leader));
+        let leader = group
+            .status()
+            .leader
+            .and_then(|leader| directory.broker_of(leader));
         let connected = leader.is_some_and(|leader| directory.is_reachable(leader));
         peers.set_members_current(connected);
         if connected {

@@ -74,7 +74,8 @@ pub(crate) async fn join_or_bootstrap(
     let reasons = Mutex::new(String::new());
     let rounds = async {
         loop {
-            let (mut answers, mut obstacles) = (Vec::new(), Vec::new());
+            let mut answers = Vec::new();
+            let mut obstacles = Vec::new();
             for seed in config.seeds.iter().filter(|seed| seed.id != config.id) {
                 let answer = match request_members(peers, seed.id).await {
                     Ok(joined) => match origin_from(config, &joined)? {
@@ -170,8 +171,11 @@ fn origin_from(
     if joined.members.is_empty() {
         return Ok(Err("it is bootstrapping the cluster".to_owned()));
     }
-    let own = joined.members.iter().find(|member| member.id == id);
-    let own = own.ok_or_else(|| MetadataStartError::Register(not_member(id)))?;
+    let own = joined
+        .members
+        .iter()
+        .find(|member| member.id == id)
+        .ok_or_else(|| MetadataStartError::Register(not_member(id)))?;
     // With the replica of its lost directory, this broker would vote without the entries that it has acknowledged.
     if own
         .storage

@@ -59,8 +59,10 @@ impl BrokerDirectory {
             .peers
             .as_ref()
             .map(|peers| peers.states().borrow().clone());
-        let others = topology.brokers().iter();
-        let others = others.filter(|(id, _)| **id != self.own_id);
+        let others = topology
+            .brokers()
+            .iter()
+            .filter(|(id, _)| **id != self.own_id);
         let found = others.filter_map(|(id, broker)| {
             let peer = states.as_ref().and_then(|states| states.get(id));
             Some((*id, broker.name.clone(), obstacle(level, broker, peer)?))
@@ -166,7 +168,8 @@ pub(crate) async fn publish_level(
             peers.set_feature_level(level);
         }
         tracing::info!(level, "the cluster has a new feature level");
-        let (disk, data_dir) = (Arc::clone(&storage), data_dir.clone());
+        let disk = Arc::clone(&storage);
+        let data_dir = data_dir.clone();
         let save = move || {
             if let Err(error) = save_feature_level(disk.as_ref(), &data_dir, level) {
                 tracing::warn!(%error, "could not write the feature level to the data directory");

@@ -153,7 +153,8 @@ fn command_of(change: &ClusterChange, topology: &Topology) -> Result<PlanCommand
 }
 
 fn add_command(change: &ClusterChange) -> Result<PlanCommand, MetadataError> {
-    let (id, name) = (change.broker, change.name.as_str());
+    let id = change.broker;
+    let name = change.name.as_str();
     let well_formed = name.len() <= NAME_BYTES_MAX
         && name.bytes().all(
             |byte| matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-'),
@@ -186,8 +187,9 @@ fn partition_named(
 ) -> Result<PartitionRef, MetadataError> {
     let name = change.topic.as_str();
     let unknown = || MetadataError::unknown_topic(name);
-    let topic = TopicName::try_from(name).ok();
-    let topic = topic.and_then(|name| topology.topic_named(&name));
+    let topic = TopicName::try_from(name)
+        .ok()
+        .and_then(|name| topology.topic_named(&name));
     let topic = topic.ok_or_else(unknown)?;
     let mut assignments = topic.assignments().map(|(partition, _)| partition);
     assignments

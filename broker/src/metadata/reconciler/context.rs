@@ -51,7 +51,8 @@ impl ReconcilerContext {
 
     /// The members that are not connected.
     pub(crate) fn brokers_down(&self) -> Vec<BrokerId> {
-        let (topology, up) = (self.topology(), self.liveness.up());
+        let topology = self.topology();
+        let up = self.liveness.up();
         let down = topology.brokers.keys().filter(|id| !up.contains(id));
         down.copied().collect()
     }

@@ -190,7 +190,8 @@ impl Reconciler {
         inspected: &[(Partition, Inspection)],
         may_transfer: bool,
     ) -> bool {
-        let (mut changes, mut done) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut done = Vec::new();
         for (partition, now) in inspected {
             let group = partition.spec().group;
             let Some(pending_move) = self.pending_moves.get(&group) else {

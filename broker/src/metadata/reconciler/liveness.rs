@@ -60,8 +60,10 @@ impl Liveness {
         };
         let states = peers.states();
         let states = states.borrow();
-        let refusing = states.values().filter(|peer| peer.denies_membership);
-        let refusing = refusing.count();
+        let refusing = states
+            .values()
+            .filter(|peer| peer.denies_membership)
+            .count();
         match states.values().any(|peer| peer.state == Reach::Up) {
             false if refusing * 2 > states.len() => MembershipDenial::Most,
             false if refusing > 0 => MembershipDenial::Some,
@@ -78,7 +80,8 @@ impl Liveness {
 
 /// The brokers that can be made leaders now.
 pub(crate) fn eligible_leaders(topology: &Topology, liveness: &Liveness) -> BTreeSet<BrokerId> {
-    let (mut eligible, unfit) = (liveness.up(), liveness.unfit_to_lead());
+    let mut eligible = liveness.up();
+    let unfit = liveness.unfit_to_lead();
     eligible.retain(|id| {
         let known = topology.brokers.get(id);
         known.is_some_and(|broker| broker.may_lead()) && !unfit.contains(id)

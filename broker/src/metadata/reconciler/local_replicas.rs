@@ -201,7 +201,8 @@ impl LocalReplicas {
             let now = std::mem::replace(&mut specs, later);
             let registry = self.registry.clone();
             let opening = now.into_iter().map(|spec| async {
-                let (group, made) = (spec.group, spec.made);
+                let group = spec.group;
+                let made = spec.made;
                 (group, made, registry.open(spec).await)
             });
             for (group, made, opened) in join_all(opening).await {
@@ -215,7 +216,8 @@ impl LocalReplicas {
     }
 
     fn handle_opened(&mut self, partition: Partition, made: bool) {
-        let (group, replica) = (partition.spec().group, partition.spec().replica);
+        let group = partition.spec().group;
+        let replica = partition.spec().replica;
         self.open.insert(group, replica);
         self.failed.remove(&group);
         if made {

@@ -66,8 +66,11 @@ pub(crate) fn pending_moves(
             let inflow = inflows.entry(broker).or_default();
             (inflow.moves, inflow.bytes) = (inflow.moves + 1, inflow.bytes.saturating_add(bytes));
         }
-        let to = assignment.planned().iter().map(|held| held.replica);
-        let to = to.collect();
+        let to = assignment
+            .planned()
+            .iter()
+            .map(|held| held.replica)
+            .collect();
         pending_moves.insert(partition.group, PendingMove { partition, to });
     }
     pending_moves

@@ -18,7 +18,8 @@ const REJECTED_MAX: u32 = 10;
 
 /// Reports the removal of this broker.
 pub(crate) async fn watch_removal(context: ReconcilerContext, stop: CancellationToken) {
-    let (mut was_member, mut rejected) = (false, 0);
+    let mut was_member = false;
+    let mut rejected = 0;
     loop {
         let topology = context.topology();
         let own = topology.brokers.get(&context.own_id());

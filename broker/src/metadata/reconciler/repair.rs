@@ -104,7 +104,9 @@ impl ReconcilerContext {
     /// Reopens a replica after its first read error. Such errors are often temporary, and the
     /// replica may be complete.
     fn reopen_after_read_error(&self, damage: &Damage, reopened: &mut ReopenedReplicas) -> bool {
-        let (replica, partition, why) = (damage.replica, &damage.label, &damage.why);
+        let replica = damage.replica;
+        let partition = &damage.label;
+        let why = &damage.why;
         if reopened.allow(replica) {
             tracing::warn!(partition, why, "read error: reopening the replica");
             self.registry.request_reopen(replica);
@@ -122,7 +124,8 @@ impl ReconcilerContext {
             return;
         }
         *rounds = rounds.saturating_add(1);
-        let (partition, why) = (&damage.label, &damage.why);
+        let partition = &damage.label;
+        let why = &damage.why;
         if damage.ended && *rounds == ROUNDS_TO_REOPEN {
             tracing::warn!(partition, why, "no leader: reopening the stopped replica");
             self.registry.request_reopen(damage.replica);
@@ -139,7 +142,8 @@ impl ReconcilerContext {
 
     /// Whether a majority of the group's brokers is reachable, this one included.
     fn has_majority(&self, damage: &Damage) -> bool {
-        let (topology, up) = (self.topology(), self.liveness.up());
+        let topology = self.topology();
+        let up = self.liveness.up();
         let partition = partition_of_damage(damage);
         topology.assignment(partition).is_some_and(|assignment| {
             let replicas = &assignment.replicas;
@@ -153,7 +157,8 @@ impl ReconcilerContext {
     /// round.
     async fn transfer_and_rebuild(&self, partition: &Partition, damage: &Damage) -> Option<String> {
         let eligible = eligible_leaders(&self.topology(), &self.liveness);
-        let (own, members) = (partition.spec().replica, partition.members());
+        let own = partition.spec().replica;
+        let members = partition.members();
         let now = partition.inspect().await?;
         let Some(next) = successor(&now, own, &members, &eligible, &BTreeSet::new()) else {
             return Some("this replica leads, and no other replica can take over".to_owned());
@@ -172,7 +177,8 @@ impl ReconcilerContext {
 
     /// Returns what prevents the rebuild, if anything.
     async fn request_rebuild(&self, damage: &Damage) -> Option<String> {
-        let (group, replica) = (damage.group, damage.replica);
+        let group = damage.group;
+        let replica = damage.replica;
         let up = self.liveness.up();
         let leader = self.liveness.leader_of(group);
         if !leader.is_some_and(|leader| leader != self.own_id() && up.contains(&leader)) {
@@ -183,7 +189,8 @@ impl ReconcilerContext {
         if let Err(refused) = safety::check(&self.topology(), &command, &up) {
             return Some(refused.detail);
         }
-        let (partition, why) = (&damage.label, &damage.why);
+        let partition = &damage.label;
+        let why = &damage.why;
         match self.proposer.propose(&Command::Plan(command)).await {
             Ok(_) => {
                 tracing::warn!(
@@ -212,7 +219,8 @@ mod tests {
 
     #[test]
     fn replica_is_reopened_once_per_healthy_minute() {
-        let (mut reopened, replica) = (ReopenedReplicas::default(), ReplicaId::new(1));
+        let mut reopened = ReopenedReplicas::default();
+        let replica = ReplicaId::new(1);
         assert!(reopened.allow(replica));
         for _ in 1..ROUNDS_UNTIL_HEALTHY {
             reopened.end_round();

@@ -505,7 +505,8 @@ mod tests {
             up.remove(&down);
             up
         };
-        let (first, second) = (held[0], held[1]);
+        let first = held[0];
+        let second = held[1];
         check(&state.topology, &replace(first), &without(first)).unwrap();
         state.apply(Command::Plan(replace(first))).unwrap();
         register(&mut state, first.get(), 99);

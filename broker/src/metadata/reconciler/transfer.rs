@@ -46,7 +46,8 @@ impl ReconcilerContext {
             let Some(partition) = self.registry.by_group(group) else {
                 continue;
             };
-            let (own, members) = (partition.spec().replica, partition.members());
+            let own = partition.spec().replica;
+            let members = partition.members();
             let refused = tried.entry(group).or_default();
             if let Some(next) = successor(&now, own, &members, &eligible, refused) {
                 refused.insert(next);

@@ -77,7 +77,8 @@ pub(crate) fn few_replicas(topology: &Topology) -> Vec<Alarm> {
         (fewest < wanted).then_some((topic, fewest))
     });
     let named = short.by_ref().take(TOPIC_ALARMS_MAX).map(|(topic, fewest)| {
-        let (name, has) = (&topic.name, counted(fewest, "replica"));
+        let name = &topic.name;
+        let has = counted(fewest, "replica");
         match topic.partitions.iter().all(|one| one.planned().len() >= wanted) {
             true => format!("topic {name} has {has}; the others are being copied"),
             false => format!(

@@ -177,7 +177,8 @@ impl StatusBuilder<'_> {
 
     fn alarms(&self, states: &PeerStates, brokers: &[BrokerStatus]) -> Vec<Alarm> {
         let own_id = self.proposer.directory().own_id;
-        let (registry, clock) = (self.leaders.registry(), self.clock);
+        let registry = self.leaders.registry();
+        let clock = self.clock;
         let mut alarms = own_alarms(own_id, &self.local_status, registry, clock);
         let up = |id: &BrokerId| states.get(id).is_some_and(|peer| peer.state == Reach::Up);
         alarms.extend(self.leaders.alarms_of(up));
@@ -200,7 +201,8 @@ impl StatusBuilder<'_> {
 
     /// An upgrade that was not finished: all brokers have supported a higher feature level for long.
     fn low_feature_level(&self, brokers: &[BrokerStatus]) -> Option<Alarm> {
-        let (directory, newest) = (self.proposer.directory(), *FEATURE_LEVELS.end());
+        let directory = self.proposer.directory();
+        let newest = *FEATURE_LEVELS.end();
         let ran_long = |broker: &BrokerStatus| broker.uptime_s >= UPGRADE_DAYS_MAX * DAY_S;
         let can_rise = directory.applied.feature_level() < newest
             && brokers.iter().all(ran_long)
@@ -303,7 +305,8 @@ fn health(
 
 /// `state`: the broker's own finding, if it is the local broker.
 fn certificate(broker: &BrokerStatus, state: CertificateState, now_s: u64) -> Option<Alarm> {
-    let (until, id) = (broker.cert_not_after_s, broker.id);
+    let until = broker.cert_not_after_s;
+    let id = broker.id;
     let left_s = until.checked_sub(now_s);
     if state == CertificateState::NotYetValid {
         let text = format!("its certificate is not valid yet: {CONSEQUENCE}; check its clock");

@@ -94,8 +94,10 @@ impl Leaders {
     ) -> Option<PeerConsumersReply> {
         let mut consumers = BTreeSet::new();
         for group in request.groups.iter() {
-            let partition = self.registry().by_group(*group);
-            let partition = partition.filter(Partition::is_ready_leader)?;
+            let partition = self
+                .registry()
+                .by_group(*group)
+                .filter(Partition::is_ready_leader)?;
             consumers.extend(partition.cursors().read().groups());
         }
         Some(PeerConsumersReply {

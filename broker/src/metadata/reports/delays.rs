@@ -23,7 +23,8 @@ impl Metadata {
 
     /// Reports a delayed principal to the other brokers. Returns when the next report may follow.
     pub(crate) async fn report_delayed(&self, principal: PrincipalKey) {
-        let (leaders, topology) = (self.leaders(), self.topology());
+        let leaders = self.leaders();
+        let topology = self.topology();
         let peers = leaders.peers();
         let mut replies = Vec::new();
         if let Some(peers) = peers.filter(|_| self.feature_level() >= REPORTING_LEVEL) {

@@ -72,7 +72,9 @@ pub fn topic_list<'a>(
 /// The summary of a topic.
 #[must_use]
 pub fn topic_summary(topic: &Topic, leaders: &Leaders) -> TopicSummary {
-    let (mut records, mut bytes, mut subscribers) = (0u64, 0u64, 0u64);
+    let mut records = 0u64;
+    let mut bytes = 0u64;
+    let mut subscribers = 0u64;
     for (_, _, report) in partition_reports(topic, leaders) {
         records = records.saturating_add(report.high_watermark.get());
         bytes = bytes.saturating_add(report.bytes);

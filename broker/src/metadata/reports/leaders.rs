@@ -74,7 +74,8 @@ impl Leaders {
         registry: Registry,
         peers: Option<Peers>,
     ) -> Self {
-        let (table, version) = (RwLock::default(), watch::Sender::default());
+        let table = RwLock::default();
+        let version = watch::Sender::default();
         Self {
             shared: Arc::new(LeadersInner {
                 own_id,
@@ -185,8 +186,11 @@ impl Leaders {
     /// What is known about a partition.
     pub(in crate::metadata) fn report(&self, group: GroupId) -> PartitionReport {
         let (leader, term) = self.known(group);
-        let local = self.shared.registry.by_group(group);
-        let local = local.map(|partition| partition.describe());
+        let local = self
+            .shared
+            .registry
+            .by_group(group)
+            .map(|partition| partition.describe());
         let table = self.shared.table.read();
         let reported = table.led.get(&group).map(|led| &led.report);
         let mut report = PartitionReport {
@@ -211,8 +215,10 @@ impl Leaders {
         let local =
             local.map(|partition| (partition.leader(), partition.leadership().borrow().term));
         let table = self.shared.table.read();
-        let reported = table.led.get(&group);
-        let reported = reported.map(|led| (Some(led.broker), led.report.term));
+        let reported = table
+            .led
+            .get(&group)
+            .map(|led| (Some(led.broker), led.report.term));
         let (leader, term) = newest(local, reported);
         (leader.filter(|leader| !self.is_down(*leader)), term)
     }
@@ -328,10 +334,8 @@ impl ReportTable {
 
     fn note(&mut self, from: BrokerId, list: u64, report: LedPartition) -> bool {
         let known = self.led.get(&report.group);
-        let (full, newer) = (
-            self.led.len() >= LED_MAX && known.is_none(),
-            known.is_none_or(|known| known.report.term <= report.term),
-        );
+        let full = self.led.len() >= LED_MAX && known.is_none();
+        let newer = known.is_none_or(|known| known.report.term <= report.term);
         if full || !newer {
             return false;
         }
@@ -387,7 +391,8 @@ mod tests {
 
     #[test]
     fn higher_term_wins_in_any_order_of_reports() {
-        let (one, two) = (BrokerId::new(1), BrokerId::new(2));
+        let one = BrokerId::new(1);
+        let two = BrokerId::new(2);
         let mut table = ReportTable::default();
         assert!(table.handle_status(one, status(false, vec![led(1, 4), led(2, 4)])));
         assert!(table.handle_status(two, status(false, vec![led(2, 5)])));
@@ -410,7 +415,8 @@ mod tests {
 
     #[test]
     fn election_hides_only_the_leader_of_an_older_term() {
-        let (one, two) = (Some(BrokerId::new(1)), Some(BrokerId::new(2)));
+        let one = Some(BrokerId::new(1));
+        let two = Some(BrokerId::new(2));
         let at = |leader, term| Some((leader, Term::new(term)));
         let newest = |local, report| {
             let (leader, term) = newest(local, report);

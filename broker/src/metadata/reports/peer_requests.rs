@@ -154,7 +154,8 @@ impl PeerRequestHandler {
 
     fn handle_expired(&self, body: &[u8]) -> Result<Bytes, PeerError> {
         let request = PeerExpired::from_bytes(body).map_err(|error| malformed(&error))?;
-        let (registry, now) = (self.leaders.registry(), self.clock.now_micros());
+        let registry = self.leaders.registry();
+        let now = self.clock.now_micros();
         let bytes = registry.expired_bytes(&request, now);
         Ok(PeerExpiredReply { bytes }.to_bytes())
     }

@@ -128,7 +128,8 @@ impl StatusReporter {
 
     async fn report(&mut self, regular: bool) {
         let led = self.led(regular).await;
-        let (own_id, leaders) = (self.own_id(), &self.leaders);
+        let own_id = self.own_id();
+        let leaders = &self.leaders;
         let succeeded = |group| {
             let leader = leaders.leader_of(group);
             leader.is_some_and(|(leader, _)| leader != own_id)
@@ -222,7 +223,8 @@ impl StatusReporter {
     /// Sends the alarms of this broker while there are any, and once more after the last one has ended. Brokers of version
     /// 0.1 refuse them.
     fn send_alarms(&mut self, connected: &BTreeSet<BrokerId>) {
-        let (registry, clock) = (self.leaders.registry(), self.clock.as_ref());
+        let registry = self.leaders.registry();
+        let clock = self.clock.as_ref();
         let alarms = own_alarms(self.own_id(), &self.local_status.borrow(), registry, clock);
         let had_alarms = std::mem::replace(&mut self.history.had_alarms, !alarms.is_empty());
         if alarms.is_empty() && !had_alarms {

@@ -491,8 +491,10 @@ impl State {
             }
             for assignment in &mut Arc::make_mut(topic).partitions {
                 let created = reported.get(&assignment.group).copied();
-                let planned = assignment.moving.iter_mut();
-                let planned = planned.flat_map(|moving| &mut moving.to);
+                let planned = assignment
+                    .moving
+                    .iter_mut()
+                    .flat_map(|moving| &mut moving.to);
                 for held in assignment.replicas.iter_mut().chain(planned) {
                     held.created |= held.broker == broker && Some(held.replica) == created;
                 }

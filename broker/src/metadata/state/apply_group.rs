@@ -75,8 +75,11 @@ impl State {
                 changes,
                 author,
             } => {
-                let known = self.topology.consumer_groups.get(&name);
-                let known = known.ok_or_else(|| unknown_group(&name))?;
+                let known = self
+                    .topology
+                    .consumer_groups
+                    .get(&name)
+                    .ok_or_else(|| unknown_group(&name))?;
                 let settings = known.settings.changed(&changes);
                 let group = Arc::new(ConsumerGroup {
                     settings: settings

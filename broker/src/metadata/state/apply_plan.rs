@@ -216,8 +216,11 @@ impl State {
         if self.member(id)?.draining == draining {
             return Ok(self.unchanged());
         }
-        let others = self.topology.brokers.iter();
-        let mut others = others.filter(|(other, broker)| **other != id && broker.may_lead());
+        let mut others = self
+            .topology
+            .brokers
+            .iter()
+            .filter(|(other, broker)| **other != id && broker.may_lead());
         if draining && others.next().is_none() {
             return Err(refused(format!(
                 "broker {id} cannot be drained: no other broker may lead"
@@ -339,7 +342,8 @@ impl State {
             let label = self.topology.label(partition);
             return Err(refused(format!("{label} has a newer plan")));
         };
-        let (group, tag) = (assignment.group, assignment.tag);
+        let group = assignment.group;
+        let tag = assignment.tag;
         let gone = assignment.replicas.iter().filter(|held| {
             let stays = to.iter().any(|other| other.broker == held.broker);
             !stays && self.topology.brokers.contains_key(&held.broker)

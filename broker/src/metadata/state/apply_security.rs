@@ -69,7 +69,8 @@ impl State {
 
     fn end_trial(&mut self, version: u64, keep: bool) -> Result<Effect, MetadataError> {
         let present = self.topology.access_rules();
-        let (last_id, next_version) = (present.last_id, present.version + 1);
+        let last_id = present.last_id;
+        let next_version = present.version + 1;
         let is_meant = version == 0 || version == present.version;
         let Some(trial) = self.access_trial.take_if(|_| is_meant) else {
             let detail = "no access rules are on trial".to_owned();

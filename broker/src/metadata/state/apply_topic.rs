@@ -157,8 +157,13 @@ impl State {
         let leader = now.first().map(|held| held.broker);
         let mut slots = vec![leader.filter(|broker| !down.contains(broker))];
         slots.resize(count, None);
-        let others = self.topology.brokers.keys().copied();
-        let others = others.filter(|id| !assignment.holds(*id)).collect();
+        let others = self
+            .topology
+            .brokers
+            .keys()
+            .copied()
+            .filter(|id| !assignment.holds(*id))
+            .collect();
         if placement.spreads()
             && let Some(brokers) = placement.place(assignment.group, now, &slots, &others)
         {
@@ -179,7 +184,8 @@ impl State {
         replicas: Option<u32>,
         conditions: Option<&BrokerConditions>,
     ) -> Result<Vec<Assignment>, MetadataError> {
-        let (name, held) = (&topic.name, topic.partitions.len());
+        let name = &topic.name;
+        let held = topic.partitions.len();
         let Some(added) = to_usize(wanted).checked_sub(held) else {
             return Err(MetadataError::invalid(format!(
                 "topic {name} has {held} partitions: it cannot have fewer, because their records would be lost"

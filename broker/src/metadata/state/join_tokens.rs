@@ -133,9 +133,12 @@ impl JoinToken {
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         let id = reader.u64()?;
-        let principal = reader.text("bytes of a join token's principal", PRINCIPAL_BYTES_MAX)?;
-        let principal = principal.to_owned();
-        let (expires_us, lifetime_s, uses) = (reader.u64()?, reader.u32()?, reader.u16()?);
+        let principal = reader
+            .text("bytes of a join token's principal", PRINCIPAL_BYTES_MAX)?
+            .to_owned();
+        let expires_us = reader.u64()?;
+        let lifetime_s = reader.u32()?;
+        let uses = reader.u16()?;
         let used = reader.count("uses of a join token", usize::from(USES_MAX))?;
         let keys = (0..used).map(|_| reader.u128());
         Ok(Self {

@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn damaged_level_file_counts_as_missing() {
-        let (storage, root) = (SimulatedStorage::inline(), Path::new("/data"));
+        let storage = SimulatedStorage::inline();
+        let root = Path::new("/data");
         storage.create_dir(root).unwrap();
         assert_eq!(load_feature_level(&storage, root).unwrap(), 1);
         save_feature_level(&storage, root, 7).unwrap();

@@ -149,8 +149,10 @@ impl Placement {
                 return *slot;
             }
             let needs_leader = !taken.iter().any(can_lead);
-            let free = self.candidates.iter();
-            let free = free.filter(|(id, _)| !taken.contains(id) && !excluded.contains(id));
+            let free = self
+                .candidates
+                .iter()
+                .filter(|(id, _)| !taken.contains(id) && !excluded.contains(id));
             let (id, _) = match self.spreads {
                 true => free.min_by_key(|(id, one)| {
                     let down = one.fitness == Fitness::Down;

@@ -197,7 +197,8 @@ impl ProducerIds {
         };
         let runs = reader.count("producer id blocks", RUNS_MAX)?;
         for _ in 0..runs {
-            let (block, owner) = (reader.varint()?, PrincipalKey::new(reader.u64()?));
+            let block = reader.varint()?;
+            let owner = PrincipalKey::new(reader.u64()?);
             let last = ids.runs.last_key_value().map(|(last, _)| *last);
             if last.is_some_and(|last| last >= block) || block >= ids.next_block {
                 return Err(CodecError::Invalid("producer id blocks are not in order"));

@@ -93,7 +93,8 @@ impl TopicChange {
         let tags = TopicSetting::ALL.iter().filter_map(TopicSetting::tag);
         let mut last = 0;
         for _ in 0..reader.count("changed settings", tags.count())? {
-            let (tag, value) = (reader.u8()?, reader.u64()?);
+            let tag = reader.u8()?;
+            let value = reader.u64()?;
             if tag <= last || TopicSetting::tagged(tag).is_none() {
                 return Err(CodecError::Invalid("unknown or repeated topic setting"));
             }

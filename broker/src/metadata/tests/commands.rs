@@ -56,7 +56,8 @@ fn command() -> impl Strategy<Value = Command> {
                 replicas: named(replicas),
                 ..TopicChange::default()
             };
-            let (id, down) = (TopicId::new(id), vec![BrokerId::new(2)]);
+            let id = TopicId::new(id);
+            let down = vec![BrokerId::new(2)];
             Command::AlterTopic { id, change, down }
         }),
         4 => (0u128..6, name.clone(), 1u32..6, 0u32..4).prop_map(
@@ -79,7 +80,8 @@ fn command() -> impl Strategy<Value = Command> {
             Command::ClaimProducerName { principal, name: format!("till-{name}"), candidate }
         }),
         1 => (principal, 1024u64..4096, 0u32..2).prop_map(|(principal, producer, epoch)| {
-            let (producer, epoch) = (ProducerId::new(producer), ProducerEpoch::new(epoch));
+            let producer = ProducerId::new(producer);
+            let epoch = ProducerEpoch::new(epoch);
             Command::ResumeProducer { principal, name: None, producer, epoch }
         }),
     ]
@@ -172,8 +174,9 @@ proptest! {
         commands in proptest::collection::vec(command(), 0..80),
     ) {
         let mut state = State::default();
-        let (mut groups, mut replicas, mut blocks) =
-            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut groups = BTreeSet::new();
+        let mut replicas = BTreeSet::new();
+        let mut blocks = BTreeSet::new();
         let mut epoch = 0;
         for command in commands {
             let before = state.clone();

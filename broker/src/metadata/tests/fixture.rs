@@ -160,7 +160,8 @@ impl TestMachine {
     }
 
     pub(super) async fn try_start(&self, fresh: bool) -> Result<TestBroker, MetadataStartError> {
-        let (tracker, stop) = (TaskTracker::new(), CancellationToken::new());
+        let tracker = TaskTracker::new();
+        let stop = CancellationToken::new();
         let groups = self.replication("state/1.log", &tracker);
         let group_zero = self.replication("state/0.log", &tracker);
         *self.group_zero.lock() = Some(group_zero.clone());

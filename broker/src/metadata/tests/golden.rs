@@ -149,7 +149,8 @@ fn command_that_raises_the_level_has_stable_bytes() {
 
 #[test]
 fn command_that_changes_a_group_has_stable_bytes() {
-    let (name, value) = (Text::clipped("priority"), Text::clipped("true"));
+    let name = Text::clipped("priority");
+    let value = Text::clipped("true");
     let alter = GroupCommand::Alter {
         author: None,
         name: "billing".into(),

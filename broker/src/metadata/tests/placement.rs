@@ -32,7 +32,9 @@ fn ids(brokers: &[u16]) -> Vec<BrokerId> {
 
 impl Placer {
     fn of(brokers: u16) -> Self {
-        let (id, name, address) = (BrokerId::new(1), "b1".to_owned(), String::new());
+        let id = BrokerId::new(1);
+        let name = "b1".to_owned();
+        let address = String::new();
         let mut placer = Self {
             state: State::default(),
             conditions: None,
@@ -222,7 +224,8 @@ fn broker_that_is_down_is_the_last_choice_and_never_leads() {
 #[test]
 fn drained_or_unfit_broker_gets_replicas_but_does_not_lead() {
     let mut placer = Placer::of(4);
-    let (id, draining) = (BrokerId::new(1), true);
+    let id = BrokerId::new(1);
+    let draining = true;
     placer.apply(Command::Plan(PlanCommand::DrainBroker { id, draining }));
     placer.conditions.as_mut().unwrap().unfit_to_lead = ids(&[2]);
     placer.create(4, 1, 1);
@@ -348,7 +351,8 @@ proptest! {
         partitions in 1u32..40,
         replicas in 1u32..5,
     ) {
-        let (mut placer, replicas) = (Placer::of(brokers), replicas.min(brokers.into()));
+        let mut placer = Placer::of(brokers);
+        let replicas = replicas.min(brokers.into());
         placer.create(1, partitions, replicas);
         for mut set in placer.sets() {
             set.sort_unstable();

@@ -29,8 +29,9 @@ fn machine() -> TestMachine {
 }
 
 fn change(name: &str, changes: &[(&str, &str)]) -> AlterTopic {
-    let changes = changes.iter();
-    let changes = changes.map(|(name, value)| (Text::clipped(name), Text::clipped(value)));
+    let changes = changes
+        .iter()
+        .map(|(name, value)| (Text::clipped(name), Text::clipped(value)));
     AlterTopic {
         name: Text::clipped(name),
         changes: Bounded::clipped(changes),

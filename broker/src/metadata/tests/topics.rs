@@ -360,7 +360,8 @@ fn creating_a_topic_twice_is_refused_by_default() {
 fn producer_ids_have_owners_and_names_fence() {
     run(async {
         let (_, machine) = memory();
-        let (alice, bob) = (PrincipalKey::new(1), PrincipalKey::new(2));
+        let alice = PrincipalKey::new(1);
+        let bob = PrincipalKey::new(2);
         let unnamed = InitProducer {
             name: None,
             resume: None,
@@ -466,7 +467,8 @@ fn retention_by_size_removes_whole_segments() {
         let bytes = partition.describe().bytes.get();
         assert!((2 << 20..5 << 20).contains(&bytes), "{bytes}");
         assert_eq!(partition.resolve_start(Start::Earliest).await, Ok(start));
-        let (asked, end) = (Offset::ZERO, Offset::new(30));
+        let asked = Offset::ZERO;
+        let end = Offset::new(30);
         assert_eq!(
             partition.resolve_start(Start::Offset(asked)).await,
             Err(PartitionReadError::OutOfRange { asked, start, end })

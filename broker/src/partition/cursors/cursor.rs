@@ -93,8 +93,10 @@ impl GroupCursor {
     /// The settled ranges after [`Self::next`], in order.
     pub(crate) fn settled(&self) -> impl Iterator<Item = (Offset, Offset)> + '_ {
         let mut at = self.next();
-        let ends = self.open.ranges();
-        let ends = ends.chain(std::iter::once((self.reach, self.reach)));
+        let ends = self
+            .open
+            .ranges()
+            .chain(std::iter::once((self.reach, self.reach)));
         ends.filter_map(move |(start, end)| {
             let gap = (at, start);
             at = end;
@@ -366,7 +368,8 @@ mod tests {
     }
 
     fn settle(cursor: &mut GroupCursor, from: u64, runs: &[(u32, u32)]) {
-        let (from, runs) = (offset(from), runs.to_vec());
+        let from = offset(from);
+        let runs = runs.to_vec();
         cursor.apply(CursorChange::Settle { from, runs });
     }
 
@@ -465,7 +468,9 @@ mod tests {
     #[test]
     fn reset_forgets_everything_but_the_owner() {
         let mut cursor = GroupCursor::new(Offset::ZERO);
-        let (generation, member, session_ms) = (Generation::new(1), MemberId::new(7), 5_000);
+        let generation = Generation::new(1);
+        let member = MemberId::new(7);
+        let session_ms = 5_000;
         cursor.apply(CursorChange::Own {
             generation,
             member,

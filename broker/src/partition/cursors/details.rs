@@ -91,8 +91,9 @@ impl CursorDetails {
         for _ in 0..reader.count("reasons of parked records", REASONS_MAX)? {
             let offset = Offset::new(reader.varint()?);
             let attempts = reader.varint_u32()?;
-            let reason = reader.text("bytes of a reason", REASON_BYTES_MAX)?;
-            let reason = reason.to_owned();
+            let reason = reader
+                .text("bytes of a reason", REASON_BYTES_MAX)?
+                .to_owned();
             details
                 .reasons
                 .insert(offset, ParkReason { attempts, reason });

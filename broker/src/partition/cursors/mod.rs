@@ -236,7 +236,8 @@ mod tests {
 
     #[test]
     fn stored_cursors_have_stable_bytes() {
-        let (at, member) = (Offset::new, MemberId::new(7));
+        let at = Offset::new;
+        let member = MemberId::new(7);
         let fail = |offset, aside| CursorChange::Fail {
             offset: at(offset),
             attempts: 2,
@@ -292,7 +293,8 @@ mod tests {
         for number in 0..20_000_u32 {
             let offset = Offset::new(number.into());
             apply(number, CursorChange::Begin { next: offset });
-            let (member, session_ms) = (MemberId::new(number.into()), 2_000);
+            let member = MemberId::new(number.into());
+            let session_ms = 2_000;
             apply(0, CursorChange::Hold { member, session_ms });
             let failure = CursorChange::Fail {
                 offset,
@@ -302,7 +304,8 @@ mod tests {
                 reason: String::new(),
             };
             apply(0, failure);
-            let (attempts, reason) = (1, String::new());
+            let attempts = 1;
+            let reason = String::new();
             apply(
                 1,
                 CursorChange::Park {
@@ -311,7 +314,8 @@ mod tests {
                     reason,
                 },
             );
-            let (block, due_us) = (number.into(), 1);
+            let block = number.into();
+            let due_us = 1;
             apply(1, CursorChange::Defer { block, due_us });
         }
         let second = cursors.get(group(1)).unwrap();
@@ -339,13 +343,11 @@ mod tests {
 
     #[test]
     fn details_have_stable_bytes_and_need_level_three() {
-        let (at, time) = (
-            Offset::new,
-            RetryDelay {
-                since_us: 5,
-                delay_ms: 6,
-            },
-        );
+        let at = Offset::new;
+        let time = RetryDelay {
+            since_us: 5,
+            delay_ms: 6,
+        };
         let changes = [
             CursorChange::Begin { next: at(0) },
             CursorChange::Fail {

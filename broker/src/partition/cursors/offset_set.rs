@@ -50,7 +50,8 @@ impl OffsetSet {
 
     /// Whether the set has an offset.
     pub(super) fn contains(&self, offset: Offset) -> bool {
-        let (chunk, at) = (offset.get() / SPAN, offset.get() % SPAN);
+        let chunk = offset.get() / SPAN;
+        let at = offset.get() % SPAN;
         match self.chunks.get(&chunk) {
             None => false,
             Some(Chunk::List(list)) => list.iter().any(|known| u64::from(*known) == at),
@@ -62,7 +63,8 @@ impl OffsetSet {
 
     /// Adds all offsets in `[from, to)`.
     pub(super) fn insert(&mut self, from: Offset, to: Offset) {
-        let (from, to) = (from.get(), to.get());
+        let from = from.get();
+        let to = to.get();
         if from >= to {
             return;
         }
@@ -73,7 +75,8 @@ impl OffsetSet {
 
     /// Removes all offsets in `[from, to)`.
     pub(super) fn remove(&mut self, from: Offset, to: Offset) {
-        let (from, to) = (from.get(), to.get());
+        let from = from.get();
+        let to = to.get();
         if from >= to {
             return;
         }
@@ -259,7 +262,8 @@ mod tests {
         fn set_agrees_with_the_standard_one(
             edits in proptest::collection::vec((any::<bool>(), 4_000_u64..9_000, 0_u64..700), 1..40),
         ) {
-            let (mut set, mut model) = (OffsetSet::default(), BTreeSet::new());
+            let mut set = OffsetSet::default();
+            let mut model = BTreeSet::new();
             for (insert, from, length) in edits {
                 let to = from + length;
                 if insert {

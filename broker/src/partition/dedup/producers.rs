@@ -361,7 +361,8 @@ fn decode_producer(reader: &mut Reader<'_>) -> Result<(ProducerId, ProducerState
     let mut batches = VecDeque::with_capacity(count);
     let mut position = BatchPosition::ZERO;
     for _ in 0..count {
-        let (records, body_crc) = (reader.varint_u32()?, reader.u32()?);
+        let records = reader.varint_u32()?;
+        let body_crc = reader.u32()?;
         position = BatchPosition::decode(reader, &position)?;
         batches.push_back(RememberedBatch {
             base_sequence: Sequence::new(0),

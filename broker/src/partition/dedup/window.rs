@@ -372,7 +372,8 @@ impl IdWindow {
     ) -> Result<Self, CodecError> {
         let mut window = Self::new(limits);
         let runs = reader.count("runs of message ids", IDS_MAX)?;
-        let (mut last, mut end) = (BatchPosition::ZERO, Offset::ZERO);
+        let mut last = BatchPosition::ZERO;
+        let mut end = Offset::ZERO;
         for _ in 0..runs {
             let limit = IDS_MAX.saturating_sub(window.ids.len());
             let count = reader.count("message ids", limit)?;

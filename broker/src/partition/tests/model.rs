@@ -99,10 +99,8 @@ impl Model {
         let Some(last) = of_producer.last() else {
             return (batch.base > 0).then_some(Expected::Code(ErrorCode::UNKNOWN_PRODUCER));
         };
-        let (epoch, next) = (
-            last.batch.epoch,
-            last.batch.base + last.batch.values.len() as u64,
-        );
+        let epoch = last.batch.epoch;
+        let next = last.batch.base + last.batch.values.len() as u64;
         if batch.epoch < epoch {
             return Some(Expected::Code(ErrorCode::PRODUCER_FENCED));
         }
@@ -293,7 +291,8 @@ fn run(steps: Vec<Step>) {
         dedup_window_ms: WINDOW_MICROS / 1_000,
         ..Default::default()
     });
-    let (mut model, mut log) = (Model::default(), Vec::<Logged>::new());
+    let mut model = Model::default();
+    let mut log = Vec::<Logged>::new();
     for (number, step) in steps.into_iter().enumerate() {
         let salt = u8::try_from(number % 0x80).unwrap();
         if let Some(batch) = sent_by(&step, &model, &log, salt) {

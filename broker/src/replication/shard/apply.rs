@@ -86,7 +86,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     const fn fetch_job(&self, from: LogIndex, until: LogIndex) -> FetchJob {
-        let (group, epoch) = (self.identity.group, self.epoch);
+        let group = self.identity.group;
+        let epoch = self.epoch;
         FetchJob {
             group,
             epoch,

@@ -17,7 +17,8 @@ impl<M: StateMachine> Replica<M> {
         if !self.is_leader() {
             return;
         }
-        let (raft, last) = (&self.raw.raft, self.last_index());
+        let raft = &self.raw.raft;
+        let last = self.last_index();
         let paced = appends_max(raft.uncommitted_size(), self.limits.page).min(raft.max_inflight);
         let limits = raft.prs().iter().map(|(id, progress)| {
             let next = LogIndex::new(progress.next_idx);

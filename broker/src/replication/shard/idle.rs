@@ -47,7 +47,8 @@ impl IdleReplica {
         let is_time = |ticks| (self.now - self.since).is_multiple_of(ticks);
         if self.heartbeat_ticks.is_some_and(is_time) {
             for (peer, _) in &self.peers {
-                let (commit, context) = (self.commit, 0);
+                let commit = self.commit;
+                let context = 0;
                 send(self.message(*peer, PeerBody::Heartbeat { commit, context }));
             }
         }
@@ -70,7 +71,8 @@ impl IdleReplica {
         };
         *heard = self.now;
         if !leads {
-            let (commit, context) = (self.commit, 0);
+            let commit = self.commit;
+            let context = 0;
             send(self.message(message.from, PeerBody::HeartbeatReply { commit, context }));
         }
         true

@@ -204,7 +204,8 @@ impl<M: StateMachine> Shard<M> {
 
     fn open(&mut self, setup: ReplicaSetup<M>, out: &mut Vec<Action<M>>) {
         self.openings += 1;
-        let (group, epoch) = (setup.recovered.group(), Epoch(self.openings));
+        let group = setup.recovered.group();
+        let epoch = Epoch(self.openings);
         let config = self.config.clone();
         let opened = catch_unwind(AssertUnwindSafe(|| Replica::open(setup, epoch, &config)));
         match opened {
@@ -370,7 +371,9 @@ impl<M: StateMachine> Shard<M> {
 }
 
 fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+    let text = panic
+        .downcast_ref::<String>()
+        .map(String::as_str)
+        .or_else(|| panic.downcast_ref::<&str>().copied());
     text.unwrap_or("the Raft engine panicked").to_owned()
 }

@@ -112,7 +112,8 @@ impl Persistence {
         self.progressed_at = now;
         let done = |ready: &mut UnpersistedReady| ready.number <= number || !ready.writes;
         let first = self.unpersisted.pop_front_if(done)?;
-        let (mut last, mut messages) = (first.number, first.messages);
+        let mut last = first.number;
+        let mut messages = first.messages;
         while let Some(ready) = self.unpersisted.pop_front_if(done) {
             last = ready.number;
             messages.extend(ready.messages);

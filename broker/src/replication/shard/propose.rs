@@ -98,7 +98,8 @@ impl<M: StateMachine> Replica<M> {
             return Ok(());
         }
         let mut slot = self.next_slot(now);
-        let (mut entries, mut early) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut early = Vec::new();
         let mut bytes = 0_usize;
         while let Some((proposal, responder)) = self.next_waiting(bytes, entries.is_empty()) {
             match self.machine.admit(proposal, slot) {
@@ -201,8 +202,8 @@ impl<M: StateMachine> Replica<M> {
     fn append_change(&mut self, changes: &[Change], now: HybridTime) -> Result<LogIndex, Halt> {
         let record = ControlRecord::Membership(encode_changes(changes));
         let slot = self.next_slot(now);
-        let batch = control_batch(&record, slot.stamp());
-        let batch = batch.map_err(|error| Halt::Broken(error.to_string()))?;
+        let batch = control_batch(&record, slot.stamp())
+            .map_err(|error| Halt::Broken(error.to_string()))?;
         let entry = self.stage(Entry {
             index: slot.index,
             kind: EntryKind::Membership,

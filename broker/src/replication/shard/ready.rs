@@ -174,7 +174,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn take_entry(&mut self, raw: &eraftpb::Entry, now: HybridTime) -> Result<Entry, Halt> {
-        let (index, term) = (LogIndex::new(raw.index), Term::new(raw.term));
+        let index = LogIndex::new(raw.index);
+        let term = Term::new(raw.term);
         let staged = self.staged.remove(&(index, term));
         let staged =
             staged.filter(|entry| (entry.kind == EntryKind::Blank) == engine::is_blank(raw));
@@ -195,8 +196,8 @@ impl<M: StateMachine> Replica<M> {
             append_time: self.time.next(now, end.time),
             group: self.group(),
         };
-        let batch = control_batch(&ControlRecord::Blank, stamp);
-        let batch = batch.map_err(|error| Halt::Broken(error.to_string()))?;
+        let batch = control_batch(&ControlRecord::Blank, stamp)
+            .map_err(|error| Halt::Broken(error.to_string()))?;
         Ok(Entry {
             index,
             kind: EntryKind::Blank,

@@ -61,7 +61,8 @@ impl<M: StateMachine> Replica<M> {
         message: &PeerMessage,
         entries: Vec<eraftpb::Entry>,
     ) -> Result<(), Halt> {
-        let (led, committed) = (self.leads_as_announced(), self.committed());
+        let led = self.leads_as_announced();
+        let committed = self.committed();
         // The engine refuses responses of replicas that it does not know, which is no failure.
         if let Some(message) = engine::inbound(message, entries) {
             drop(self.raw.step(message));

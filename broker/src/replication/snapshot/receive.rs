@@ -113,8 +113,10 @@ async fn begin(
     files: Files,
 ) -> Result<IncomingFiles, FetchError> {
     let storage = transfer.reader.storage();
-    let (dir, identity) = (transfer.spec.dir.clone(), transfer.identity());
-    let (index, term) = (install.index, install.term);
+    let dir = transfer.spec.dir.clone();
+    let identity = transfer.identity();
+    let index = install.index;
+    let term = install.term;
     let volume = Arc::clone(storage);
     let beginning = disk_task::run(&**storage, IoPool::Flush, move || {
         let staging = SnapshotImport::begin(&volume, &dir, index, &files)?;

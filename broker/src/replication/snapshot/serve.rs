@@ -108,7 +108,8 @@ impl OutgoingTransfers {
         transfer: &GroupTransfer,
         open: &SnapshotOpen,
     ) -> Result<Result<SnapshotExport, SnapshotExportError>, WorkerPanicked> {
-        let (reader, checkpoints) = (transfer.reader.clone(), transfer.checkpoints.clone());
+        let reader = transfer.reader.clone();
+        let checkpoints = transfer.checkpoints.clone();
         let point = (open.index, open.term);
         let commit: LogIndex = transfer.status.borrow().commit;
         let work = move || reader.export_snapshot(&checkpoints, point, commit);
@@ -181,7 +182,8 @@ impl Iterator for ChunkPositions<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let (len, have) = (*self.lens.get(self.file)?, *self.have.get(self.file)?);
+            let len = *self.lens.get(self.file)?;
+            let have = *self.have.get(self.file)?;
             let at = self.at.unwrap_or(have);
             if at < len {
                 self.at = Some(at.saturating_add(SNAPSHOT_CHUNK_BYTES_MAX as u64));
@@ -207,7 +209,8 @@ mod tests {
 
     #[test]
     fn chunks_cover_exactly_the_missing_bytes() {
-        let (lens, have) = ([10, 2 * MIB + 1, 5, MIB], [10, 1, 0, 0]);
+        let lens = [10, 2 * MIB + 1, 5, MIB];
+        let have = [10, 1, 0, 0];
         let positions: Vec<_> = ChunkPositions::new(&lens, &have).collect();
         assert_eq!(positions, [(1, 1), (1, MIB + 1), (2, 0), (3, 0)]);
         assert_eq!(ChunkPositions::new(&[], &[]).next(), None);

@@ -76,8 +76,11 @@ impl SnapshotStream for (FrameSender, FrameReceiver) {
 
     fn receive(&mut self) -> StreamFuture<'_, Option<ReceivedFrame>> {
         Box::pin(async move {
-            let frame = self.1.next().await;
-            let frame = frame.map_err(|error| StreamError(error.to_string()))?;
+            let frame = self
+                .1
+                .next()
+                .await
+                .map_err(|error| StreamError(error.to_string()))?;
             Ok(frame.map(|frame| ReceivedFrame {
                 header: frame.header,
                 body: frame.body.freeze(),

@@ -301,7 +301,8 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         } = swap;
         let io = &self.parts.io;
         wait_until_idle(io, transfer).await;
-        let (scheduler, of) = (Arc::clone(io), Arc::clone(transfer));
+        let scheduler = Arc::clone(io);
+        let of = Arc::clone(transfer);
         let tail = self.tail_bytes_max;
         let work = move || swap_and_reopen(&scheduler, &of, &arrived, hard, (machine, tail));
         let panicked = |_| {

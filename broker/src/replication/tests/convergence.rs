@@ -125,7 +125,8 @@ impl Sim {
     fn log(&self, id: u64) -> BTreeMap<u64, (EntryKind, Vec<u8>, u64, Offset)> {
         let process = self.nodes[&id].process.as_ref().unwrap();
         let mut out = BTreeMap::new();
-        let (mut next, last) = (process.reader.first_index(), process.reader.last_index());
+        let mut next = process.reader.first_index();
+        let last = process.reader.last_index();
         while next <= last {
             for entry in process.reader.entries(next, last.next(), 1 << 20).unwrap() {
                 next = entry.index.next();

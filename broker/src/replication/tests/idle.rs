@@ -144,7 +144,8 @@ impl QuietRun {
             self.sim.feed(id, vec![input]);
         }
         if !self.may_pause {
-            let (group, below) = (GROUP, Offset::ZERO);
+            let group = GROUP;
+            let below = Offset::ZERO;
             inputs.push(Input::Request(GroupRequest::Discard { group, below }));
         }
         inputs.push(Input::Tick);
@@ -178,7 +179,8 @@ impl QuietRun {
             26 => self.sim.crash(id),
             27 => self.sim.hang_up(id),
             28 => {
-                let (group, to) = (GROUP, replica(id));
+                let group = GROUP;
+                let to = replica(id);
                 let transfer = Input::Request(GroupRequest::Transfer { group, to });
                 self.sim.feed(leader, vec![transfer]);
             }
@@ -192,7 +194,8 @@ impl QuietRun {
 fn pauses_change_no_message_and_no_state() {
     let mut idle_ticks = 0;
     for seed in 0..16 {
-        let (mut paused, mut awake) = (QuietRun::new(seed, true), QuietRun::new(seed, false));
+        let mut paused = QuietRun::new(seed, true);
+        let mut awake = QuietRun::new(seed, false);
         for step in 0..600 {
             assert_eq!(paused.step(), awake.step(), "seed {seed}, step {step}");
             for id in awake.sim.ids() {

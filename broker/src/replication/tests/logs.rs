@@ -40,7 +40,8 @@ fn conflict(seed: u64, tail: usize) -> (Sim, u64) {
 
 #[test]
 fn a_conflict_across_rolls_survives_a_crash_at_any_point() {
-    let (mut points, mut rolls) = (0, 0);
+    let mut points = 0;
+    let mut rolls = 0;
     for seed in 0..4 {
         for budget in 0.. {
             let (mut sim, old) = conflict(seed, 14);
@@ -75,7 +76,8 @@ fn a_conflict_across_rolls_survives_a_crash_at_any_point() {
 fn outdated_snapshot_is_discarded() {
     let mut sim = Sim::new(2, &[1, 2, 3]);
     let old = sim.elect();
-    let (other, behind) = (old % 3 + 1, (old + 1) % 3 + 1);
+    let other = old % 3 + 1;
+    let behind = (old + 1) % 3 + 1;
     sim.crash(behind);
     sim.stay_down = Some(behind);
     for _ in 0..12 {

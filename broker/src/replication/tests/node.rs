@@ -176,7 +176,8 @@ impl Node {
         let volumes = (Arc::clone(&volume), Arc::clone(&volume));
         let tick = Duration::from_millis(50);
         let io = IoScheduler::new(volumes, Arc::clone(&inbox), log, 2000, tick, Arc::default());
-        let (spec, room) = (self.spec(&self.dir), self.tail_bytes_max as usize);
+        let spec = self.spec(&self.dir);
+        let room = self.tail_bytes_max as usize;
         let saved = io.saved(replica(self.id));
         let (recovered, files) =
             recover(&volume, &spec, saved, TestMachine::default(), room).unwrap();
@@ -244,7 +245,8 @@ impl Node {
         now: u64,
         mut input: Vec<Input<TestMachine>>,
     ) -> Vec<Action<TestMachine>> {
-        let (mut actions, mut others) = (Vec::new(), Vec::new());
+        let mut actions = Vec::new();
+        let mut others = Vec::new();
         if let Some(process) = &self.process {
             process.inbox.take(&mut input);
         }

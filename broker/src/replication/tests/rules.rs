@@ -38,7 +38,9 @@ use crate::replication::ticket::Responder;
 use crate::replication::ticket::Ticket;
 
 fn message(from: u64, to: u64, term: u64, body: PeerBody) -> PeerMessage {
-    let (from, to, term) = (replica(from), replica(to), Term::new(term));
+    let from = replica(from);
+    let to = replica(to);
+    let term = Term::new(term);
     PeerMessage {
         group: GROUP,
         tag: TAG,
@@ -224,7 +226,9 @@ fn leader_with_a_stalled_disk_transfers_its_leadership() {
 fn damaged(sim: &mut Sim, id: u64) {
     sim.scheduled_halt = Some(id);
     let entries = Err(Halt::Broken("a frame is damaged".into()));
-    let (group, epoch, from) = (GROUP, Epoch(1), index(2));
+    let group = GROUP;
+    let epoch = Epoch(1);
+    let from = index(2);
     sim.feed(
         id,
         vec![Input::Completion(Completion::Fetched {
@@ -401,7 +405,8 @@ fn commit_by_another_leader_does_not_settle_old_tickets() {
         };
         Input::Peer(PeerEvent::Message(message(from, old, term, body)))
     };
-    let (taken, next) = (before.last.next(), before.term.get() + 1);
+    let taken = before.last.next();
+    let next = before.term.get() + 1;
     let end = (before.last, before.term);
     let first = append(old % 3 + 1, end, next, before.committed);
     let end = (taken, Term::new(next));

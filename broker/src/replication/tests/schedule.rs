@@ -49,7 +49,8 @@ impl Sim {
             return;
         };
         let members = &view.membership;
-        let (gone, come) = (replica(dead), replica(new));
+        let gone = replica(dead);
+        let come = replica(new);
         if members.joint() || members.voters.contains(&come) && !members.voters.contains(&gone) {
             return;
         }
@@ -130,7 +131,8 @@ impl Sim {
     }
 
     fn propose_everywhere(&mut self) {
-        let (count, len) = (1 + self.rng.below(3), self.rng.below(120));
+        let count = 1 + self.rng.below(3);
+        let len = self.rng.below(120);
         for id in self.ids() {
             if self.nodes[&id].view().is_some_and(|view| view.ready) {
                 self.propose(id, count, len);

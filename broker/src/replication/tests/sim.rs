@@ -430,7 +430,8 @@ impl Sim {
 
     /// Notifies the sender that a message was lost.
     pub(super) fn lost(&mut self, message: &PeerMessage) {
-        let (from, to) = (message.from.get(), message.to.get());
+        let from = message.from.get();
+        let to = message.to.get();
         if matches!(message.body, PeerBody::Snapshot { .. }) {
             self.report(from, to, false);
         }
@@ -462,7 +463,8 @@ impl Sim {
             queue.push_back(message.clone());
         }
         self.stats.messages += 1;
-        let (from, to) = (lane.0, lane.1);
+        let from = lane.0;
+        let to = lane.1;
         if self
             .silent
             .is_some_and(|silent| silent == from || silent == to)
@@ -495,8 +497,10 @@ impl Sim {
         self.stagings += 1;
         let dir = PathBuf::from(format!("/staged-{}", self.stagings));
         self.staged.insert(to, dir.clone());
-        let (source, target) = (&self.nodes[&install.from.get()], &self.nodes[&to]);
-        let (process, view) = (source.process.as_ref()?, source.view()?);
+        let source = &self.nodes[&install.from.get()];
+        let target = &self.nodes[&to];
+        let process = source.process.as_ref()?;
+        let view = source.view()?;
         let identity = target_identity(source);
         let store = CheckpointStore::new(source.volume(), &source.dir, identity);
         let checkpoint = store.load(install.index).ok()?;

@@ -96,7 +96,9 @@ async fn write(group: &Group<TestMachine>, number: u64) -> Result<Offset, GroupE
 
 fn data(group: &Group<TestMachine>) -> u64 {
     let reader = group.reader();
-    let (mut next, end, mut records) = (reader.log_start(), reader.log_end(), 0);
+    let mut next = reader.log_start();
+    let end = reader.log_end();
+    let mut records = 0;
     while next < end {
         let read = reader
             .read(next, end, usize::MAX, ReadMode::Blocking)
@@ -189,7 +191,8 @@ fn retention_removes_files_and_survives_a_restart() {
         }
         let segments = group.reader().segments();
         assert!(segments.len() > 3);
-        let (point, begin) = (segments[1].last_index, segments[2].base_offset);
+        let point = segments[1].last_index;
+        let begin = segments[2].base_offset;
         let ticket = group.propose(TestProposal::Trim(point)).await.unwrap();
         ticket.await.unwrap();
         group

@@ -105,7 +105,8 @@ fn batch(number: u64, count: u32, len: usize, slot: EntrySlot) -> RecordBatch {
 
 /// Checks that a data entry has the content for its number.
 fn verify(entry: &Entry) {
-    let (batch, payload) = (&entry.batch, entry.batch.payload());
+    let batch = &entry.batch;
+    let payload = entry.batch.payload();
     let number = batch.base_sequence().get();
     for record in records(&payload, batch.record_count(), batch.base_timestamp_us()) {
         let found = record.unwrap().value.unwrap();

@@ -177,8 +177,8 @@ impl SnapshotStream for Pipe {
             let Some(frame) = self.inward.recv().await else {
                 return Ok(None);
             };
-            let header = FrameHeader::parse(frame.first_chunk().unwrap(), &LIMITS);
-            let header = header.map_err(|error| StreamError(error.to_string()))?;
+            let header = FrameHeader::parse(frame.first_chunk().unwrap(), &LIMITS)
+                .map_err(|error| StreamError(error.to_string()))?;
             let body = frame.slice(FRAME_HEADER_LEN..);
             Ok(Some(ReceivedFrame { header, body }))
         })
@@ -363,7 +363,8 @@ impl Cluster {
     /// All batches that a replica can read.
     fn content(&self, id: u64) -> Vec<Bytes> {
         let reader = self.group(id).reader();
-        let (mut next, end) = (reader.log_start(), reader.log_end());
+        let mut next = reader.log_start();
+        let end = reader.log_end();
         let mut all = Vec::new();
         while next < end {
             let read = reader.read(next, end, 1 << 20, ReadMode::Blocking).unwrap();

@@ -163,8 +163,10 @@ impl ThreeBrokers {
 
     /// Starts a broker, on its old disk if it had one.
     pub(super) async fn open(&mut self, id: u64, spec: GroupSpec) -> Result<(), OpenError> {
-        let disk = self.disks.entry(id);
-        let disk = disk.or_insert_with(|| Arc::new(SimulatedStorage::inline()));
+        let disk = self
+            .disks
+            .entry(id)
+            .or_insert_with(|| Arc::new(SimulatedStorage::inline()));
         let storage = Arc::clone(disk) as Arc<dyn Storage>;
         let environment = Environment {
             storage,
@@ -300,7 +302,8 @@ fn messages_of_many_groups_share_envelopes() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let after = *brokers.net.carried.lock();
-        let (times, messages) = (after.0 - before.0, after.1 - before.1);
+        let times = after.0 - before.0;
+        let messages = after.1 - before.1;
         assert!(
             messages > 5 * times,
             "{messages} messages in {times} envelopes"

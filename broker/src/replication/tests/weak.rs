@@ -49,7 +49,8 @@ fn alone(durability: Durability) -> GroupSpec {
 /// The offsets at which a log records a loss.
 fn losses(group: &Group<TestMachine>) -> Vec<Offset> {
     let reader = group.reader();
-    let (mut next, last) = (reader.first_index(), reader.last_index());
+    let mut next = reader.first_index();
+    let last = reader.last_index();
     let mut losses = Vec::new();
     while next <= last {
         for entry in reader.entries(next, last.next(), 1 << 20).unwrap() {
@@ -218,7 +219,8 @@ fn log_in_memory_exists_until_the_process_ends() {
             brokers.propose(1, 5).await.await.unwrap().offset,
             Offset::ZERO
         );
-        let (replication, dir) = (&brokers.members[&1].replication, spec(GROUP, 1, &[1]).dir);
+        let replication = &brokers.members[&1].replication;
+        let dir = spec(GROUP, 1, &[1]).dir;
         replication.delete(GROUP, replica(1), dir).await.unwrap();
         let anew = GroupSpec {
             replica: replica(9),

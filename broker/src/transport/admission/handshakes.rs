@@ -81,10 +81,8 @@ impl HandshakeLimiter {
         if source.is_loopback() && !self.limits.cap_loopback {
             return true;
         }
-        let (rate, burst) = (
-            self.limits.handshakes_per_second,
-            self.limits.handshakes_burst,
-        );
+        let rate = self.limits.handshakes_per_second;
+        let burst = self.limits.handshakes_burst;
         let bucket = self.sources.bucket(SourceKey::of(source), now, burst);
         if peek {
             bucket.has_token(now, rate, burst)

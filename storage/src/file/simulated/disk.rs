@@ -270,7 +270,8 @@ impl Disk {
 
     /// Renaming a directory moves everything in it, atomically.
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (plain(from), plain(to));
+        let from = plain(from);
+        let to = plain(to);
         let below = self.names.range(from.clone()..);
         let moved: Vec<_> = below
             .take_while(|(name, _)| name.starts_with(&from))
@@ -410,8 +411,11 @@ impl Disk {
 
     /// Frees files that have no open handle and no name, neither now nor after a crash.
     fn drop_unreachable(&mut self) {
-        let changed = self.pending.iter().flat_map(|change| &change.set);
-        let changed = changed.filter_map(|(_, node)| node.as_ref());
+        let changed = self
+            .pending
+            .iter()
+            .flat_map(|change| &change.set)
+            .filter_map(|(_, node)| node.as_ref());
         let nodes = self.names.values().chain(self.durable.values());
         let named: BTreeSet<_> = nodes.chain(changed).filter_map(InodeRef::file).collect();
         self.inodes
@@ -447,7 +451,8 @@ mod tests {
 
     /// A disk with a durable file that was removed but is still open.
     fn opened_and_removed() -> (Disk, u64) {
-        let (path, mut disk) = (Path::new("a"), Disk::default());
+        let path = Path::new("a");
+        let mut disk = Disk::default();
         disk.create(path).unwrap();
         disk.sync_dir(Path::new(".")).unwrap();
         let id = disk.open(path).unwrap();

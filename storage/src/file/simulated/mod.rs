@@ -220,7 +220,8 @@ impl Storage for SimulatedStorage {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         inner.locks.push(path.into());
-        let (path, generation) = (path.to_path_buf(), inner.generation);
+        let path = path.to_path_buf();
+        let generation = inner.generation;
         Ok(Box::new(SimulatedLock {
             inner: Arc::clone(&self.inner),
             path,

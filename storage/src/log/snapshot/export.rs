@@ -257,8 +257,10 @@ fn export_compacted(
             crc: part.crc,
         });
     }
-    let listed = [&view.keys_file].into_iter().chain(&view.parts);
-    let listed = listed.map(|file| CompactedFile::Listed(Arc::clone(file)));
+    let listed = [&view.keys_file]
+        .into_iter()
+        .chain(&view.parts)
+        .map(|file| CompactedFile::Listed(Arc::clone(file)));
     [CompactedFile::List(list)]
         .into_iter()
         .chain(listed)
@@ -277,10 +279,14 @@ fn sealed_after(
     if first.is_none_or(|first| first.header.base_index != point.next()) {
         return Err(SnapshotExportError::Absent { index: point });
     }
-    let whole = state.sealed.iter().filter(after_point);
-    let whole = whole.take_while(|segment| segment.last_index() <= commit);
+    let whole = state
+        .sealed
+        .iter()
+        .filter(after_point)
+        .take_while(|segment| segment.last_index() <= commit);
     let part = |segment: &Segment| {
-        let (header, mark) = (segment.header, DurableMark::at(&segment.end));
+        let header = segment.header;
+        let mark = DurableMark::at(&segment.end);
         (FirstPage { header, mark }, segment.footer(0))
     };
     Ok(whole.map(part).take(FILES_MAX - 1).collect())

@@ -174,13 +174,16 @@ impl SnapshotImport {
     fn check_space(&self) -> Result<(), SnapshotImportError> {
         let whole: u64 = self.files.iter().map(|file| file.len).sum();
         let have: u64 = self.received.iter().sum();
-        let space = self.storage.space(&self.dir);
-        let space = space.map_err(|error| Fault::fatal(&self.dir, error))?;
+        let space = self
+            .storage
+            .space(&self.dir)
+            .map_err(|error| Fault::fatal(&self.dir, error))?;
         if whole.saturating_sub(have) <= space.free {
             return Ok(());
         }
         self.discard()?;
-        let (path, source) = (self.dir.clone(), io::ErrorKind::StorageFull.into());
+        let path = self.dir.clone();
+        let source = io::ErrorKind::StorageFull.into();
         Err(SnapshotImportError::Temporary { path, source })
     }
 
@@ -196,8 +199,10 @@ impl SnapshotImport {
         } else {
             Access::CreateNew
         };
-        let file = self.storage.open(path, access);
-        let file = file.map_err(|error| Fault::of(path, error))?;
+        let file = self
+            .storage
+            .open(path, access)
+            .map_err(|error| Fault::of(path, error))?;
         self.open = Some((number, Arc::clone(&file)));
         Ok(file)
     }

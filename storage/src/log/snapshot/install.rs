@@ -72,7 +72,8 @@ pub fn install_snapshot(
 ) -> Result<OpenedLog, InstallError> {
     reader.shared().compaction.lock().replacing = true;
     write_install_record(&**storage, dir, &snapshot.files)?;
-    let (header, time) = (snapshot.start.header, snapshot.start.time);
+    let header = snapshot.start.header;
+    let time = snapshot.start.time;
     let blank = Segment::empty(dir, header, time);
     reader.shared().replace_state(Default::default(), blank);
     reopen_log(storage, dir, config, reader).map_err(InstallError::Open)

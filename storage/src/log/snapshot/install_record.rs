@@ -77,7 +77,8 @@ fn replace_files(
     let names: BTreeSet<&str> = entries.iter().map(|entry| &*entry.name).collect();
     let mut kept = BTreeSet::new();
     for file in files {
-        let (from, to) = (incoming_path(dir, file), final_path(dir, file));
+        let from = incoming_path(dir, file);
+        let to = final_path(dir, file);
         if names.contains(&*name_of(&from)) {
             storage.rename(&from, &to).map_err(io)?;
         } else if !names.contains(&*name_of(&to)) {
@@ -102,8 +103,9 @@ fn create_first_segment(
 ) -> Result<(), OpenError> {
     let identity = read_replica(&**storage, dir)?;
     let point = files.first().map_or(LogIndex::ZERO, |file| file.last);
-    let checkpoint = CheckpointStore::new(Arc::clone(storage), dir, identity).load(point);
-    let checkpoint = checkpoint.map_err(|error| error.into_open_error(dir))?;
+    let checkpoint = CheckpointStore::new(Arc::clone(storage), dir, identity)
+        .load(point)
+        .map_err(|error| error.into_open_error(dir))?;
     let header = first_header(identity, &checkpoint);
     let path = segment_path(dir, header.base_index);
     stage_segment(&**storage, &path, &header)?.publish(&**storage)?;

@@ -154,7 +154,8 @@ impl SnapshotVerifier {
     fn verify_sum(&self, file: &SnapshotFile, path: &Path) -> Result<(), SnapshotImportError> {
         let fatal = |error| Fault::fatal(path, error);
         let open = self.storage.open(path, Access::Read).map_err(fatal)?;
-        let (mut crc, mut at) = (Crc::new(), 0);
+        let mut crc = Crc::new();
+        let mut at = 0;
         let mut chunk = vec![0; CHUNK];
         loop {
             let count = open.read_at(&mut chunk, at).map_err(fatal)?;
@@ -168,13 +169,16 @@ impl SnapshotVerifier {
             return Ok(());
         }
         self.storage.remove(path).map_err(fatal)?;
-        let (path, why) = (path.into(), "its length or checksum differs from the list");
+        let path = path.into();
+        let why = "its length or checksum differs from the list";
         Err(SnapshotImportError::Damaged { path, why })
     }
 
     fn flush(&self, path: &Path) -> Result<(), Fault> {
-        let file = self.storage.open(path, Access::Write);
-        let file = file.map_err(|error| Fault::of(path, error))?;
+        let file = self
+            .storage
+            .open(path, Access::Write)
+            .map_err(|error| Fault::of(path, error))?;
         file.sync_all().map_err(|error| Fault::fatal(path, error))
     }
 

@@ -105,7 +105,8 @@ fn topic_alter(given: &mut Given<'_>) {
         0 => null_mut(),
         _ => choose(given, HandleKind::Config),
     };
-    let (topic, timeout) = (topic.pointer(), given.timeout());
+    let topic = topic.pointer();
+    let timeout = given.timeout();
     let mut json = null_mut();
     // SAFETY: the topic is NULL or NUL-terminated, `json` is writable.
     let altered = unsafe { quorate_topic_alter(client, topic, config, 1, timeout, &raw mut json) };
@@ -115,8 +116,11 @@ fn topic_alter(given: &mut Given<'_>) {
 
 /// Only asks what would be deleted, because all inputs use the same topic.
 fn delete_records(given: &mut Given<'_>) {
-    let (topic, before, partition) = (given.topic(), given.text(), given.byte());
-    let (topic, before) = (topic.pointer(), before.pointer());
+    let topic = given.topic();
+    let before = given.text();
+    let partition = given.byte();
+    let topic = topic.pointer();
+    let before = before.pointer();
     call_for_text(given, |client, timeout, json| {
         let partition = i64::from(partition) - 2;
         // SAFETY: both texts are NULL or NUL-terminated, `json` is NULL or writable.

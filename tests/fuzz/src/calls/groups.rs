@@ -112,7 +112,8 @@ pub fn answer(given: &mut Given<'_>) {
         }
         7 => quorate_batch_ack_wait_at(batch, index, given.timeout()),
         8 => {
-            let (why, delay) = (given.text(), given.one_of(&[0, -1, 1, -2, i64::MAX]));
+            let why = given.text();
+            let delay = given.one_of(&[0, -1, 1, -2, i64::MAX]);
             // SAFETY: the text is NULL or NUL-terminated.
             unsafe { quorate_batch_nack_because_at(batch, index, why.pointer(), delay) }
         }
@@ -140,7 +141,8 @@ pub fn describe(given: &mut Given<'_>) {
 }
 
 pub fn configure(given: &mut Given<'_>) {
-    let (group, config) = (group(given), choose(given, HandleKind::Config));
+    let group = group(given);
+    let config = choose(given, HandleKind::Config);
     let creates = given.one_of(&[false, true]);
     call_for_text(given, |client, timeout, json| {
         let group = group.pointer();
@@ -154,7 +156,8 @@ pub fn configure(given: &mut Given<'_>) {
 }
 
 pub fn aside(given: &mut Given<'_>) {
-    let (group, topic) = (group(given), given.topic());
+    let group = group(given);
+    let topic = given.topic();
     call_for_text(given, |client, timeout, json| {
         // SAFETY: the texts are NULL or NUL-terminated, `json` is NULL or writable.
         unsafe { quorate_group_aside(client, group.pointer(), topic.pointer(), timeout, json) }
@@ -162,8 +165,12 @@ pub fn aside(given: &mut Given<'_>) {
 }
 
 pub fn aside_page(given: &mut Given<'_>) {
-    let (group, topic, after) = (group(given), given.topic(), given.text());
-    let (group, topic, after) = (group.pointer(), topic.pointer(), after.pointer());
+    let group = group(given);
+    let topic = given.topic();
+    let after = given.text();
+    let group = group.pointer();
+    let topic = topic.pointer();
+    let after = after.pointer();
     let limit = usize::from(given.byte()) * 8;
     call_for_text(given, |client, timeout, json| {
         // SAFETY: the texts are NULL or NUL-terminated, `json` is NULL or writable.
@@ -173,9 +180,12 @@ pub fn aside_page(given: &mut Given<'_>) {
 
 pub fn drop_or_move(given: &mut Given<'_>) {
     let client = choose(given, HandleKind::Client);
-    let (group, records) = (group(given), given.text());
-    let (group, records) = (group.pointer(), records.pointer());
-    let (dry_run, timeout) = (i32::from(given.byte()), given.timeout());
+    let group = group(given);
+    let records = given.text();
+    let group = group.pointer();
+    let records = records.pointer();
+    let dry_run = i32::from(given.byte());
+    let timeout = given.timeout();
     let mut count = 1;
     let out = &raw mut count;
     let status = match given.one_of(&[false, true]) {
@@ -189,9 +199,14 @@ pub fn drop_or_move(given: &mut Given<'_>) {
 
 pub fn reset(given: &mut Given<'_>) {
     let client = choose(given, HandleKind::Client);
-    let (group, topic, start) = (group(given), given.topic(), given.text());
-    let (group, topic, start) = (group.pointer(), topic.pointer(), start.pointer());
-    let (dry_run, timeout) = (i32::from(given.byte()), given.timeout());
+    let group = group(given);
+    let topic = given.topic();
+    let start = given.text();
+    let group = group.pointer();
+    let topic = topic.pointer();
+    let start = start.pointer();
+    let dry_run = i32::from(given.byte());
+    let timeout = given.timeout();
     let mut json = null_mut();
     // SAFETY: the texts are NULL or NUL-terminated, `json` is writable.
     let reset = unsafe {
@@ -203,9 +218,12 @@ pub fn reset(given: &mut Given<'_>) {
 
 pub fn redrive(given: &mut Given<'_>) {
     let client = choose(given, HandleKind::Client);
-    let (group, topic) = (group(given), given.topic());
-    let (group, topic) = (group.pointer(), topic.pointer());
-    let (dry_run, timeout) = (i32::from(given.byte()), given.timeout());
+    let group = group(given);
+    let topic = given.topic();
+    let group = group.pointer();
+    let topic = topic.pointer();
+    let dry_run = i32::from(given.byte());
+    let timeout = given.timeout();
     let mut records = 1;
     // SAFETY: the texts are NULL or NUL-terminated, `records` is writable.
     let redriven =

@@ -103,7 +103,9 @@ fn next(given: &mut Given<'_>) {
 
 /// Opens a table, and uses it before and after it is closed. Without a table, any handle is used.
 fn table(given: &mut Given<'_>) {
-    let (client, topic, key) = (choose_answering(given), given.topic(), given.text());
+    let client = choose_answering(given);
+    let topic = given.topic();
+    let key = given.text();
     let mut table = null_mut();
     // SAFETY: the topic is NULL or NUL-terminated, `table` is writable.
     if !is_ok(unsafe { quorate_table_open(client, topic.pointer(), 1000, &raw mut table) }) {
@@ -111,7 +113,8 @@ fn table(given: &mut Given<'_>) {
         table = client.cast();
     }
     for _ in 0..2 {
-        let (mut one, mut all) = (null_mut(), null_mut());
+        let mut one = null_mut();
+        let mut all = null_mut();
         let len = key.bytes().len();
         // SAFETY: the key is NULL or has this length, `one` is writable.
         is_ok(unsafe { quorate_table_get(table, key.pointer().cast(), len, &raw mut one) });
@@ -235,7 +238,8 @@ fn read(given: &mut Given<'_>) {
         _ => choose(given, HandleKind::Config),
     };
     let timeout = given.timeout();
-    let (mut batch, mut cursor) = (null_mut(), null_mut());
+    let mut batch = null_mut();
+    let mut cursor = null_mut();
     let (out, next_cursor) = match given.byte() {
         0xFF => (null_mut(), &raw mut cursor),
         byte if byte % 2 == 1 => (&raw mut batch, null_mut()),

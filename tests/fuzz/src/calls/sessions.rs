@@ -53,7 +53,8 @@ fn config_free(given: &mut Given<'_>) {
 
 fn config_set(given: &mut Given<'_>) {
     let config = choose(given, HandleKind::Config);
-    let (key, value) = (given.text(), given.text());
+    let key = given.text();
+    let value = given.text();
     let value = match key.contains("servers") {
         true => SERVERS.as_ptr(),
         false => value.pointer(),
@@ -120,7 +121,8 @@ fn publish(given: &mut Given<'_>) {
         0 => null_mut(),
         _ => &raw mut report,
     };
-    let (topic, message) = (topic.pointer(), message.pointer());
+    let topic = topic.pointer();
+    let message = message.pointer();
     let status = match choice & 6 {
         // SAFETY: the topic is NULL or NUL-terminated, the message is valid for its stated lengths, `out` is NULL or
         // writable.
