@@ -27,7 +27,7 @@ const LINE: usize = 64;
 #[non_exhaustive]
 pub enum TokenError {
     /// The prefix is wrong.
-    #[error("this is no join token: it must begin with QRT1.")]
+    #[error("this is not a join token: it must begin with QRT1.")]
     Start,
     /// Characters are missing or were changed.
     #[error("the join token is incomplete or damaged: copy all of it, and no other text")]

@@ -98,7 +98,7 @@ pub enum DataDirError {
         path: PathBuf,
     },
     /// The system is out of disk space, quota or file descriptors.
-    #[error("cannot write {} for the moment: {source}", path.display())]
+    #[error("temporarily unable to write {}: {source}", path.display())]
     Temporary {
         /// The file concerned.
         path: PathBuf,

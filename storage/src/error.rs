@@ -21,7 +21,7 @@ pub enum CreateError {
     },
     /// The system is out of disk space, quota or file descriptors. A later call completes the
     /// creation.
-    #[error("cannot create the log for the moment: {}: {source}", path.display())]
+    #[error("temporarily unable to create the log: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be written.
         path: PathBuf,
@@ -59,7 +59,7 @@ pub enum OpenError {
         why: &'static str,
     },
     /// The system is out of disk space, quota or file descriptors. A later call may succeed.
-    #[error("cannot open the log for the moment: {}: {source}", path.display())]
+    #[error("temporarily unable to open the log: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be opened or written.
         path: PathBuf,
@@ -96,7 +96,7 @@ impl OpenError {
 pub enum WriteError {
     /// The system is out of disk space, quota or file descriptors. The log is as before the call,
     /// except that entries which the call was to replace may be removed. It stays usable.
-    #[error("cannot write to {} for the moment: {source}", path.display())]
+    #[error("temporarily unable to write to {}: {source}", path.display())]
     Temporary {
         /// The file that could not be opened or grow.
         path: PathBuf,

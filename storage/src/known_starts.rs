@@ -99,7 +99,7 @@ impl KnownStarts {
         match replace(&*self.volume, &self.path, &encode(&known)) {
             Ok(()) => true,
             Err(Fault::Temporary { path, source }) => {
-                tracing::warn!(path = %path.display(), error = %source, "could not record the start of another broker for the moment");
+                tracing::warn!(path = %path.display(), error = %source, "temporarily unable to record the start of another broker");
                 false
             }
             Err(Fault::Fatal { path, source }) => {

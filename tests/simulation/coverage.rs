@@ -5,10 +5,13 @@ use std::cell::RefCell;
 /// The name of the event, and a phrase of its log line.
 const EVENTS: [(&str, &str); 11] = [
     ("torn-write-cut", "a torn write was cut off"),
-    ("torn-vote-dropped", "torn end of the state log dropped"),
+    (
+        "torn-vote-dropped",
+        "dropped a torn write at the end of the state log",
+    ),
     ("damage-found", "stored records are damaged"),
     ("replica-made-anew", "the directory of an earlier replica"),
-    ("checkpoint-passed-over", "checkpoint is passed over"),
+    ("checkpoint-passed-over", "skipping a damaged checkpoint"),
     ("snapshot-arrived", "snapshot received"),
     ("members-changed", "partition move completed"),
     (

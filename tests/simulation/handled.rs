@@ -131,7 +131,7 @@ impl Handled {
         } else if attempt > history.deliveries.saturating_add(UNSEEN_ATTEMPTS) {
             ("G6", format!("in delivery {}", history.deliveries))
         } else if self.attempts_max > 0 && attempt > self.attempts_max {
-            ("G6", "instead of being set aside".to_owned())
+            ("G6", "instead of being parked".to_owned())
         } else if let Some(later) = later.filter(|_| is_open) {
             ("G7", format!("after {later} was handled"))
         } else {
@@ -257,7 +257,7 @@ impl Handled {
         let most = (0..end).filter(may_be_parked).count() as u64;
         (!(least..=most).contains(&parked)).then(|| {
             format!(
-                "G6 {parked} records of partition {partition} are set aside, not {least} to {most}"
+                "G6 {parked} records of partition {partition} are parked, not {least} to {most}"
             )
         })
     }

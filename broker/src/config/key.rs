@@ -146,7 +146,7 @@ pub(crate) static KEYS: [Key; 61] = [
         Form::Word(&["open", "closed"]),
         KeyDefault::Value("open"),
         "Whether a cluster that this broker bootstraps begins with the rule that allows every client everything, or without \
-         rules. It changes nothing in a cluster that exists.",
+         rules. It has no effect on an existing cluster.",
     ),
     key(
         ("listeners", "client"),
@@ -205,7 +205,10 @@ pub(crate) static KEYS: [Key; 61] = [
     key(
         ("authority", "dir"),
         Form::Path,
-        KeyDefault::Derived("none: people renew certificates", "/etc/quorate/authority"),
+        KeyDefault::Derived(
+            "none: certificates are renewed manually",
+            "/etc/quorate/authority",
+        ),
         "Directory of `quorate cert init` with both CAs and their keys. With it, this broker renews its own certificate and those of clients.",
     ),
     key(
@@ -236,7 +239,7 @@ pub(crate) static KEYS: [Key; 61] = [
         ("raft", "heartbeat_ms"),
         number(Unit::Millisecond, 10, 5_000),
         KeyDefault::Value("100"),
-        "Time between two heartbeats of a leader. A multiple of tick_ms.",
+        "Interval between a leader's heartbeats. A multiple of tick_ms.",
     ),
     key(
         ("raft", "election_ms_min"),
@@ -254,7 +257,7 @@ pub(crate) static KEYS: [Key; 61] = [
         ("raft", "append_bytes_max"),
         number(Unit::Byte, 64 * KIB, 8 * MIB),
         KeyDefault::Value("1MiB"),
-        "The most bytes of records in one replication message.",
+        "Maximum number of bytes of records in one replication message.",
     ),
     key(
         ("raft", "preferred_leader"),
@@ -266,13 +269,13 @@ pub(crate) static KEYS: [Key; 61] = [
         ("limits", "connections_max"),
         number(Unit::One, 1, COUNT_MAX),
         KeyDefault::Value("20000"),
-        "The most client connections to this broker.",
+        "Maximum number of client connections to this broker.",
     ),
     key(
         ("limits", "connections_per_principal_max"),
         number(Unit::One, 1, COUNT_MAX),
         KeyDefault::Value("1000"),
-        "The most client connections of one principal.",
+        "Maximum number of client connections of one principal.",
     ),
     key(
         ("limits", "session_age_h_max"),
@@ -284,7 +287,7 @@ pub(crate) static KEYS: [Key; 61] = [
         ("limits", "streams_per_connection_max"),
         number(Unit::One, 9, 1_025),
         KeyDefault::Value("33"),
-        "The most open streams of one client connection.",
+        "Maximum number of open streams of one client connection.",
     ),
     key(
         ("limits", "record_bytes_max"),
@@ -302,37 +305,37 @@ pub(crate) static KEYS: [Key; 61] = [
         ("limits", "producer_credit_bytes"),
         number(Unit::Byte, 64 * KIB, 64 * MIB),
         KeyDefault::Value("4MiB"),
-        "The most unacknowledged bytes of one producer in one partition.",
+        "Maximum number of unacknowledged bytes of one producer in one partition.",
     ),
     key(
         ("limits", "connection_credit_bytes"),
         number(Unit::Byte, MIB, 256 * MIB),
         KeyDefault::Value("16MiB"),
-        "The most unacknowledged bytes of all producers on one connection.",
+        "Maximum number of unacknowledged bytes of all producers on one connection.",
     ),
     key(
         ("limits", "datagram_bytes_max"),
         number(Unit::Byte, 1_200, 16 * KIB),
         KeyDefault::Value("16KiB"),
-        "The largest UDP datagram that path MTU discovery tries. Networks carry less, loopback carries all of it.",
+        "The largest UDP datagram that path MTU discovery tries. Only loopback carries the maximum.",
     ),
     key(
         ("limits", "partitions_per_topic_max"),
         number(Unit::One, 1, 1_024),
         KeyDefault::Value("1024"),
-        "The most partitions of one topic.",
+        "Maximum number of partitions of one topic.",
     ),
     key(
         ("limits", "partitions_max"),
         number(Unit::One, 1, COUNT_MAX),
         KeyDefault::Value("20000"),
-        "The most partitions with a replica on this broker.",
+        "Maximum number of partitions with a replica on this broker.",
     ),
     key(
         ("limits", "topics_max"),
         number(Unit::One, 1, 10_000),
         KeyDefault::Value("10000"),
-        "The most topics of the cluster.",
+        "Maximum number of topics of the cluster.",
     ),
     key(
         ("limits", "memory_topic_records_max"),
@@ -356,13 +359,13 @@ pub(crate) static KEYS: [Key; 61] = [
         ("limits", "metadata_silence_ms_max"),
         number(Unit::Millisecond, 0, 3_600_000),
         KeyDefault::Value("0"),
-        "How long this broker serves clients while it has no contact to the metadata's leader, and so hears of no revocation. 0: without limit.",
+        "How long this broker serves clients while it has no contact to the metadata's leader, and so cannot learn of revocations. 0: without limit.",
     ),
     key(
         ("limits", "shutdown_ms_max"),
         number(Unit::Millisecond, 1_000, 600_000),
         KeyDefault::Value("25000"),
-        "The longest time from the signal to stop until the process ends. Whatever stops the broker must wait longer.",
+        "Maximum time from the shutdown signal until the process exits. The supervisor's stop timeout must be longer.",
     ),
     key(
         ("gateway", "listen"),
@@ -407,13 +410,13 @@ pub(crate) static KEYS: [Key; 61] = [
         ("gateway", "connections_max"),
         number(Unit::One, 1, COUNT_MAX),
         KeyDefault::Value("10000"),
-        "The most open HTTP and WebSocket connections.",
+        "Maximum number of open HTTP and WebSocket connections.",
     ),
     key(
         ("gateway", "requests_per_second_max"),
         number(Unit::One, 0, COUNT_MAX),
         KeyDefault::Value("0"),
-        "The most requests of one principal per second. 0: no limit.",
+        "Maximum number of requests of one principal per second. 0: no limit.",
     ),
     key(
         ("gateway", "body_bytes_max"),
@@ -431,19 +434,19 @@ pub(crate) static KEYS: [Key; 61] = [
         ("gateway", "subscribers_per_topic_max"),
         number(Unit::One, 0, COUNT_MAX),
         KeyDefault::Value("0"),
-        "The most live subscribers of one topic at this gateway. 0: no limit.",
+        "Maximum number of live subscribers of one topic at this gateway. 0: no limit.",
     ),
     key(
         ("gateway", "subscriber_queue_messages_max"),
         number(Unit::One, 1, 100_000),
         KeyDefault::Value("100"),
-        "The most messages in the queue of one subscriber.",
+        "Maximum number of messages in the queue of one subscriber.",
     ),
     key(
         ("gateway", "subscriber_queue_bytes_max"),
         number(Unit::Byte, 4 * KIB, 64 * MIB),
         KeyDefault::Value("1MiB"),
-        "The most bytes in the queue of one subscriber.",
+        "Maximum number of bytes in the queue of one subscriber.",
     ),
     key(
         ("logging", "level"),
@@ -467,7 +470,7 @@ pub(crate) static KEYS: [Key; 61] = [
         ("logging", "audit"),
         Form::Word(&["changes", "access"]),
         KeyDefault::Value("changes"),
-        "What the audit log has. access: also each stream that a client opens on a topic.",
+        "What the audit log records. access: also each stream that a client opens on a topic.",
     ),
     key(
         ("metrics", "enabled"),

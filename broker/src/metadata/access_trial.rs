@@ -32,7 +32,9 @@ impl Metadata {
         wanted: &TryAccessRules,
     ) -> Result<AccessRulesChanged, MetadataError> {
         if !TRIAL_S.contains(&wanted.trial_s) {
-            return Err(MetadataError::invalid("a trial takes 1 s to 7 days"));
+            return Err(MetadataError::invalid(
+                "a trial must last between 1 s and 7 days",
+            ));
         }
         let now_us = self.shared.clock.now_micros();
         let until_us = now_us.saturating_add(u64::from(wanted.trial_s) * 1_000_000);
@@ -82,10 +84,10 @@ pub(super) async fn end_expired_trials(
             };
             match proposer.propose(&Command::AccessTrial(end)).await {
                 Ok(_) => {
-                    tracing::info!("the trial of access rules is over: the earlier ones hold again")
+                    tracing::info!("access trial expired; the earlier rules were restored")
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "could not end the trial of access rules; will retry");
+                    tracing::warn!(%error, "could not end the access trial; will retry");
                 }
             }
         }

@@ -37,7 +37,7 @@ impl Metadata {
         let topology = self.topology();
         let Some(record) = topology.brokers().get(&broker) else {
             return Err(MetadataError::invalid(format!(
-                "broker {broker} is no member of the cluster"
+                "broker {broker} is not a member of the cluster"
             )));
         };
         let directory = self.shared.proposer.directory();

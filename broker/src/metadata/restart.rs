@@ -88,7 +88,7 @@ impl Metadata {
         name.ok_or_else(|| {
             MetadataError::new(
                 if_unknown,
-                format!("broker {broker} is no member of the cluster"),
+                format!("broker {broker} is not a member of the cluster"),
             )
         })
     }

@@ -176,7 +176,7 @@ impl Metadata {
                 "a join token ends with `quorate cert token --withdraw`",
             )),
             Err(_) => Err(MetadataError::invalid(format!(
-                "`{}` is no principal: write client/NAME, admin/NAME or gateway/NAME",
+                "`{}` is not a principal: write client/NAME, admin/NAME or gateway/NAME",
                 text.escape_debug()
             ))),
         }

@@ -31,7 +31,7 @@ pub(crate) fn quarantine(storage: &dyn Storage, dir: &Path) -> io::Result<Option
     Err(io::Error::new(
         io::ErrorKind::AlreadyExists,
         format!(
-            "{}: {KEPT_MAX} directories of this group are set aside already: remove some",
+            "{}: {KEPT_MAX} directories of this replica are already quarantined: remove some",
             dir.display()
         ),
     ))

@@ -147,7 +147,7 @@ fn not_a_member(hub: &Hub, broker: BrokerId, name: &str) -> Rejection {
         true => Rejection {
             code: ErrorCode::NOT_MEMBER,
             text: format!(
-                "broker {broker} named `{name}` is no member of cluster `{cluster}`; add it with \
+                "broker {broker} named `{name}` is not a member of cluster `{cluster}`; add it with \
                  `quorate cluster add`. If it is one, broker {} has started a second cluster: stop and replace that broker",
                 hub.config.me
             ),

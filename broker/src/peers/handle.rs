@@ -231,7 +231,7 @@ impl Drop for PendingRequest {
 fn no_member(id: BrokerId) -> PeerError {
     PeerError {
         code: ErrorCode::NOT_MEMBER,
-        detail: format!("broker {id} is no member of this cluster"),
+        detail: format!("broker {id} is not a member of this cluster"),
         sent: false,
     }
 }

@@ -99,14 +99,15 @@ pub(crate) async fn receive(
     while let Some(frame) = stream.next().await? {
         if frame.header.kind != Envelope::KIND || frame.header.version != Envelope::VERSION {
             return Err(Fault::violation(
-                "a lane carried another frame than an envelope",
+                "a lane carried a frame that is not an envelope",
             ));
         }
         let bytes = frame.body.len();
         let envelope = Envelope::decode(frame.body.freeze())?;
         let channel =
             Channel::of(envelope.channel).filter(|of| lane == Lane::Urgent || *of == only);
-        let channel = channel.ok_or_else(|| Fault::violation("a lane carried another channel"))?;
+        let channel = channel
+            .ok_or_else(|| Fault::violation("a lane carried an envelope of the wrong channel"))?;
         let Some(receiver) = hub.receiver(channel).read().clone() else {
             continue;
         };

@@ -78,7 +78,7 @@ impl Membership {
         if self.joint() {
             return match changes {
                 [] => Ok(()),
-                _ => Err("another joint change is still under way"),
+                _ => Err("another joint change is still in progress"),
             };
         }
         if changes.is_empty() {

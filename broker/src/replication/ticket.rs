@@ -39,10 +39,10 @@ pub enum GroupError {
     #[error("the group is closed")]
     Closed,
     /// Nothing was appended: another change of the members, or of the leader, is in progress.
-    #[error("another change of the group's members or leader is under way; try again later")]
+    #[error("another change of the group's members or leader is in progress; try again later")]
     ChangePending,
     /// Nothing was appended: this change of the members is not possible.
-    #[error("the group's members cannot change like that: {0}")]
+    #[error("invalid membership change: {0}")]
     ChangeRefused(&'static str),
 }
 

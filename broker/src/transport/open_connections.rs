@@ -42,9 +42,9 @@ impl OpenConnections {
                 continue;
             };
             let remote = connection.quinn.remote_address();
-            tracing::info!(%remote, %error, "disconnecting: the certificate is not accepted any more");
+            tracing::info!(%remote, %error, "disconnecting: the certificate is no longer accepted");
             let help = plane.certificate_help();
-            let text = format!("the certificate is not accepted any more: {error}; {help}");
+            let text = format!("the certificate is no longer accepted: {error}; {help}");
             connection.close(ErrorCode::IDENTITY_REJECTED, &text);
         }
     }

@@ -221,7 +221,7 @@ impl PeerEndpoint {
         let address = resolving.await.unwrap_or_else(|_| {
             Err(DialError::Address {
                 address: address.to_owned(),
-                reason: "no name server answers".to_owned(),
+                reason: "the DNS lookup timed out".to_owned(),
             })
         })?;
         let handshake = |lost| DialError::Handshake { address, lost };

@@ -151,6 +151,6 @@ async fn client_of_a_removed_authority_is_disconnected() {
     for client in [client, later] {
         let (code, text) = client.raw.closed().await;
         assert_eq!(code, ErrorCode::IDENTITY_REJECTED);
-        assert!(text.contains("not accepted any more"), "{text}");
+        assert!(text.contains("no longer accepted"), "{text}");
     }
 }

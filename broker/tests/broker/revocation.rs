@@ -90,8 +90,8 @@ async fn revocation_ends_connections_until_a_new_certificate() {
         .unwrap();
     within(builder(&broker, &new)).await.unwrap();
     for (principal, problem) in [
-        ("client/*", "is no principal"),
-        ("laptop", "is no principal"),
+        ("client/*", "is not a principal"),
+        ("laptop", "is not a principal"),
         ("broker/one", "quorate cluster remove"),
         ("join/0000000000000001", "--withdraw"),
     ] {

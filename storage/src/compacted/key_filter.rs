@@ -112,8 +112,7 @@ impl KeyFilter {
         let position = self.position + (block * BLOCK_BYTES) as u64;
         let read = self.file.read_at(&mut bytes, position);
         read.map_err(|error| ReadError::io(path, error))?;
-        let damaged =
-            || ReadError::damaged(path, position, "a block of the filter of keys is damaged");
+        let damaged = || ReadError::damaged(path, position, "a block of the key filter is damaged");
         let block = checked(&bytes).ok_or_else(damaged)?;
         let is_set = |(byte, mask)| {
             block

@@ -219,7 +219,7 @@ impl KeyTable {
                 entries,
             })
         })();
-        table.ok_or_else(|| ReadError::damaged(path, at, "it is no complete table of keys"))
+        table.ok_or_else(|| ReadError::damaged(path, at, "it is not a complete key table"))
     }
 
     pub(crate) const fn entries(&self) -> u64 {
@@ -245,7 +245,8 @@ impl KeyTable {
             let at = number.saturating_mul(PAGE_BYTES as u64);
             let read = self.file.read_at(&mut page, at);
             read.map_err(|error| ReadError::io(&self.path, error))?;
-            let damaged = || ReadError::damaged(&self.path, at, "a page of keys is damaged");
+            let damaged =
+                || ReadError::damaged(&self.path, at, "a page of the key table is damaged");
             cursor.begin(&page).ok_or_else(damaged)?;
             match cursor.find(&page, key) {
                 Some((value, true)) if cursor.level == 0 => {
@@ -320,7 +321,7 @@ impl KeyScan {
         let start = skipped(self.chunk_page);
         self.page = start..start + PAGE_BYTES;
         let page = self.chunk.get(self.page.clone()).unwrap_or_default();
-        let damaged = || ReadError::damaged(path, at, "a page of keys is damaged");
+        let damaged = || ReadError::damaged(path, at, "a page of the key table is damaged");
         self.cursor.begin(page).ok_or_else(damaged)?;
         self.next_page += 1;
         Ok(())

@@ -162,7 +162,7 @@ impl Manifest {
             return Ok(None);
         };
         let manifest = Self::decode(&bytes);
-        let why = "the list of the compacted files is damaged";
+        let why = "the manifest of the compacted files is damaged";
         let manifest = manifest.ok_or_else(|| OpenError::damaged(&path, 0, why))?;
         manifest.check_files(storage, dir)?;
         Ok(Some(manifest))

@@ -274,7 +274,7 @@ impl Part {
         let mut head = vec![0; HEAD_BYTES];
         file.read_at(&mut head, 0).map_err(io)?;
         let damaged = |why| ReadError::damaged(path, 0, why);
-        let head = PartHead::decode(&head).ok_or_else(|| damaged("its head is damaged"))?;
+        let head = PartHead::decode(&head).ok_or_else(|| damaged("its header is damaged"))?;
         let mut end = vec![0; END_BYTES];
         let end_at = len.saturating_sub(END_BYTES as u64);
         file.read_at(&mut end, end_at).map_err(io)?;

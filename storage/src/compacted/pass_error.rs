@@ -11,7 +11,7 @@ use crate::file::Fault;
 #[non_exhaustive]
 pub enum PassError {
     /// The system is out of disk space, quota or file descriptors. A later pass resumes.
-    #[error("cannot compact for the moment: {}: {source}", path.display())]
+    #[error("temporarily unable to compact: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be written.
         path: PathBuf,

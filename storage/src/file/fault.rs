@@ -12,7 +12,7 @@ use rustix::io::Errno;
 pub(crate) enum Fault {
     /// The system is out of disk space, quota or file descriptors. Everything that was durable
     /// before is intact, and a later attempt may succeed.
-    #[error("cannot write {} for the moment: {source}", path.display())]
+    #[error("temporarily unable to write {}: {source}", path.display())]
     Temporary { path: PathBuf, source: io::Error },
     /// Any other error; the operation is never retried.
     #[error("cannot write {}: {source}", path.display())]

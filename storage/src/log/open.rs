@@ -207,7 +207,7 @@ fn open_compacted(
     // The first pass writes its manifest before it removes a segment.
     let begins_later = manifest.is_none() && segments.log_start() > Offset::ZERO;
     if begins_later && (config.compacted || has_files(&**storage, dir)?) {
-        let why = "the list of the compacted files is missing";
+        let why = "the manifest of the compacted files is missing";
         return Err(OpenError::damaged(&manifest_path(dir), 0, why));
     }
     remove_others(&**storage, dir, manifest.as_ref())?;
@@ -387,7 +387,7 @@ fn newest_checkpoint(
                 tracing::error!(%index, dir = %dir.display(), "checkpoint does not fit the log; trying an older one")
             }
             Err(CheckpointError::Damaged { path, why }) => {
-                tracing::error!(path = %path.display(), why, "a damaged checkpoint is passed over; trying an older one");
+                tracing::error!(path = %path.display(), why, "skipping a damaged checkpoint; trying an older one");
             }
             Err(error) => return Err(error.into_open_error(dir)),
         }

@@ -341,7 +341,7 @@ impl LogReader {
 }
 
 fn busy() -> std::io::Error {
-    std::io::Error::other("the log was changed again and again while it was read")
+    std::io::Error::other("the log changed repeatedly while it was being read")
 }
 
 /// The segment that holds the start of what is wanted. It may have been removed since the caller checked the

@@ -319,7 +319,7 @@ fn read_states(storage: &dyn Storage, path: &Path) -> Result<Option<HardStates>,
         ));
     }
     if at < bytes.len() {
-        tracing::warn!(path = %path.display(), position = at, "torn end of the state log dropped");
+        tracing::warn!(path = %path.display(), position = at, "dropped a torn write at the end of the state log");
     }
     Ok(Some(states))
 }

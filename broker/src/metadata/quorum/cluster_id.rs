@@ -23,7 +23,7 @@ pub(crate) async fn assign_cluster_id(proposer: &Proposer, candidate: ClusterId)
         && !proposer.has_ended()
     {
         if let Err(error) = proposer.propose(&Command::SetClusterId(candidate)).await {
-            tracing::debug!(%error, "could not give the cluster an id; will retry");
+            tracing::debug!(%error, "could not assign the cluster id; will retry");
         }
         let assigned = topology.wait_for(|topology| topology.cluster_id().is_some());
         drop(tokio::time::timeout(PAUSE, assigned).await);

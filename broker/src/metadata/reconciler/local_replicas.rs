@@ -275,7 +275,7 @@ impl LocalReplicas {
                     tracing::warn!(dir = %dir.display(), "unknown directory in the data directory; ignoring it");
                 }
             }
-            Err(error) => tracing::warn!(%error, "cannot list the directories of groups"),
+            Err(error) => tracing::warn!(%error, "cannot list the replica directories"),
         }
     }
 

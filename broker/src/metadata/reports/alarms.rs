@@ -36,15 +36,15 @@ pub(crate) fn own_alarms(
         alarms.push(alarm(DISK_LOW, own_id, "the disk is nearly full"));
     }
     if local_status.certificate_files_refused {
-        let text = "the changed certificate files cannot be used: see the log of this broker";
+        let text = "the changed certificate files cannot be used: see this broker's log";
         alarms.push(alarm("tls_reload", own_id, text));
     }
     if local_status.token_file_refused {
-        let text = "the changed gateway.tokens_file cannot be used: see the log of this broker";
+        let text = "the changed gateway.tokens_file cannot be used: see this broker's log";
         alarms.push(alarm("tokens_reload", own_id, text));
     }
     if local_status.audit_log_failed {
-        let text = "the audit log cannot be written: see the log of this broker";
+        let text = "the audit log cannot be written: see this broker's log";
         alarms.push(alarm("audit_log", own_id, text));
     }
     for damage in registry.damaged() {

@@ -436,7 +436,7 @@ mod tests {
         };
         cursor.apply(own(1));
         cursor.apply(CursorChange::Reopen);
-        assert!(!cursor.has_passed_records(), "nothing was set aside");
+        assert!(!cursor.has_passed_records(), "nothing was parked");
         cursor.apply(CursorChange::Fail {
             offset: Offset::ZERO,
             attempts: 1,

@@ -38,7 +38,7 @@ impl Partition {
         let refused = |code, detail: String| AppendError::of_refusal(Refusal::new(code, detail));
         if self.is_compacted() {
             let detail = format!(
-                "topic {} is compacted: delete its keys instead, with messages that have no value",
+                "topic {} is compacted: delete its keys instead, with tombstones (messages without a value)",
                 self.spec().name
             );
             return Err(refused(ErrorCode::INVALID_ARGUMENT, detail));

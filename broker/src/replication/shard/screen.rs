@@ -34,7 +34,7 @@ pub(super) fn screen(
     let last = LogIndex::new(log.last_index());
     match &message.body {
         PeerBody::Heartbeat { commit, .. } if current && *commit > last => ScreenResult::Halt(
-            "the replica has lost entries: the leader's commit index is behind the end of its log",
+            "the replica has lost entries: the leader's commit index is past the end of its log",
         ),
         PeerBody::Append {
             previous,

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 /// The work did not complete because its thread panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("work on the disk panicked; see standard error")]
+#[error("disk I/O task panicked; see standard error")]
 pub(super) struct WorkerPanicked;
 
 /// Runs work on a thread pool. The work runs to completion even if the receiver is dropped.

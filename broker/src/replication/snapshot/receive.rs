@@ -49,7 +49,7 @@ pub(super) enum FetchError {
     Disk(#[from] StagingFailure),
     #[error("the other broker's list of files does not end at its commit index")]
     Manifest,
-    #[error("the snapshot is not needed any more")]
+    #[error("the snapshot is no longer needed")]
     Stopped,
 }
 

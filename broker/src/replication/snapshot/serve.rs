@@ -69,7 +69,7 @@ impl OutgoingTransfers {
     ) -> Result<(), ServeError> {
         let queued = tokio::time::timeout(QUEUE_TIMEOUT, self.slots.acquire());
         let Ok(Ok(_slot)) = queued.await else {
-            let why = "too many snapshot transfers are under way; try again later";
+            let why = "too many snapshot transfers are in progress; try again later";
             return Ok(stream::reject(stream, ErrorCode::OVERLOADED, why).await?);
         };
         let shipment = match self.collect(transfer, open).await? {

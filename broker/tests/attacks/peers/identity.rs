@@ -160,7 +160,7 @@ async fn broker_outside_the_cluster_is_refused_and_reports_it() {
     );
     let stranger = cluster.start(3);
     let text = stranger.refusal(1).await;
-    assert!(text.contains("is no member of cluster `prod`"), "{text}");
+    assert!(text.contains("is not a member of cluster `prod`"), "{text}");
     let foreign = Setup {
         cluster: "test",
         ..Setup::of(2)

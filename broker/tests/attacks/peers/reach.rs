@@ -256,7 +256,10 @@ async fn peer_with_a_new_address_is_dialled_there() {
     one.peers.set_members(cluster.members(&[2]));
     // Broker 2 was reached. It refuses, because its list of members is empty.
     let text = one.refusal(2).await;
-    assert!(text.contains("broker 1 named `b1` is no member"), "{text}");
+    assert!(
+        text.contains("broker 1 named `b1` is not a member"),
+        "{text}"
+    );
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ pub enum SnapshotImportError {
         why: &'static str,
     },
     /// The system is out of disk space, quota or file descriptors. All received files were removed.
-    #[error("cannot receive a snapshot for the moment: {}: {source}", path.display())]
+    #[error("temporarily unable to receive a snapshot: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be written.
         path: PathBuf,

@@ -27,7 +27,7 @@ use crate::log::segment_state::Segment;
 #[non_exhaustive]
 pub enum InstallError {
     /// The system is out of disk space, quota or file descriptors. The old log is unchanged.
-    #[error("cannot install a snapshot for the moment: {}: {source}", path.display())]
+    #[error("temporarily unable to install a snapshot: {}: {source}", path.display())]
     Temporary {
         /// The file that could not be written.
         path: PathBuf,
