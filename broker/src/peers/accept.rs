@@ -87,8 +87,8 @@ async fn greet(hub: &Hub, connection: &PeerConnection) -> Result<GreetedConnecti
         return Err(Fault::violation("the stream ended before PeerHello"));
     };
     let hello = PeerHello::decode_frame(&frame.header, &frame.body)?;
-    let dir = starts::receive(&mut receiver, hello.features).await?;
-    let identity = greeting::identity(&hello, dir);
+    let starts = starts::receive(&mut receiver, hello.features).await?;
+    let identity = greeting::identity(&hello, starts);
     let peer = match identify(hub, connection, &hello, &identity) {
         Ok(peer) => peer,
         Err(rejection) => {

@@ -36,7 +36,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 /// Replicas opened at the same time.
 const OPENED_AT_ONCE_MAX: usize = 16;
-/// Entries of group 0 that are retained behind the log end.
+/// Number of recent entries of group 0 that trimming retains.
 const ENTRIES_KEPT: u64 = 10_000;
 
 /// The task, with the replicas that it has opened.
