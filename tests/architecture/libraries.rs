@@ -104,7 +104,11 @@ const HOMES: [(&[&str], &[&str]); 16] = [
     ),
     (
         &["println!", "eprintln!", "io::stdout", "io::stderr"],
-        &["cli/src/output/mod.rs", "cli/src/logging/mod.rs", "ffi/src/log.rs"],
+        &[
+            "cli/src/output/mod.rs",
+            "cli/src/logging/mod.rs",
+            "ffi/src/log.rs",
+        ],
     ),
 ];
 

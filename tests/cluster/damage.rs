@@ -2,7 +2,7 @@
 
 use quorate::Client;
 use quorate::ErrorKind;
-use quorate_tests::LogFolder;
+use quorate_tests::LogDir;
 use quorate_tests::TestBroker;
 use quorate_tests::TestCluster;
 use quorate_tests::cut;
@@ -41,7 +41,7 @@ async fn torn_tail_is_truncated_and_logged_without_loss() {
     let client = two_partitions(&broker, 100).await;
     for tear in [torn_frame, garbage, cut_garbage] {
         broker.kill().await;
-        let dir = LogFolder::holding(broker.data_dir(), topic::text(0).as_bytes());
+        let dir = LogDir::holding(broker.data_dir(), topic::text(0).as_bytes());
         let segment = dir.newest();
         let end = end_of_frames(&segment);
         tear(&segment, end);
@@ -81,7 +81,7 @@ async fn damage_in_a_sealed_segment_is_reported_to_readers() {
     let client = two_partitions(&broker, 50_000).await;
     assert_eq!(broker.terminate().await, Some(0));
     let victim = topic::text(30);
-    let dir = LogFolder::holding(broker.data_dir(), victim.as_bytes());
+    let dir = LogDir::holding(broker.data_dir(), victim.as_bytes());
     let (segment, at) = dir.place_of(victim.as_bytes()).unwrap();
     assert_ne!(segment, dir.newest());
     flip(&segment, at + 20_000);
@@ -111,7 +111,7 @@ async fn damage_below_the_durable_mark_closes_only_its_partition() {
     let client = two_partitions(&broker, 100).await;
     assert_eq!(broker.terminate().await, Some(0));
     let victim = topic::text(30);
-    let dir = LogFolder::holding(broker.data_dir(), victim.as_bytes());
+    let dir = LogDir::holding(broker.data_dir(), victim.as_bytes());
     let (segment, at) = dir.place_of(victim.as_bytes()).unwrap();
     let before = std::fs::read(&segment).unwrap();
     flip(&segment, at);

@@ -2,7 +2,7 @@
 
 use quorate::Client;
 use quorate::Receipt;
-use quorate_tests::LogFolder;
+use quorate_tests::LogDir;
 use quorate_tests::TestCluster;
 use quorate_tests::eventually;
 use quorate_tests::read_all;
@@ -81,6 +81,6 @@ async fn ids_are_known_after_retention_removed_their_records() {
         let again = topic::publish(&client, 0, 0..200, 100).await;
         assert_same(&first, &again);
     }
-    let dir = LogFolder::holding(broker.data_dir(), topic::text(1039).as_bytes());
+    let dir = LogDir::holding(broker.data_dir(), topic::text(1039).as_bytes());
     assert!(dir.place_of(topic::text(0).as_bytes()).is_none());
 }

@@ -16,7 +16,7 @@ use crate::topic;
 const STORAGE_FAILED: Option<i32> = Some(74);
 
 fn fault(cluster: &TestCluster, test: &str) -> Option<SyncFault> {
-    match SyncFault::prepare(cluster.folder()) {
+    match SyncFault::prepare(cluster.dir()) {
         Ok(fault) => Some(fault),
         Err(why) => {
             could_not_run(test, &why);

@@ -8,7 +8,7 @@ use quorate::BrokerId;
 use quorate::PartitionId;
 use quorate::Start;
 use quorate_tests::ClusterPlan;
-use quorate_tests::LogFolder;
+use quorate_tests::LogDir;
 use quorate_tests::SmallDisk;
 use quorate_tests::SyncFault;
 use quorate_tests::could_not_run;
@@ -27,7 +27,7 @@ const STORAGE_FAILED: Option<i32> = Some(74);
 /// A flush fails on broker 1 while it leads partition 0, or while it is a follower.
 async fn fail_flush(name: &str, leads: bool) {
     let plan = ClusterPlan::of(3);
-    let fault = match SyncFault::prepare(plan.folder()) {
+    let fault = match SyncFault::prepare(plan.dir()) {
         Ok(fault) => fault,
         Err(why) => return could_not_run(name, &why),
     };
@@ -75,7 +75,7 @@ async fn follower_exits_without_delaying_others_when_a_flush_fails() {
 async fn new_subscription_waits_for_what_the_leader_has_not_flushed() {
     let name = "new_subscription_waits_for_what_the_leader_has_not_flushed";
     let plan = ClusterPlan::of(3);
-    let fault = match SyncFault::prepare(plan.folder()) {
+    let fault = match SyncFault::prepare(plan.dir()) {
         Ok(fault) => fault,
         Err(why) => return could_not_run(name, &why),
     };
@@ -170,7 +170,7 @@ async fn damage(damage: Damage) {
     assert_eq!(brokers.terminate(victim).await, Some(0));
     let early = topic::text(30);
     let late = topic::text(99);
-    let dir = LogFolder::holding(&brokers.data_dir(victim), early.as_bytes());
+    let dir = LogDir::holding(&brokers.data_dir(victim), early.as_bytes());
     let place = |text: &str| dir.place_of(text.as_bytes()).unwrap();
     let segments = dir.segments();
     // The path that the broker must log.

@@ -4,7 +4,7 @@
 use std::fs;
 
 use quorate_tests::ClusterPlan;
-use quorate_tests::copy_folder;
+use quorate_tests::copy_dir;
 use quorate_tests::read_all;
 
 use crate::topic;
@@ -20,9 +20,9 @@ async fn older_copy_of_a_data_directory_is_rejected_at_every_start() {
     let victim = 2;
     assert_eq!(brokers.terminate(victim).await, Some(0));
     let data = brokers.data_dir(victim);
-    let copy = brokers.folder().join("copy");
-    let newest = brokers.folder().join("newest");
-    copy_folder(&data, &copy);
+    let copy = brokers.dir().join("copy");
+    let newest = brokers.dir().join("newest");
+    copy_dir(&data, &copy);
     brokers.restart(victim).await;
     let since = topic::publish(&client, 0, 10..20, 100).await;
     brokers.wait_caught_up(&client, "orders").await;
@@ -53,9 +53,9 @@ async fn copy_of_a_running_broker_is_refused() {
     topic::publish(&client, 0, 0..10, 100).await;
     let victim = 2;
     let data = brokers.data_dir(victim);
-    let copy = brokers.folder().join("copy");
-    let newest = brokers.folder().join("newest");
-    copy_folder(&data, &copy);
+    let copy = brokers.dir().join("copy");
+    let newest = brokers.dir().join("newest");
+    copy_dir(&data, &copy);
     topic::publish(&client, 0, 10..20, 100).await;
     brokers.kill(victim).await;
     fs::rename(&data, &newest).unwrap();
@@ -79,7 +79,7 @@ async fn older_storage_file_continues_at_the_newest_start() {
     topic::publish(&client, 0, 0..10, 100).await;
     let victim = 2;
     let data = brokers.data_dir(victim);
-    let copy = brokers.folder().join("copy");
+    let copy = brokers.dir().join("copy");
     assert_eq!(brokers.terminate(victim).await, Some(0));
     let older = fs::read(data.join("storage.json")).unwrap();
     for _ in 0..2 {
@@ -88,7 +88,7 @@ async fn older_storage_file_continues_at_the_newest_start() {
     }
     fs::write(data.join("storage.json"), older).unwrap();
     // A directory that was copied after the broker had shut down is as good as the original.
-    copy_folder(&data, &copy);
+    copy_dir(&data, &copy);
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&copy, &data).unwrap();
     brokers.restart(victim).await;

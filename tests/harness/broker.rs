@@ -36,7 +36,7 @@ impl TestBroker {
 
     pub(crate) async fn expect_failed_start(cluster: &TestCluster, init: bool) -> FailedStart {
         let mut launch = cluster.launch(init, ANY_PORT);
-        launch.log = cluster.folder().join("refused.log");
+        launch.log = cluster.dir().join("refused.log");
         Process::expect_failed_start(&launch).await
     }
 

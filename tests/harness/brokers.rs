@@ -66,8 +66,8 @@ impl Brokers {
 
     /// A temporary directory for other files of the test.
     #[must_use]
-    pub fn folder(&self) -> &Path {
-        self.plan.folder()
+    pub fn dir(&self) -> &Path {
+        self.plan.dir()
     }
 
     /// Connects as the administrator, with the addresses of all brokers.

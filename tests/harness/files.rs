@@ -14,9 +14,9 @@ const FRAME_HEADER: usize = 24;
 
 /// The directory of one partition's log.
 #[derive(Debug)]
-pub struct LogFolder(PathBuf);
+pub struct LogDir(PathBuf);
 
-impl LogFolder {
+impl LogDir {
     /// The only log of a data directory that contains these bytes.
     #[must_use]
     pub fn holding(data: &Path, bytes: &[u8]) -> Self {
@@ -74,13 +74,13 @@ pub fn end_of_frames(segment: &Path) -> usize {
 }
 
 /// Copies a directory with everything in it.
-pub fn copy_folder(from: &Path, to: &Path) {
+pub fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let to = to.join(entry.file_name());
         match entry.file_type().unwrap().is_dir() {
-            true => copy_folder(&entry.path(), &to),
+            true => copy_dir(&entry.path(), &to),
             false => drop(fs::copy(entry.path(), to).unwrap()),
         }
     }

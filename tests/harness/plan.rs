@@ -137,7 +137,7 @@ impl ClusterPlan {
 
     /// A temporary directory for other files of the test.
     #[must_use]
-    pub fn folder(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 

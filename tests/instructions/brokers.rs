@@ -108,11 +108,11 @@ fn spec(replica: ReplicaId, members: &[(BrokerId, ReplicaId)]) -> Outcome<Partit
         group: GROUP,
         tag: GroupTag::new(1),
         replica,
-        birth: members.iter().map(|(_, replica)| *replica).collect(),
+        initial_voters: members.iter().map(|(_, replica)| *replica).collect(),
         members: Members::new(members.to_vec()),
         settings: TopicSettings::default(),
         segment_bytes: ByteSize::new(256 << 20),
-        made: false,
+        created: false,
     })
 }
 

@@ -164,7 +164,7 @@ fn append(rounds: u64) -> Outcome<()> {
         replica: ReplicaId::new(1),
     };
     let dir = PathBuf::from("/log");
-    create_log(&storage, &dir, identity, &birth())?;
+    create_log(&storage, &dir, identity, &initial_voters())?;
     let config = LogConfig {
         segment_bytes: ByteSize::new(256 << 20),
         segment_age: Duration::ZERO,
@@ -183,7 +183,7 @@ fn append(rounds: u64) -> Outcome<()> {
     Ok(())
 }
 
-fn birth() -> Checkpoint {
+fn initial_voters() -> Checkpoint {
     Checkpoint {
         index: LogIndex::new(1),
         term: Term::new(1),

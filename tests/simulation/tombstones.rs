@@ -141,8 +141,8 @@ async fn compare(client: &Client, reader: Reader, shared: &Shared, under_faults:
             false => 1 + usize::from(changes.open),
         };
         let allowed = &values[values.len().saturating_sub(newest)..];
-        let shows_deletions = reader == Reader::Subscription && !drops;
-        let may_lack = newest > values.len() || (!shows_deletions && allowed.contains(&None));
+        let shows_tombstones = reader == Reader::Subscription && !drops;
+        let may_lack = newest > values.len() || (!shows_tombstones && allowed.contains(&None));
         !found.map_or(may_lack, |value| allowed.contains(value))
     });
     shared.violated_if(wrong.map(|(key, changes)| {

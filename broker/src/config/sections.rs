@@ -26,7 +26,7 @@ pub struct NodeConfig {
     /// Whether `serve --init` may bootstrap a cluster.
     pub bootstrap: bool,
     /// Whether a cluster that this broker bootstraps starts without access rules.
-    pub founds_closed: bool,
+    pub bootstraps_closed: bool,
 }
 
 /// The addresses of this broker.
@@ -188,7 +188,7 @@ impl NodeConfig {
             cluster: settings.text("node.cluster").to_owned(),
             data_dir: settings.text("node.data_dir").into(),
             bootstrap: settings.text("node.bootstrap") == "true",
-            founds_closed: settings.text("node.initial_access") == "closed",
+            bootstraps_closed: settings.text("node.initial_access") == "closed",
         }
     }
 }

@@ -476,7 +476,7 @@ impl Startup {
             seeds: starting_point.seeds,
             first_start: starting_point.first_start,
             fresh: starting_point.fresh,
-            founds_closed: node.founds_closed,
+            bootstraps_closed: node.bootstraps_closed,
             preferred_leader: self.config.raft.preferred_leader,
             limits: metadata::Limits::from(&self.config.limits),
         };

@@ -54,7 +54,7 @@ pub struct Config {
     /// Whether the log of group 0 may be created: the data directory never held a complete group.
     pub fresh: bool,
     /// Whether a cluster that this broker bootstraps starts without access rules.
-    pub founds_closed: bool,
+    pub bootstraps_closed: bool,
     /// Whether leadership returns to the first replica of a partition.
     pub preferred_leader: bool,
     /// Limits for new topics.

@@ -123,7 +123,7 @@ pub struct Damage {
     /// The reason.
     pub why: String,
     /// The replica is intact, but may lack records that it acknowledged before flushing them.
-    pub forgetful: bool,
+    pub may_have_lost: bool,
     /// The replica has halted; its files may be intact.
     pub ended: bool,
     /// The replica has halted because a read failed, which may have been temporary.
@@ -133,7 +133,7 @@ pub struct Damage {
 impl Damage {
     fn of(spec: &PartitionSpec, why: String) -> Self {
         Self {
-            forgetful: false,
+            may_have_lost: false,
             ended: false,
             unread: false,
             topic: spec.topic,
@@ -304,7 +304,7 @@ impl Registry {
             }
             Err(error) if error.is_damage() => {
                 let mut damage = Damage::of(&spec, error.to_string());
-                damage.forgetful = error.is_forgetful();
+                damage.may_have_lost = error.is_forgetful();
                 open.damaged_replicas.insert(spec.group, damage);
             }
             Err(_) => {}
@@ -333,7 +333,7 @@ impl Registry {
             group: spec.group,
             tag: spec.tag,
             replica: spec.replica,
-            voters: spec.birth.clone(),
+            voters: spec.initial_voters.clone(),
             holders: spec.members.holders().collect(),
             dir,
             durability: durability(&spec.settings),
@@ -434,7 +434,7 @@ impl Registry {
             path: path(),
             source,
         };
-        if spec.made {
+        if spec.created {
             let exists = log_exists(storage, dir).map_err(failed)?;
             let lost = || PartitionOpenError::Lost {
                 partition: spec.label(),

@@ -20,7 +20,7 @@ fn command(program: &std::path::Path, brokers: &Brokers) -> Command {
         let variable = format!("QUORATE_{}", key.to_uppercase().replace('.', "__"));
         command.env(variable, value);
     }
-    command.env("XDG_CONFIG_HOME", brokers.folder());
+    command.env("XDG_CONFIG_HOME", brokers.dir());
     command
 }
 

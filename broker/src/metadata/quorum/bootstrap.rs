@@ -197,7 +197,7 @@ async fn register(config: &Config, proposer: &Proposer) -> Result<Effect, Metada
     let directory = proposer.directory();
     let begun = !directory.applied.topology.borrow().brokers().is_empty();
     if directory.origin.is_initial_member && !begun {
-        if config.founds_closed {
+        if config.bootstraps_closed {
             close_new_cluster(proposer).await?;
         }
         let init = Command::InitCluster {

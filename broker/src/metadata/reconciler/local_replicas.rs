@@ -202,12 +202,12 @@ impl LocalReplicas {
             let registry = self.registry.clone();
             let opening = now.into_iter().map(|spec| async {
                 let group = spec.group;
-                let made = spec.made;
-                (group, made, registry.open(spec).await)
+                let created = spec.created;
+                (group, created, registry.open(spec).await)
             });
-            for (group, made, opened) in join_all(opening).await {
+            for (group, created, opened) in join_all(opening).await {
                 match opened {
-                    Ok(partition) => self.handle_opened(partition, made),
+                    Ok(partition) => self.handle_opened(partition, created),
                     Err(error) => self.log_failure(group, error.to_string()),
                 }
             }
@@ -215,12 +215,12 @@ impl LocalReplicas {
         self.report_created().await;
     }
 
-    fn handle_opened(&mut self, partition: Partition, made: bool) {
+    fn handle_opened(&mut self, partition: Partition, created: bool) {
         let group = partition.spec().group;
         let replica = partition.spec().replica;
         self.open.insert(group, replica);
         self.failed.remove(&group);
-        if made {
+        if created {
             self.registry.publish(&partition);
         } else {
             self.elections.add(&partition);

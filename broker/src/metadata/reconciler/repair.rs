@@ -73,7 +73,7 @@ impl ReconcilerContext {
             if damage.unread && self.reopen_after_read_error(&damage, reopened) {
                 continue;
             }
-            if damage.forgetful || damage.ended {
+            if damage.may_have_lost || damage.ended {
                 self.reopen_without_leader(&damage, leaderless);
             }
             let group = damage.group;
@@ -130,7 +130,7 @@ impl ReconcilerContext {
             tracing::warn!(partition, why, "no leader: reopening the stopped replica");
             self.registry.request_reopen(damage.replica);
         }
-        if damage.forgetful && *rounds == ROUNDS_TO_ACCEPT_LOSS {
+        if damage.may_have_lost && *rounds == ROUNDS_TO_ACCEPT_LOSS {
             tracing::warn!(
                 partition,
                 why,

@@ -418,11 +418,11 @@ impl Topic {
                     group: assignment.group,
                     tag: assignment.tag,
                     replica: own.replica,
-                    birth: assignment.initial_voters.clone(),
+                    initial_voters: assignment.initial_voters.clone(),
                     members: assignment.members(),
                     settings: self.settings,
                     segment_bytes: self.segment_bytes,
-                    made: own.created,
+                    created: own.created,
                 })
             })
     }

@@ -230,7 +230,7 @@ impl TestMachine {
             seeds: Vec::new(),
             fresh,
             first_start: crate::metadata::FirstStart::Join,
-            founds_closed: false,
+            bootstraps_closed: false,
             preferred_leader: true,
             limits: Limits {
                 partitions_per_topic_max: 16,
