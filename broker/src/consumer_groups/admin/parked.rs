@@ -83,7 +83,7 @@ impl ConsumerGroups {
                 continue;
             };
             let offsets = cursor
-                .aside_ranges()
+                .parked_ranges()
                 .flat_map(|(from, to)| from.get().max(first)..to.get());
             // Take one more than a page, to find out whether there are more.
             for offset in offsets.map(Offset::new).take(PAGE + 1 - records.len()) {
@@ -186,7 +186,7 @@ fn removed_ranges(partition: &Partition, group: &ConsumerGroup) -> Vec<(Offset, 
     let (log_start, _) = range(partition);
     let cursors = partition.cursors().read();
     let cursor = cursors.get(group.id).into_iter();
-    let parked = cursor.flat_map(GroupCursor::aside_ranges);
+    let parked = cursor.flat_map(GroupCursor::parked_ranges);
     let removed = parked.take_while(|(from, _)| *from < log_start);
     removed
         .map(|(from, to)| (from, to.min(log_start)))
@@ -201,7 +201,7 @@ fn first_not_parked(
     let (log_start, _) = range(partition);
     let cursors = partition.cursors().read();
     let cursor = cursors.get(group.id).into_iter();
-    for (from, to) in cursor.flat_map(GroupCursor::aside_ranges) {
+    for (from, to) in cursor.flat_map(GroupCursor::parked_ranges) {
         let parked = offsets.extract_if(from..to, |offset| *offset >= log_start);
         parked.for_each(drop);
     }

@@ -34,14 +34,14 @@ impl GroupPosition {
             }
             lag = lag.saturating_sub(lost);
         }
-        let parked = cursor.aside_ranges();
+        let parked = cursor.parked_ranges();
         let removed = parked
             .take_while(|(from, _)| *from < log_start)
             .map(|(from, to)| to.min(log_start).distance_from(from));
         Self {
             next,
             lag,
-            parked: cursor.aside() - removed.sum::<u64>(),
+            parked: cursor.parked() - removed.sum::<u64>(),
             missed: cursor.lag(high_watermark) - lag,
         }
     }

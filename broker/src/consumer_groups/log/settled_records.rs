@@ -31,7 +31,7 @@ impl SettledRecords {
             matches!(change, CursorChange::Reset { .. } | CursorChange::Reopen)
         };
         let is_parked =
-            |change: &&CursorChange| matches!(change, CursorChange::Fail { aside: true, .. });
+            |change: &&CursorChange| matches!(change, CursorChange::Fail { parked: true, .. });
         let settles = |change: &CursorChange| matches!(change, CursorChange::Settle { .. });
         let parked = changes.iter().filter(is_parked).count();
         if changes.iter().any(is_reset) || (parked == 0 && !changes.iter().any(settles)) {

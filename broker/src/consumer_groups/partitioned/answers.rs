@@ -74,7 +74,7 @@ impl PartitionedGroup {
         let failed = settle.failed.iter().map(|failed| CursorChange::Fail {
             offset: failed.offset,
             attempts: failed.attempts,
-            aside: failed.aside,
+            parked: failed.aside,
             // The member does the backoff itself.
             delay: RetryDelay::default(),
             reason: failed.reason.as_str().to_owned(),
@@ -102,7 +102,7 @@ impl PartitionedGroup {
                     partition.queue.push(CursorChange::Fail {
                         offset,
                         attempts: attempt,
-                        aside: self.attempts_max > 0 && attempt >= self.attempts_max,
+                        parked: self.attempts_max > 0 && attempt >= self.attempts_max,
                         delay: RetryDelay::default(),
                         reason: CRASH_REASON.to_owned(),
                     });

@@ -181,7 +181,7 @@ impl World {
                 let aside = CursorChange::Fail {
                     offset: Offset::ZERO,
                     attempts: 1,
-                    aside: true,
+                    parked: true,
                     delay: RetryDelay::default(),
                     reason: String::new(),
                 };

@@ -250,7 +250,7 @@ impl FirstNeeded {
     fn of(cursor: &GroupCursor, (log_start, end): (Offset, Offset)) -> Self {
         // Retention or a request may have removed parked records.
         let parked = || {
-            let stored = cursor.aside_ranges().filter(|(_, to)| *to > log_start);
+            let stored = cursor.parked_ranges().filter(|(_, to)| *to > log_start);
             stored.map(|(from, to)| (from.max(log_start), to))
         };
         let next = cursor.next().max(log_start);

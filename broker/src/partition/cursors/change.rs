@@ -71,12 +71,12 @@ pub(crate) enum CursorChange {
     },
     /// Records are settled: pairs of a gap and a length, counted from `from`.
     Settle { from: Offset, runs: Vec<(u32, u32)> },
-    /// An attempt to handle a record has failed. With `aside`, it was the last attempt and the
+    /// An attempt to handle a record has failed. With `parked`, it was the last attempt and the
     /// record is parked.
     Fail {
         offset: Offset,
         attempts: u32,
-        aside: bool,
+        parked: bool,
         delay: RetryDelay,
         reason: String,
     },
@@ -121,7 +121,7 @@ impl CursorChange {
             Self::Fail {
                 offset,
                 attempts,
-                aside: true,
+                parked: true,
                 reason,
                 ..
             } if level >= 3 => Some(Self::Park {
@@ -192,13 +192,13 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
         CursorChange::Fail {
             offset,
             attempts,
-            aside,
+            parked,
             delay,
             reason,
         } => {
             writer.varint(offset.get());
             writer.varint(u64::from(*attempts));
-            writer.u8(u8::from(*aside));
+            writer.u8(u8::from(*parked));
             delay.encode(writer);
             writer.text(reason);
         }
@@ -280,7 +280,7 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
         FAIL => CursorChange::Fail {
             offset: Offset::new(reader.varint()?),
             attempts: reader.varint_u32()?,
-            aside: reader.flag()?,
+            parked: reader.flag()?,
             delay: RetryDelay::decode(reader)?,
             reason: reader
                 .text("bytes of a reason", REASON_BYTES_MAX)?

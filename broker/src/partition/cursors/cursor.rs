@@ -37,7 +37,7 @@ pub(crate) struct GroupCursor {
     /// Records that are not settled and whose handling has failed.
     failed: BTreeMap<Offset, FailedAttempts>,
     /// Records that were parked. They count as settled.
-    aside: OffsetSet,
+    parked: OffsetSet,
     /// The consumers that may hold records of a work queue, with their session timeouts in
     /// milliseconds.
     holders: BTreeMap<MemberId, u32>,
@@ -122,13 +122,13 @@ impl GroupCursor {
     }
 
     /// The number of records that were parked.
-    pub(crate) fn aside(&self) -> u64 {
-        self.aside.len()
+    pub(crate) fn parked(&self) -> u64 {
+        self.parked.len()
     }
 
     /// The records that were parked.
-    pub(crate) fn aside_ranges(&self) -> impl Iterator<Item = (Offset, Offset)> + '_ {
-        self.aside.ranges()
+    pub(crate) fn parked_ranges(&self) -> impl Iterator<Item = (Offset, Offset)> + '_ {
+        self.parked.ranges()
     }
 
     /// Why a record was parked, if that is stored.
@@ -183,7 +183,7 @@ impl GroupCursor {
             CursorChange::Fail {
                 offset,
                 attempts,
-                aside: false,
+                parked: false,
                 delay,
                 ..
             } => self.fail(offset, FailedAttempts { attempts, delay }, None),
@@ -232,11 +232,11 @@ impl GroupCursor {
 
     fn park(&mut self, offset: Offset) {
         self.settle(offset, offset.next());
-        self.aside.insert(offset, offset.next());
+        self.parked.insert(offset, offset.next());
     }
 
     fn reopen(&mut self) {
-        for (start, end) in std::mem::take(&mut self.aside).ranges() {
+        for (start, end) in std::mem::take(&mut self.parked).ranges() {
             self.open.insert(start, end);
             self.details.undefer(start, end);
             self.passed = self.owner().is_some();
@@ -250,7 +250,7 @@ impl GroupCursor {
             self.open.insert(self.reach, start);
         }
         self.open.remove(start, end);
-        self.aside.remove(start, end);
+        self.parked.remove(start, end);
         self.reach = self.reach.max(end);
         while let Some((offset, _)) = self.failed.range(start..end).next() {
             let offset = *offset;
@@ -279,7 +279,7 @@ impl GroupCursor {
         self.open.remove(from, self.reach);
         self.reach = self.reach.min(from);
         drop(self.failed.split_off(&from));
-        self.aside.remove(from, Offset::new(u64::MAX));
+        self.parked.remove(from, Offset::new(u64::MAX));
         self.details.settle(from, Offset::new(u64::MAX));
         self.details.undefer(from, Offset::new(u64::MAX));
     }
@@ -297,7 +297,7 @@ impl GroupCursor {
             writer.varint(u64::from(*attempts));
             delay.encode(writer);
         }
-        self.aside.encode(writer);
+        self.parked.encode(writer);
         writer.count(self.holders.len());
         for (member, session_ms) in &self.holders {
             writer.u128(member.get());
@@ -314,7 +314,7 @@ impl GroupCursor {
             reach: Offset::new(reader.varint()?),
             open: OffsetSet::decode(reader)?,
             failed: decode_failed(reader)?,
-            aside: OffsetSet::decode(reader)?,
+            parked: OffsetSet::decode(reader)?,
             holders: decode_holders(reader)?,
             details: CursorDetails::default(),
         })
@@ -402,10 +402,10 @@ mod tests {
     #[test]
     fn parked_record_does_not_hold_back_the_cursor() {
         let mut cursor = GroupCursor::new(Offset::ZERO);
-        let fail = |attempts, aside| CursorChange::Fail {
+        let fail = |attempts, parked| CursorChange::Fail {
             offset: Offset::ZERO,
             attempts,
-            aside,
+            parked,
             delay: RetryDelay::default(),
             reason: String::new(),
         };
@@ -417,12 +417,12 @@ mod tests {
             .collect();
         assert_eq!(failed, [(Offset::ZERO, 1)]);
         cursor.apply(fail(2, true));
-        assert_eq!((cursor.next(), cursor.aside()), (offset(1), 1));
+        assert_eq!((cursor.next(), cursor.parked()), (offset(1), 1));
         assert_eq!(cursor.failed().count(), 0);
         cursor.apply(fail(3, false));
         assert_eq!((cursor.next(), cursor.failed().count()), (offset(1), 0));
         cursor.apply(CursorChange::Reopen);
-        assert_eq!((cursor.next(), cursor.aside()), (Offset::ZERO, 0));
+        assert_eq!((cursor.next(), cursor.parked()), (Offset::ZERO, 0));
         assert!(!cursor.has_passed_records(), "it has no owner");
     }
 
@@ -440,7 +440,7 @@ mod tests {
         cursor.apply(CursorChange::Fail {
             offset: Offset::ZERO,
             attempts: 1,
-            aside: true,
+            parked: true,
             delay: RetryDelay::default(),
             reason: String::new(),
         });

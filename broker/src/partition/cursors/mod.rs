@@ -164,11 +164,11 @@ mod tests {
                 proptest::collection::vec((0_u32..300, 1_u32..900), 0..6)
             )
                 .prop_map(|(from, runs)| CursorChange::Settle { from, runs }),
-            (offset(), 1_u32..20, any::<bool>()).prop_map(|(offset, attempts, aside)| {
+            (offset(), 1_u32..20, any::<bool>()).prop_map(|(offset, attempts, parked)| {
                 CursorChange::Fail {
                     offset,
                     attempts,
-                    aside,
+                    parked,
                     delay: RetryDelay {
                         since_us: 1,
                         delay_ms: u64::from(attempts),
@@ -238,10 +238,10 @@ mod tests {
     fn stored_cursors_have_stable_bytes() {
         let at = Offset::new;
         let member = MemberId::new(7);
-        let fail = |offset, aside| CursorChange::Fail {
+        let fail = |offset, parked| CursorChange::Fail {
             offset: at(offset),
             attempts: 2,
-            aside,
+            parked,
             delay: RetryDelay {
                 since_us: 1_000,
                 delay_ms: 100,
@@ -299,7 +299,7 @@ mod tests {
             let failure = CursorChange::Fail {
                 offset,
                 attempts: 1,
-                aside: false,
+                parked: false,
                 delay: RetryDelay::default(),
                 reason: String::new(),
             };
@@ -353,7 +353,7 @@ mod tests {
             CursorChange::Fail {
                 offset: at(1),
                 attempts: 2,
-                aside: true,
+                parked: true,
                 delay: time,
                 reason: "no".to_owned(),
             },

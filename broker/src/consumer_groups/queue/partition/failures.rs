@@ -83,7 +83,7 @@ impl QueuePartition {
         self.changes.push(CursorChange::Fail {
             offset,
             attempts,
-            aside: false,
+            parked: false,
             delay,
             reason: reason.to_owned(),
         });
@@ -95,7 +95,7 @@ impl QueuePartition {
         self.changes.push(CursorChange::Fail {
             offset,
             attempts,
-            aside: true,
+            parked: true,
             delay: RetryDelay::default(),
             reason: reason.to_owned(),
         });

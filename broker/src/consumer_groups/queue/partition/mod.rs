@@ -145,7 +145,7 @@ impl QueuePartition {
         for (start, end) in cursor.open() {
             partition.free.insert(start, end);
         }
-        for (start, end) in cursor.aside_ranges() {
+        for (start, end) in cursor.parked_ranges() {
             partition.parked.insert(start, end);
         }
         partition.end = partition.end.max(cursor.reach());

@@ -144,7 +144,7 @@ fn member_keeps_a_record_that_still_waits_for_the_next_leader() {
     let failure = CursorChange::Fail {
         offset,
         attempts: 1,
-        aside: false,
+        parked: false,
         delay: RetryDelay {
             since_us: 0,
             delay_ms: 1_000,

@@ -55,7 +55,7 @@ impl Dispatcher {
                 CursorChange::Fail {
                     offset,
                     attempts,
-                    aside: true,
+                    parked: true,
                     reason,
                     ..
                 } => {
