@@ -318,7 +318,9 @@ impl Strategy for WorkQueue {
             // The name is known only while a member consumes the topic.
             let name = names.get(&key).cloned();
             let known = self.partitions.get_mut(&key);
-            if let Some(known) = known.filter(|partition| partition.is_loaded()) {
+            // The first position is loaded only after the result of its write. Otherwise that
+            // result would count for the next write, and confirm acks that are not stored yet.
+            if let Some(known) = known.filter(|known| known.is_loaded() || known.is_writing()) {
                 known.topic = name.unwrap_or_else(|| std::mem::take(&mut known.topic));
                 self.changed.insert(key);
                 continue;

@@ -1,6 +1,7 @@
 //! A model test with members, leaders and a log, driven by random events: a record is leased to one
 //! member at a time, none is lost, and key order holds if the group asks for it.
 
+mod first_write;
 mod leases;
 mod member;
 mod receipts;

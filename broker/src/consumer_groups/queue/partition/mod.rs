@@ -191,6 +191,10 @@ impl QueuePartition {
         self.generation.is_some()
     }
 
+    pub(super) const fn is_writing(&self) -> bool {
+        self.writing.is_some()
+    }
+
     /// Whether the partition has no members, pending work or unsettled records, so that its state
     /// can be dropped.
     pub(super) fn is_idle(&self) -> bool {
