@@ -463,7 +463,7 @@ impl Registry {
         let quarantined = quarantine(storage.as_ref(), dir).map_err(failed)?;
         if let Some(dir) = quarantined {
             let dir = dir.display();
-            tracing::warn!(%dir, "the directory of an earlier replica of {} was quarantined: a new one is copied from its peers", spec.label());
+            tracing::warn!(folder = %dir, "the directory of an earlier replica of {} was quarantined: a new one is copied from its peers", spec.label());
         }
         Ok(())
     }

@@ -84,7 +84,7 @@ impl Drop for TokenDirectory {
         if let Err(error) = fs::remove_dir_all(&self.0)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(directory = %self.0.display(), %error, "cannot remove the files of the join token");
+            tracing::warn!(folder = %self.0.display(), %error, "cannot remove the files of the join token");
         }
     }
 }

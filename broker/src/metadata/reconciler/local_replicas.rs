@@ -272,7 +272,7 @@ impl LocalReplicas {
         match self.registry.unknown_dirs(&known.collect()) {
             Ok(dirs) => {
                 for dir in dirs {
-                    tracing::warn!(dir = %dir.display(), "unknown directory in the data directory; ignoring it");
+                    tracing::warn!(folder = %dir.display(), "unknown directory in the data directory; ignoring it");
                 }
             }
             Err(error) => tracing::warn!(%error, "cannot list the replica directories"),
