@@ -132,7 +132,7 @@ static void report(const struct shop *shop, const struct member *one) {
   for (i = 0; i < PARTITIONS; i++) {
     partitions += one->partitions[i];
   }
-  printf("%u of %u orders handled once, %u set aside, %u failed first\n", once, shop->published,
+  printf("%u of %u orders handled once, %u parked, %u failed first\n", once, shop->published,
          shop->set_aside, shop->failed);
   printf("the remaining member has %u partitions\n", partitions);
 }

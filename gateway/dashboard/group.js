@@ -58,7 +58,7 @@ function Facts({ group }) {
     ${partitions.some((one) => one.waiting !== null) && ["waiting", "running", "delayed"].map((state) => html`
       <span><b>${count(sum(state))}</b> ${state}</span>`)}
     <span><b>${duration(oldest)}</b> behind</span>
-    <span><b>${count(sum("aside"))}</b> set aside</span>
+    <span><b>${count(sum("aside"))}</b> parked</span>
     <${Members} members=${members.length} lag=${sum("lag")} unit=${members.length === 1 ? " member" : " members"} />
     <span>${plural(partitions.length, "partition")}</span>`;
 }
@@ -75,7 +75,7 @@ function Partitions({ group }) {
     <div class="scroll"><table class="cards">
       <thead><tr>
         <th>Partition</th><th>Owner</th><th class="number">Position</th><th class="number">End</th>
-        <th class="number">Messages behind</th><th class="number">Time behind</th><th class="number">Set aside</th>
+        <th class="number">Messages behind</th><th class="number">Time behind</th><th class="number">Parked</th>
       </tr></thead>
       <tbody>${group.partitions.map((at) => html`<tr key=${`${at.topic}/${at.partition}`}>
         <th scope="row">${at.topic}/${at.partition}</th>
@@ -86,7 +86,7 @@ function Partitions({ group }) {
         <td class="number" data-name="End">${count(at.tail)}</td>
         <td class="number" data-name="Messages behind">${count(at.lag)}</td>
         <td class="number" data-name="Time behind">${duration(at.lag_seconds)}</td>
-        <td class="number ${at.aside > 0 ? "warn" : ""}" data-name="Set aside">${count(at.aside)}</td>
+        <td class="number ${at.aside > 0 ? "warn" : ""}" data-name="Parked">${count(at.aside)}</td>
       </tr>`)}</tbody>
     </table></div>`;
 }

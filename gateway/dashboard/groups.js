@@ -44,7 +44,7 @@ export const GroupTable = ({ groups }) => html`
   <div class="scroll"><table class="cards groups">
     <thead><tr>
       <th>Group</th><th>Members</th>
-      <th class="number">Messages behind</th><th class="number">Time behind</th><th class="number">Set aside</th>
+      <th class="number">Messages behind</th><th class="number">Time behind</th><th class="number">Parked</th>
       <th>Topics</th>
     </tr></thead>
     <tbody>${groups.map((group) => html`<${Row} key=${group.name} group=${group} />`)}</tbody>
@@ -57,7 +57,7 @@ function Row({ group }) {
     <td data-name="Members"><${Members} members=${group.members} lag=${group.lag} /></td>
     <td class="number" data-name="Messages behind">${count(group.lag)}</td>
     <td class="number" data-name="Time behind">${known(group.lag_seconds, duration)}</td>
-    <td class="number ${group.aside > 0 ? "warn" : ""}" data-name="Set aside">${known(group.aside, count)}</td>
+    <td class="number ${group.aside > 0 ? "warn" : ""}" data-name="Parked">${known(group.aside, count)}</td>
     <td class="names" data-name="Topics">${group.topics.join(", ")}</td>
   </tr>`;
 }

@@ -14,7 +14,7 @@ export class RedriveGroup extends Component {
     return html`
       <${Dialog} title="Deliver again" verb="Deliver again" ready=${aside > 0}
                  act=${() => this.redrive()} close=${close}>
-        <p>${group.name} has set aside ${plural(aside, "message")}, because handling failed. Its members get them again, with
+        <p>${group.name} has parked ${plural(aside, "message")}, because handling failed. Its members get them again, with
           a new count of attempts.</p>
       <//>`;
   }

@@ -187,7 +187,7 @@ impl GroupColumn {
             ),
             (
                 "group_aside",
-                "Records that a consumer group has set aside and that are still in the topic, by `group` and `topic`",
+                "Records that a consumer group has parked and that are still in the topic, by `group` and `topic`",
                 gauge(|gauges| float(gauges.parked)),
             ),
             (
@@ -197,7 +197,7 @@ impl GroupColumn {
             ),
             (
                 "group_aside_records",
-                "Those of them that were set aside, by `group` and `topic`",
+                "Those of them that were parked, by `group` and `topic`",
                 count(|meter| &meter.parked),
             ),
             (

@@ -128,7 +128,7 @@ fn dashboard_resets_and_deletes_a_consumer_group() {
         assert_eq!(work.next()["result"], "set_aside");
     }
     assert_eq!(work.end(Signal::TERM), Some(0));
-    browser.see(".facts", "5 set aside");
+    browser.see(".facts", "5 parked");
     browser.click("main button", "Deliver again");
     browser.click("dialog button", "Deliver again");
     browser.see(".facts", "5 messages behind");

@@ -136,5 +136,5 @@ groups:
           or increase(quorate_group_aside_records_total[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The consumer group {{ $labels.group }} has set aside {{ $value | humanize }} records of {{ $labels.topic }}"
+          summary: "The consumer group {{ $labels.group }} has parked {{ $value | humanize }} records of {{ $labels.topic }}"
           description: "It could not handle them, and will not get them again. The log of the partition's leader names each with its reason."

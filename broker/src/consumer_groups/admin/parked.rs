@@ -151,7 +151,7 @@ impl ConsumerGroups {
         let offsets: BTreeSet<Offset> = wanted.offsets.iter().copied().collect();
         if let Some(offset) = first_not_parked(&partition, &group, offsets.clone()) {
             let name = &group.name;
-            let detail = format!("{topic}/{number}@{offset} is not set aside by group {name}");
+            let detail = format!("{topic}/{number}@{offset} is not parked by group {name}");
             return Err(GroupError::new(ErrorCode::PRECONDITION_FAILED, detail));
         }
         if !wanted.dry_run {

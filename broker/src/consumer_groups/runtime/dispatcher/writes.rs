@@ -63,7 +63,7 @@ impl Dispatcher {
                         let group = &self.group.name;
                         let partition = spec.label();
                         let suppressed = (suppressed > 0).then_some(suppressed);
-                        tracing::warn!(group, partition, %offset, attempts, reason, suppressed, "record set aside");
+                        tracing::warn!(group, partition, %offset, attempts, reason, suppressed, "record parked");
                     }
                 }
                 CursorChange::Fail { .. } | CursorChange::Lease { .. } => has_failures = true,
