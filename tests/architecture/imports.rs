@@ -1,11 +1,11 @@
-//! Files import in one direction: a circle of imports has at most three files.
+//! Imports point one way: the top-level modules of a crate form no cycle, and a cycle inside one has at most three files.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use crate::source;
 
-const CIRCLE_MAX: usize = 3;
+const CYCLE_MAX: usize = 3;
 
 /// One file of a crate as others see it.
 #[derive(Default)]
@@ -226,7 +226,7 @@ fn reached(graph: &Graph, file: &str) -> BTreeSet<String> {
 }
 
 /// Groups of files each of which imports, through others, from all the others.
-fn circles(graph: &Graph) -> BTreeSet<Vec<String>> {
+fn cycles(graph: &Graph) -> BTreeSet<Vec<String>> {
     let reached: BTreeMap<_, _> = graph
         .keys()
         .map(|file| (file.clone(), reached(graph, file)))
@@ -245,16 +245,16 @@ fn circles(graph: &Graph) -> BTreeSet<Vec<String>> {
                 .cloned()
                 .collect()
         })
-        .filter(|circle: &Vec<String>| circle.len() > 1)
+        .filter(|cycle: &Vec<String>| cycle.len() > 1)
         .collect()
 }
 
-fn describe(graph: &Graph, circle: &[String]) -> String {
-    let mut text = format!("{} files import from each other:", circle.len());
-    for file in circle {
+fn describe(graph: &Graph, cycle: &[String]) -> String {
+    let mut text = format!("{} modules import from each other:", cycle.len());
+    for file in cycle {
         let inside = graph.get(file).into_iter().flatten();
         let inside: Vec<_> = inside
-            .filter(|other| circle.contains(other))
+            .filter(|other| cycle.contains(other))
             .cloned()
             .collect();
         text.push_str(&format!("\n  {file} <- {}", inside.join(", ")));
@@ -262,28 +262,80 @@ fn describe(graph: &Graph, circle: &[String]) -> String {
     text
 }
 
+fn graph_of_crate(root: &str) -> Graph {
+    let files: Vec<_> = source::files(root)
+        .into_iter()
+        .map(|file| (file.path.clone(), file.production()))
+        .collect();
+    graph(&tree(root, &files))
+}
+
+/// The top-level module that contains `file`.
+fn top_module(root: &str, file: &str) -> String {
+    let below = file.trim_start_matches(root).trim_start_matches('/');
+    let name = below.split(['/', '.']).next().unwrap_or(below);
+    format!("{root}/{name}")
+}
+
+/// The same graph with one node for each top-level module.
+fn module_graph(root: &str, files: &Graph) -> Graph {
+    let mut modules = Graph::new();
+    for (file, imported) in files {
+        let module = top_module(root, file);
+        let imported = imported.iter().map(|other| top_module(root, other));
+        let others: Vec<_> = imported.filter(|other| *other != module).collect();
+        modules.entry(module).or_default().extend(others);
+    }
+    modules
+}
+
 #[test]
-fn import_circles_have_at_most_three_files() {
+fn top_level_modules_form_no_import_cycle() {
+    let mut found = Vec::new();
+    for directory in source::CRATES {
+        let root = format!("{directory}/src");
+        let modules = module_graph(&root, &graph_of_crate(&root));
+        let cycles = cycles(&modules).into_iter();
+        found.extend(cycles.map(|cycle| describe(&modules, &cycle)));
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+#[test]
+fn cycle_between_modules_is_found_without_one_between_files() {
+    let file = |path: &str, code: &str| (format!("x/src/{path}"), code.to_owned());
+    let files = [
+        file("lib.rs", "mod a; mod b;"),
+        file("a/mod.rs", "pub mod low; use crate::b::Middle;"),
+        file("a/low.rs", "pub struct Low;"),
+        file("b.rs", "use crate::a::low::Low; pub struct Middle;"),
+    ];
+    let graph = graph(&tree("x/src", &files));
+    assert_eq!(cycles(&graph), BTreeSet::new());
+    let expected = vec!["x/src/a".to_owned(), "x/src/b".to_owned()];
+    assert_eq!(
+        cycles(&module_graph("x/src", &graph)),
+        BTreeSet::from([expected])
+    );
+}
+
+#[test]
+fn import_cycles_have_at_most_three_files() {
     let mut large = Vec::new();
-    for folder in source::CRATES {
-        let root = format!("{folder}/src");
-        let files: Vec<_> = source::files(&root)
-            .into_iter()
-            .map(|file| (file.path.clone(), file.production()))
-            .collect();
-        let graph = graph(&tree(&root, &files));
-        let found = circles(&graph).into_iter();
+    for directory in source::CRATES {
+        let graph = graph_of_crate(&format!("{directory}/src"));
+        let found = cycles(&graph).into_iter();
         large.extend(
             found
-                .filter(|circle| circle.len() > CIRCLE_MAX)
-                .map(|circle| describe(&graph, &circle)),
+                .filter(|cycle| cycle.len() > CYCLE_MAX)
+                .map(|cycle| describe(&graph, &cycle)),
         );
     }
     assert!(large.is_empty(), "{}", large.join("\n"));
 }
 
 #[test]
-fn circle_is_found_through_exports_and_paths() {
+fn cycle_is_found_through_exports_and_paths() {
     let file = |path: &str, code: &str| (format!("x/src/{path}"), code.to_owned());
     let files = [
         file("lib.rs", "mod a; mod b; mod c; mod d; pub use a::First;"),
@@ -300,7 +352,7 @@ fn circle_is_found_through_exports_and_paths() {
         file("d.rs", "use std::fmt;"),
     ];
     let graph = graph(&tree("x/src", &files));
-    let found = circles(&graph);
+    let found = cycles(&graph);
     let expected = ["x/src/a.rs", "x/src/b/inner.rs", "x/src/c.rs"].map(str::to_owned);
     assert_eq!(found, BTreeSet::from([expected.to_vec()]), "{graph:?}");
     assert!(graph["x/src/c.rs"].contains("x/src/d.rs"));
