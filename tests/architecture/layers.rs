@@ -76,7 +76,7 @@ fn breaches(path: &str, code: &str) -> Vec<String> {
 fn module_imports_from_lower_layers_only() {
     let found: Vec<_> = source::files("broker/src")
         .iter()
-        .flat_map(|file| breaches(&file.path, &file.production()))
+        .flat_map(|file| breaches(&file.path, &file.with_whole_paths()))
         .collect();
     assert!(found.is_empty(), "{}", found.join("\n"));
 }

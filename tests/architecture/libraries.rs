@@ -147,7 +147,7 @@ fn libraries_stay_in_their_homes() {
     let found: Vec<_> = source::CRATES
         .iter()
         .flat_map(|folder| source::files(&format!("{folder}/src")))
-        .flat_map(|file| breaches(&file.path, &file.production()))
+        .flat_map(|file| breaches(&file.path, &file.with_whole_paths()))
         .collect();
     assert!(found.is_empty(), "{}", found.join("\n"));
 }

@@ -32,6 +32,49 @@ impl Source {
     pub(crate) fn production(&self) -> String {
         production(&self.text)
     }
+
+    /// Production code in which every imported item has its whole path, so that a search finds it.
+    pub(crate) fn with_whole_paths(&self) -> String {
+        let code = self.production();
+        let statements = code.split_inclusive(';').map(|statement| {
+            let mut starts = statement.rmatch_indices("use ").map(|(at, _)| at);
+            let is_word = |at: &usize| !statement[..*at].ends_with(|c: char| !c.is_whitespace());
+            let Some(at) = starts.find(is_word) else {
+                return statement.to_owned();
+            };
+            let paths = whole_paths(statement[at + 4..].trim_end_matches(';'));
+            format!("{}use {};", &statement[..at], paths.join("; use "))
+        });
+        statements.collect()
+    }
+}
+
+/// `a::{b, c::{d, e}}` as `a::b`, `a::c::d` and `a::c::e`.
+fn whole_paths(tree: &str) -> Vec<String> {
+    let Some((prefix, list)) = tree.trim().split_once('{') else {
+        return vec![tree.trim().to_owned()];
+    };
+    let mut depth = 0;
+    let branches = list.strip_suffix('}').unwrap_or(list).split(|c| {
+        depth += i32::from(c == '{') - i32::from(c == '}');
+        c == ',' && depth == 0
+    });
+    let paths = branches
+        .flat_map(whole_paths)
+        .filter(|path| !path.is_empty());
+    paths.map(|path| format!("{prefix}{path}")).collect()
+}
+
+#[test]
+fn lists_of_imports_are_expanded() {
+    let source = Source {
+        path: String::new(),
+        text: "pub use std::{\n fs,\n net::{self, UdpSocket},\n};\nfn f() { refuse (1); }"
+            .to_owned(),
+    };
+    let expected =
+        "pub use std::fs; use std::net::self; use std::net::UdpSocket;\nfn f() { refuse (1); }";
+    assert_eq!(source.with_whole_paths(), expected);
 }
 
 pub(crate) fn workspace() -> PathBuf {

@@ -26,13 +26,17 @@ fn request_is_answered_only_by_its_own_write() {
     let mut world = World::new(GroupOrder::None);
     let with_position = world.log.insert(key(0), Cursors::default()).unwrap();
     world.failover(&[]);
-    world.leaders[0].state.change(1, key(0), CursorChange::Reopen);
+    world.leaders[0]
+        .state
+        .change(1, key(0), CursorChange::Reopen);
     assert_eq!(poll(&mut world), (1, vec![]));
 
     // The log has the position, and the partitions are read again before the write returns.
     world.log.insert(key(0), with_position);
     world.set_partitions();
-    world.leaders[0].state.change(2, key(0), CursorChange::Reopen);
+    world.leaders[0]
+        .state
+        .change(2, key(0), CursorChange::Reopen);
     assert_eq!(poll(&mut world), (0, vec![]));
 
     finish_write(&mut world);
