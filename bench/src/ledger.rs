@@ -1,10 +1,8 @@
 //! Finds lost, duplicate and reordered messages per consumer.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::number_ranges::NumberRanges;
-use crate::number_ranges::NumberSet;
+use crate::number_ranges::{NumberRanges, NumberSet};
 use crate::payload::Stamp;
 
 /// The acknowledged messages of one producer, as its process reports them.

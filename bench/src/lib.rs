@@ -29,46 +29,18 @@ mod workers;
 mod workload;
 
 pub use error::BenchError;
-pub use params::Mode;
-pub use params::Params;
-pub use report::Run;
-pub use report::compare;
-pub use report::median_run;
-pub use report::page;
+pub use params::{Mode, Params};
+pub use report::{Run, compare, median_run, page};
 #[cfg(feature = "rivals")]
 pub use rival::Rival;
 #[cfg(not(feature = "rivals"))]
 pub use rival_disabled::Rival;
 pub use rival_setup::RivalSetup;
-pub use schema::BarePath;
-pub use schema::ClusterFacts;
-pub use schema::Comparison;
-pub use schema::Connections;
-pub use schema::Failover;
-pub use schema::FollowerRecovery;
-pub use schema::Growth;
-pub use schema::HostInfo;
-pub use schema::Interference;
-pub use schema::Latency;
-pub use schema::Lookups;
-pub use schema::MemberCosts;
-pub use schema::MetricChange;
-pub use schema::QuotaRates;
-pub use schema::Report;
-pub use schema::Results;
-pub use schema::RivalMetric;
-pub use schema::RivalReport;
-pub use schema::Sample;
-pub use schema::Second;
-pub use schema::SkeletonComparison;
-pub use schema::Spread;
-pub use schema::Tool;
-pub use schema::Usage;
-pub use skeleton::Skeleton;
-pub use skeleton::run_skeleton_process;
-pub use workers::WorkerProgram;
-pub use workers::run_worker;
-pub use workload::RunEnvironment;
-pub use workload::RunProgress;
-pub use workload::run;
-pub use workload::run_with_neighbor;
+pub use schema::{
+    BarePath, ClusterFacts, Comparison, Connections, Failover, FollowerRecovery, Growth, HostInfo,
+    Interference, Latency, Lookups, MemberCosts, MetricChange, QuotaRates, Report, Results,
+    RivalMetric, RivalReport, Sample, Second, SkeletonComparison, Spread, Tool, Usage,
+};
+pub use skeleton::{Skeleton, run_skeleton_process};
+pub use workers::{WorkerProgram, run_worker};
+pub use workload::{RunEnvironment, RunProgress, run, run_with_neighbor};

@@ -7,8 +7,7 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;

@@ -7,8 +7,7 @@ use std::str::FromStr;
 use crate::error::BenchError;
 use crate::params::Params;
 use crate::rival_setup::RivalSetup;
-use crate::schema::Report;
-use crate::schema::RivalReport;
+use crate::schema::{Report, RivalReport};
 use crate::workload::RunEnvironment;
 
 /// Another broker. This build supports none, so there are no values.

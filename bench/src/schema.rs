@@ -1,7 +1,6 @@
 //! The result of a run, in the fixed schema that scripts read.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Version of the schema.
 pub(crate) const SCHEMA: u32 = 1;

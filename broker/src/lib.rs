@@ -22,17 +22,13 @@ pub mod replication;
 pub mod session;
 pub mod transport;
 
-pub use crate::certificates::renewal::RenewalError;
-pub use crate::certificates::renewal::host_without_certificate;
-pub use crate::certificates::renewal::prepare_certificate;
-pub use crate::environment::Environment;
-pub use crate::environment::Sockets;
+pub use crate::certificates::renewal::{
+    RenewalError, host_without_certificate, prepare_certificate,
+};
+pub use crate::environment::{Environment, Sockets};
 pub use crate::lifecycle::broker::Broker;
-pub use crate::lifecycle::data_dir::InitMode;
-pub use crate::lifecycle::data_dir::format;
+pub use crate::lifecycle::data_dir::{InitMode, format};
 pub use crate::lifecycle::error::StartError;
-pub use crate::lifecycle::membership_file::knows_peers;
-pub use crate::lifecycle::membership_file::membership_file;
-pub use crate::monitor::Health;
-pub use crate::monitor::Monitor;
+pub use crate::lifecycle::membership_file::{knows_peers, membership_file};
 pub use crate::monitor::failures::Exit;
+pub use crate::monitor::{Health, Monitor};

@@ -2,32 +2,18 @@
 //!
 //! Identity and usages come from the request. Only the public key of a CSR is used.
 
-use std::fs;
-use std::io;
-use std::path::Path;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
-use rcgen::Issuer;
-use rcgen::KeyPair;
-use rcgen::PublicKeyData;
-use rcgen::SubjectPublicKeyInfo;
+use rcgen::{Issuer, KeyPair, PublicKeyData, SubjectPublicKeyInfo};
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 
-use crate::files;
-use crate::files::KeyFileError;
-use crate::files::NewFiles;
-use crate::files::WriteError;
-use crate::identity::Identity;
-use crate::identity::NameError;
-use crate::identity::Role;
-use crate::inspect;
-use crate::template;
-use crate::template::AuthorityKind;
-use crate::template::Host;
-use crate::template::Validity;
+use crate::files::{KeyFileError, NewFiles, WriteError};
+use crate::identity::{Identity, NameError, Role};
+use crate::template::{AuthorityKind, Host, Validity};
+use crate::{files, inspect, template};
 
 /// Why the CAs in a directory cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -1,15 +1,10 @@
 //! Copies both CAs to another broker, so that it can issue certificates too.
 
 use std::fmt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use crate::authority::Authority;
-use crate::authority::IssueError;
-use crate::authority::certificate_path;
-use crate::authority::key_path;
-use crate::files::NewFiles;
-use crate::files::WriteError;
+use crate::authority::{Authority, IssueError, certificate_path, key_path};
+use crate::files::{NewFiles, WriteError};
 use crate::identity::Role;
 use crate::template::AuthorityKind;
 

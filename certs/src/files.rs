@@ -1,14 +1,10 @@
 //! Writes key and certificate files. Private keys are readable by their owner only; existing files are never
 //! overwritten.
 
-use std::fs;
-use std::io;
 use std::io::Write;
-use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use quorate_pem::PemError;
 use rustls_pki_types::PrivateKeyDer;

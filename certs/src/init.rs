@@ -3,22 +3,13 @@
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use rcgen::CertificateParams;
-use rcgen::KeyPair;
+use rcgen::{CertificateParams, KeyPair};
 
-use crate::authority;
-use crate::authority::Authority;
-use crate::authority::AuthorityCertificate;
-use crate::authority::IssueError;
-use crate::authority::IssueRequest;
-use crate::authority::Issued;
+use crate::authority::{Authority, AuthorityCertificate, IssueError, IssueRequest, Issued};
 use crate::files::NewFiles;
-use crate::identity;
 use crate::identity::Role;
-use crate::template;
-use crate::template::AuthorityKind;
-use crate::template::CA_LIFETIME;
-use crate::template::Validity;
+use crate::template::{AuthorityKind, CA_LIFETIME, Validity};
+use crate::{authority, identity, template};
 
 /// The name of the first administrator.
 const FIRST_ADMIN: &str = "admin";

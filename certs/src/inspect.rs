@@ -1,13 +1,9 @@
 //! Reads identity and validity of certificates, and checks whether a key belongs to one.
 
-use std::fs;
-use std::io;
 use std::net::IpAddr;
-use std::path::Path;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, io};
 
 use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
@@ -20,8 +16,7 @@ use x509_parser::x509::X509Name;
 use crate::files;
 use crate::files::KeyFileError;
 use crate::identity::Identity;
-use crate::template::DEVELOPMENT_UNIT;
-use crate::template::Host;
+use crate::template::{DEVELOPMENT_UNIT, Host};
 
 /// Why a certificate or key cannot be read.
 #[derive(Debug, thiserror::Error)]

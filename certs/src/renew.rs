@@ -6,29 +6,18 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorate_pem::Replacement;
-use rcgen::KeyPair;
-use rcgen::SubjectPublicKeyInfo;
+use rcgen::{KeyPair, SubjectPublicKeyInfo};
 use x509_parser::certificate::X509Certificate;
 
-use crate::authority::Authority;
-use crate::authority::CheckedRequest;
-use crate::authority::IssueError;
-use crate::authority::IssueRequest;
-use crate::files;
-use crate::files::KeyFileError;
-use crate::files::NewFiles;
-use crate::files::WriteError;
-use crate::identity::Identity;
-use crate::identity::Role;
-use crate::inspect;
+use crate::authority::{Authority, CheckedRequest, IssueError, IssueRequest};
+use crate::files::{KeyFileError, NewFiles, WriteError};
+use crate::identity::{Identity, Role};
 use crate::inspect::InspectError;
-use crate::template::AuthorityKind;
-use crate::template::Host;
-use crate::template::Validity;
+use crate::template::{AuthorityKind, Host, Validity};
+use crate::{files, inspect};
 
 /// A renewed certificate.
 #[derive(Clone, Debug)]
@@ -241,10 +230,7 @@ mod tests {
     use std::time::UNIX_EPOCH;
 
     use super::*;
-    use crate::init::BrokerRequest;
-    use crate::init::InitRequest;
-    use crate::init::Initialised;
-    use crate::init::init;
+    use crate::init::{BrokerRequest, InitRequest, Initialised, init};
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
 

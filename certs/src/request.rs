@@ -2,17 +2,11 @@
 //! certified.
 
 use std::fmt;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use rcgen::CertificateParams;
-use rcgen::KeyPair;
-use rcgen::PublicKeyData;
+use rcgen::{CertificateParams, KeyPair, PublicKeyData};
 
-use crate::authority::Authority;
-use crate::authority::IssueError;
-use crate::authority::IssueRequest;
-use crate::authority::csr_public_key;
+use crate::authority::{Authority, IssueError, IssueRequest, csr_public_key};
 use crate::identity::Role;
 use crate::renew::Renewed;
 use crate::template::AuthorityKind;

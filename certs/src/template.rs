@@ -1,22 +1,14 @@
 //! The content of certificates: names, usages and lifetimes.
 
 use std::net::IpAddr;
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rcgen::BasicConstraints;
-use rcgen::CertificateParams;
-use rcgen::DistinguishedName;
-use rcgen::DnType;
-use rcgen::ExtendedKeyUsagePurpose;
-use rcgen::IsCa;
-use rcgen::KeyUsagePurpose;
-use rcgen::SanType;
-use rcgen::SerialNumber;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    KeyUsagePurpose, SanType, SerialNumber,
+};
 
-use crate::identity::Identity;
-use crate::identity::Role;
+use crate::identity::{Identity, Role};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The lifetime of a CA.

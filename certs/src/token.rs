@@ -5,13 +5,10 @@ use std::fmt;
 use std::path::Path;
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 
-use crate::files::NewFiles;
-use crate::files::WriteError;
-use crate::identity::Identity;
-use crate::identity::Role;
+use crate::files::{NewFiles, WriteError};
+use crate::identity::{Identity, Role};
 use crate::inspect;
 
 /// The prefix of every token. The digit is the version of the format.
@@ -169,12 +166,10 @@ fn pem(label: &str, der: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-    use std::time::UNIX_EPOCH;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
-    use crate::init::InitRequest;
-    use crate::init::init;
+    use crate::init::{InitRequest, init};
     use crate::request::SigningRequest;
 
     fn token(dir: &Path) -> JoinToken {

@@ -3,31 +3,16 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_certs::Authority;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
-use quorate_certs::IssueError;
-use quorate_certs::IssueRequest;
-use quorate_certs::Issued;
-use quorate_certs::KeyFileError;
-use quorate_certs::LoadError;
-use quorate_certs::Role;
-use quorate_certs::init;
-use quorate_certs::inspect;
-use quorate_certs::key_matches;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::ServerName;
-use rustls_pki_types::UnixTime;
+use quorate_certs::{
+    Authority, BrokerRequest, InitRequest, Initialised, IssueError, IssueRequest, Issued,
+    KeyFileError, LoadError, Role, init, inspect, key_matches,
+};
 use rustls_pki_types::pem::PemObject;
-use webpki::EndEntityCert;
-use webpki::KeyUsage;
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use webpki::{EndEntityCert, KeyUsage};
 
 const NOW: u64 = 1_800_000_000;
 const DAY: u64 = 24 * 3600;

@@ -1,11 +1,9 @@
 //! The error of a command and the exit status of the process.
 
-use std::fmt;
-use std::io;
 use std::path::Path;
+use std::{fmt, io};
 
-use quorate::ErrorCode;
-use quorate::Outcome;
+use quorate::{ErrorCode, Outcome};
 use quorate_json::outcome_name;
 use serde::Serialize;
 

@@ -1,8 +1,6 @@
 //! The global options, which every command receives.
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::failure::Failure;
 use crate::output::Output;
 

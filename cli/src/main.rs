@@ -24,10 +24,8 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 
-use crate::command_line::arguments::Command;
-use crate::command_line::arguments::CommandLine;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::command_line::arguments::{Command, CommandLine};
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;

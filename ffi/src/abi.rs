@@ -6,8 +6,7 @@
     reason = "these are the names that C programs use"
 )]
 
-use std::ffi::c_char;
-use std::ffi::c_void;
+use std::ffi::{c_char, c_void};
 
 /// `QUORATE_OK`, `QUORATE_END`, or a negative `QUORATE_E_...`. A negative status is minus the error
 /// code of the protocol and of `quorate explain`.

@@ -3,20 +3,13 @@
 use std::ffi::c_char;
 
 use quorate::Start;
-use quorate_json::AlteredView;
-use quorate_json::ClusterView;
-use quorate_json::DeletedRecordsView;
-use quorate_json::DescriptionView;
-use quorate_json::TopicsView;
+use quorate_json::{AlteredView, ClusterView, DeletedRecordsView, DescriptionView, TopicsView};
 
-use crate::abi::quorate_client_t;
-use crate::abi::quorate_config_t;
-use crate::abi::quorate_status_t;
+use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::AdminCall;
-use crate::boundary;
 use crate::failure::Failure;
-use crate::settings;
 use crate::strings::write_json;
+use crate::{boundary, settings};
 
 fn existence_hint(topic: &str, action: &str) -> String {
     let hint = "quorate_topic_describe() shows whether it exists";

@@ -3,13 +3,11 @@
 
 use std::sync::Arc;
 
-use quorate::Admin;
-use quorate::ErrorCode;
+use quorate::{Admin, ErrorCode};
 
 use crate::abi::quorate_client_t;
 use crate::boundary::Wait;
-use crate::client::CLIENTS;
-use crate::client::Client;
+use crate::client::{CLIENTS, Client};
 use crate::failure::Failure;
 
 /// One call from C. Fields are dropped in order, so the client's thread ends last.

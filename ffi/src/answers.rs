@@ -4,14 +4,12 @@ use std::ffi::c_char;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::abi::quorate_batch_t;
-use crate::abi::quorate_status_t;
+use crate::abi::{quorate_batch_t, quorate_status_t};
 use crate::batch::BATCHES;
 use crate::boundary;
 use crate::boundary::Wait;
 use crate::failure::Failure;
-use crate::pending_records::PendingRecords;
-use crate::pending_records::ack;
+use crate::pending_records::{PendingRecords, ack};
 
 fn pending_records(batch: *const quorate_batch_t) -> Result<Arc<PendingRecords>, Failure> {
     let batch = BATCHES.get(batch)?;

@@ -1,10 +1,6 @@
 //! A subscription to one topic, or to several.
 
-use quorate::Position;
-use quorate::Record;
-use quorate::Start;
-use quorate::Subscription;
-use quorate::TopicsSubscription;
+use quorate::{Position, Record, Start, Subscription, TopicsSubscription};
 
 use crate::client::Client;
 use crate::failure::Failure;

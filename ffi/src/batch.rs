@@ -1,32 +1,22 @@
 //! Batches of records in the layout that C reads. The library owns all memory until the batch is
 //! freed.
 
-use std::ffi::CString;
-use std::ffi::c_char;
-use std::ffi::c_void;
+use std::ffi::{CString, c_char, c_void};
 use std::ptr::null;
 use std::sync::Arc;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate::Position;
-use quorate::Record;
-use quorate::TopicId;
+use quorate::{Position, Record, TopicId};
 
-use crate::abi::QUORATE_RECORD_LATE;
-use crate::abi::quorate_batch_t;
-use crate::abi::quorate_header_t;
-use crate::abi::quorate_record_t;
-use crate::abi::quorate_status_t;
-use crate::boundary;
+use crate::abi::{
+    QUORATE_RECORD_LATE, quorate_batch_t, quorate_header_t, quorate_record_t, quorate_status_t,
+};
 use crate::boundary::guard;
 use crate::failure::Failure;
-use crate::handle::Kind;
-use crate::handle::Table;
+use crate::handle::{Kind, Table};
 use crate::pending_notice::PendingNotice;
-use crate::pending_records::PendingRecords;
-use crate::pending_records::no_record;
-use crate::strings;
+use crate::pending_records::{PendingRecords, no_record};
+use crate::{boundary, strings};
 
 pub(crate) static BATCHES: Table<quorate_batch_t, Batch> = Table::new(Kind::Batch);
 

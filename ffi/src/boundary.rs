@@ -1,16 +1,13 @@
 //! The boundary that every call from C passes: it stops panics and checks arguments.
 
 use std::borrow::Cow;
-use std::ffi::CStr;
-use std::ffi::c_char;
-use std::panic::AssertUnwindSafe;
-use std::panic::catch_unwind;
+use std::ffi::{CStr, c_char};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use quorate::ErrorCode;
 
-use crate::abi::QUORATE_OK;
-use crate::abi::quorate_status_t;
+use crate::abi::{QUORATE_OK, quorate_status_t};
 use crate::failure::Failure;
 
 /// Runs the body of a call. A failure is stored as this thread's last error, and its status is
@@ -190,8 +187,7 @@ pub extern "C" fn quorate_abi_version() -> u32 {
 mod tests {
     use super::*;
     use crate::abi;
-    use crate::status::QUORATE_E_INTERNAL;
-    use crate::status::QUORATE_E_INVALID_ARGUMENT;
+    use crate::status::{QUORATE_E_INTERNAL, QUORATE_E_INVALID_ARGUMENT};
 
     #[test]
     fn panic_becomes_internal_error() {

@@ -3,31 +3,20 @@
 use std::ffi::c_char;
 use std::sync::Arc;
 
-use quorate::ErrorCode;
-use quorate::Events;
+use quorate::{ErrorCode, Events};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::abi::QUORATE_NO_MESSAGE;
-use crate::abi::quorate_client_t;
-use crate::abi::quorate_close_report_t;
-use crate::abi::quorate_config_t;
-use crate::abi::quorate_delivery_t;
-use crate::abi::quorate_message_t;
-use crate::abi::quorate_status_t;
-use crate::boundary;
-use crate::boundary::Out;
-use crate::boundary::Wait;
-use crate::delivery_reports;
+use crate::abi::{
+    QUORATE_NO_MESSAGE, quorate_client_t, quorate_close_report_t, quorate_config_t,
+    quorate_delivery_t, quorate_message_t, quorate_status_t,
+};
+use crate::boundary::{Out, Wait};
 use crate::executor::Executor;
 use crate::failure::Failure;
-use crate::handle::Kind;
-use crate::handle::Table;
-use crate::log;
-use crate::message;
-use crate::settings;
-use crate::settings::CONFIGS;
-use crate::settings::Settings;
+use crate::handle::{Kind, Table};
+use crate::settings::{CONFIGS, Settings};
+use crate::{boundary, delivery_reports, log, message, settings};
 
 pub(crate) static CLIENTS: Table<quorate_client_t, Client> = Table::new(Kind::Client);
 

@@ -1,41 +1,26 @@
 //! Consumers: subscribe to a topic, and read pages of a partition.
 
-use std::ffi::c_char;
-use std::ffi::c_void;
-use std::sync::Arc;
-use std::sync::OnceLock;
+use std::ffi::{c_char, c_void};
+use std::sync::{Arc, OnceLock};
 
-use quorate::ErrorCode;
-use quorate::Start;
+use quorate::{ErrorCode, Start};
 use tokio_util::sync::CancellationToken;
 
-use crate::abi::QUORATE_END;
-use crate::abi::QUORATE_OK;
-use crate::abi::quorate_batch_t;
-use crate::abi::quorate_client_t;
-use crate::abi::quorate_config_t;
-use crate::abi::quorate_consumer_t;
-use crate::abi::quorate_status_t;
+use crate::abi::{
+    QUORATE_END, QUORATE_OK, quorate_batch_t, quorate_client_t, quorate_config_t,
+    quorate_consumer_t, quorate_status_t,
+};
 use crate::any_subscription::AnySubscription;
-use crate::batch::BATCHES;
-use crate::batch::Batch;
-use crate::boundary;
-use crate::boundary::Wait;
-use crate::boundary::guard;
-use crate::client::CLIENTS;
-use crate::client::Client;
+use crate::batch::{BATCHES, Batch};
+use crate::boundary::{Wait, guard};
+use crate::client::{CLIENTS, Client};
 use crate::event_fd::EventFd;
 use crate::failure::Failure;
-use crate::group_reader::Demand;
-use crate::group_reader::Fetched;
-use crate::group_reader::GroupReader;
-use crate::handle::Kind;
-use crate::handle::Table;
-use crate::message;
+use crate::group_reader::{Demand, Fetched, GroupReader};
+use crate::handle::{Kind, Table};
 use crate::pending_records::PendingRecords;
-use crate::settings;
-use crate::strings;
 use crate::topic_reader::TopicReader;
+use crate::{boundary, message, settings, strings};
 
 pub(crate) static CONSUMERS: Table<quorate_consumer_t, Consumer> = Table::new(Kind::Consumer);
 

@@ -9,26 +9,16 @@ use std::ffi::c_void;
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
-use quorate::BatchReport;
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate::Outcome;
-use quorate::Receipt;
-use quorate::ReportSink;
+use quorate::{BatchReport, Error, ErrorCode, Outcome, Receipt, ReportSink};
 use tokio::sync::Notify;
 
-use crate::abi::QUORATE_DUPLICATE;
-use crate::abi::QUORATE_LEVEL_LEADER;
-use crate::abi::QUORATE_LEVEL_NONE;
-use crate::abi::QUORATE_LEVEL_QUORUM;
-use crate::abi::QUORATE_LEVEL_QUORUM_MEMORY;
-use crate::abi::QUORATE_NO_OFFSET;
-use crate::abi::QUORATE_OK;
-use crate::abi::quorate_delivery_t;
+use crate::abi::{
+    QUORATE_DUPLICATE, QUORATE_LEVEL_LEADER, QUORATE_LEVEL_NONE, QUORATE_LEVEL_QUORUM,
+    QUORATE_LEVEL_QUORUM_MEMORY, QUORATE_NO_OFFSET, QUORATE_OK, quorate_delivery_t,
+};
 use crate::event_fd::EventFd;
-use crate::failure;
 use crate::failure::Failure;
-use crate::status;
+use crate::{failure, status};
 
 /// The maximum number of reports that one invocation of a callback receives.
 const CALLBACK_REPORTS_MAX: usize = 64;

@@ -1,8 +1,7 @@
 //! A file descriptor for programs with an event loop: readable while records or reports are
 //! available.
 
-use std::os::fd::AsRawFd;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::task::Wake;
 

@@ -5,8 +5,7 @@ use std::ffi::c_char;
 use quorate::Event;
 use quorate_json::EventView;
 
-use crate::abi::quorate_client_t;
-use crate::abi::quorate_status_t;
+use crate::abi::{quorate_client_t, quorate_status_t};
 use crate::boundary;
 use crate::boundary::Wait;
 use crate::client::CLIENTS;

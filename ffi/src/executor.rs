@@ -1,15 +1,11 @@
 //! The library's thread: one per client. Other threads wait here for its results.
 
 use std::sync::Arc;
-use std::thread::JoinHandle;
-use std::thread::ThreadId;
+use std::thread::{JoinHandle, ThreadId};
 
 use parking_lot::Mutex;
-use quorate::ErrorCode;
-use quorate::Outcome;
-use tokio::runtime::Builder;
-use tokio::runtime::EnterGuard;
-use tokio::runtime::Handle;
+use quorate::{ErrorCode, Outcome};
+use tokio::runtime::{Builder, EnterGuard, Handle};
 use tokio_util::sync::CancellationToken;
 
 use crate::boundary::Wait;

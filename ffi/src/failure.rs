@@ -2,18 +2,14 @@
 //!
 //! Invariant: the text is in a fixed buffer of its thread, NUL-terminated and valid UTF-8.
 
-use std::cell::Cell;
-use std::cell::UnsafeCell;
+use std::cell::{Cell, UnsafeCell};
 use std::ffi::c_char;
 
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate::Outcome;
+use quorate::{Error, ErrorCode, Outcome};
 
-use crate::abi::QUORATE_OUTCOME_APPLIED;
-use crate::abi::QUORATE_OUTCOME_NOT_APPLIED;
-use crate::abi::QUORATE_OUTCOME_UNKNOWN;
-use crate::abi::quorate_status_t;
+use crate::abi::{
+    QUORATE_OUTCOME_APPLIED, QUORATE_OUTCOME_NOT_APPLIED, QUORATE_OUTCOME_UNKNOWN, quorate_status_t,
+};
 use crate::status;
 
 /// Size of the buffer in bytes, including the final NUL.

@@ -4,23 +4,17 @@ use std::ffi::c_char;
 
 use quorate::Commit;
 
-use crate::abi::quorate_batch_t;
-use crate::abi::quorate_client_t;
-use crate::abi::quorate_config_t;
-use crate::abi::quorate_consumer_t;
-use crate::abi::quorate_status_t;
+use crate::abi::{
+    quorate_batch_t, quorate_client_t, quorate_config_t, quorate_consumer_t, quorate_status_t,
+};
 use crate::batch::BATCHES;
-use crate::boundary;
 use crate::boundary::Wait;
 use crate::client::CLIENTS;
-use crate::consumer::CONSUMERS;
-use crate::consumer::Consumer;
-use crate::consumer::RecordSource;
+use crate::consumer::{CONSUMERS, Consumer, RecordSource};
 use crate::failure::Failure;
-use crate::group_reader::Demand;
-use crate::group_reader::GroupReader;
-use crate::settings;
+use crate::group_reader::{Demand, GroupReader};
 use crate::strings::write_json;
+use crate::{boundary, settings};
 
 /// The maximum number of topics of a member. A larger number is refused before the array is read.
 const TOPICS_MAX: usize = 64;

@@ -5,23 +5,15 @@
 
 use std::ffi::c_char;
 
-use quorate::Admin;
-use quorate::ConfigureGroup;
-use quorate::Start;
-use quorate_json::ConfiguredGroupView;
-use quorate_json::GroupDescriptionView;
-use quorate_json::GroupsView;
-use quorate_json::ResetView;
+use quorate::{Admin, ConfigureGroup, Start};
+use quorate_json::{ConfiguredGroupView, GroupDescriptionView, GroupsView, ResetView};
 
-use crate::abi::quorate_client_t;
-use crate::abi::quorate_config_t;
-use crate::abi::quorate_status_t;
+use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::AdminCall;
-use crate::boundary;
 use crate::failure::Failure;
 use crate::group_parked::quorate_group_aside_page;
-use crate::settings;
 use crate::strings::write_json;
+use crate::{boundary, settings};
 
 /// Returns all consumer groups in `*json`, in the format of `quorate group list --json`. Free it
 /// with `quorate_string_free`.

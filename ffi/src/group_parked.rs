@@ -2,12 +2,10 @@
 
 use std::ffi::c_char;
 
-use quorate::AsideRecords;
-use quorate::RecordAddress;
+use quorate::{AsideRecords, RecordAddress};
 use quorate_json::AsideView;
 
-use crate::abi::quorate_client_t;
-use crate::abi::quorate_status_t;
+use crate::abi::{quorate_client_t, quorate_status_t};
 use crate::admin_call::AdminCall;
 use crate::boundary;
 use crate::failure::Failure;

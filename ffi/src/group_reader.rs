@@ -3,15 +3,10 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
-use std::task::ready;
+use std::task::{Context, Poll, Waker, ready};
 
 use parking_lot::Mutex;
-use quorate::Group;
-use quorate::GroupRecord;
-use quorate::PartitionNotices;
+use quorate::{Group, GroupRecord, PartitionNotices};
 use quorate_json::InheritedView;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -22,8 +17,7 @@ use crate::executor::Executor;
 use crate::failure::Failure;
 use crate::pending_notice::PendingNotice;
 use crate::pending_records::PendingRecords;
-use crate::permit::BatchPermit;
-use crate::permit::BatchPermits;
+use crate::permit::{BatchPermit, BatchPermits};
 
 /// What a call asks a member for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

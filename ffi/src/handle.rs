@@ -4,13 +4,10 @@
 //! Invariant: a handle names the same object until it is removed, and nothing afterwards. In
 //! a forked child, the handles of its parent name nothing, except for sets of options.
 
-use std::sync::Arc;
-use std::sync::OnceLock;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorate::ErrorCode;
 
 use crate::failure::Failure;
@@ -225,8 +222,7 @@ fn next_generation(generation: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::QUORATE_E_CLOSED;
-    use crate::status::QUORATE_E_INVALID_ARGUMENT;
+    use crate::status::{QUORATE_E_CLOSED, QUORATE_E_INVALID_ARGUMENT};
 
     type Numbers = Table<u8, u32>;
 

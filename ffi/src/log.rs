@@ -3,30 +3,21 @@
 //! Invariant: the library is silent unless the program or `QUORATE_LOG` asks for log messages.
 
 use std::cell::Cell;
-use std::ffi::CString;
-use std::ffi::c_char;
-use std::ffi::c_void;
+use std::ffi::{CString, c_char, c_void};
 use std::fmt;
 use std::io::Write;
 use std::sync::Once;
 
 use parking_lot::RwLock;
 use quorate::ErrorCode;
-use tracing::Event;
-use tracing::Level;
-use tracing::Metadata;
-use tracing::Subscriber;
-use tracing::field::Field;
-use tracing::field::Visit;
+use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
-use tracing::span;
+use tracing::{Event, Level, Metadata, Subscriber, span};
 
-use crate::abi::QUORATE_LOG_DEBUG;
-use crate::abi::QUORATE_LOG_ERROR;
-use crate::abi::QUORATE_LOG_INFO;
-use crate::abi::QUORATE_LOG_TRACE;
-use crate::abi::QUORATE_LOG_WARN;
-use crate::abi::quorate_status_t;
+use crate::abi::{
+    QUORATE_LOG_DEBUG, QUORATE_LOG_ERROR, QUORATE_LOG_INFO, QUORATE_LOG_TRACE, QUORATE_LOG_WARN,
+    quorate_status_t,
+};
 use crate::boundary;
 use crate::failure::Failure;
 

@@ -3,14 +3,9 @@
 use std::ffi::c_void;
 use std::mem::offset_of;
 
-use quorate::ErrorCode;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::MessageRef;
+use quorate::{ErrorCode, Message, MessageId, MessageRef};
 
-use crate::abi::QUORATE_MSG_HAS_PARTITION;
-use crate::abi::quorate_header_t;
-use crate::abi::quorate_message_t;
+use crate::abi::{QUORATE_MSG_HAS_PARTITION, quorate_header_t, quorate_message_t};
 use crate::boundary;
 use crate::failure::Failure;
 
@@ -333,9 +328,9 @@ mod tests {
     use std::ptr::null;
 
     use super::*;
-    use crate::status::QUORATE_E_ABI_MISMATCH;
-    use crate::status::QUORATE_E_BATCH_TOO_LARGE;
-    use crate::status::QUORATE_E_INVALID_ARGUMENT;
+    use crate::status::{
+        QUORATE_E_ABI_MISMATCH, QUORATE_E_BATCH_TOO_LARGE, QUORATE_E_INVALID_ARGUMENT,
+    };
 
     fn empty() -> quorate_message_t {
         quorate_message_t {

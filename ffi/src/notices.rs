@@ -2,10 +2,7 @@
 
 use std::ptr::null;
 
-use crate::abi::quorate_batch_t;
-use crate::abi::quorate_consumer_t;
-use crate::abi::quorate_notice_t;
-use crate::abi::quorate_status_t;
+use crate::abi::{quorate_batch_t, quorate_consumer_t, quorate_notice_t, quorate_status_t};
 use crate::batch::BATCHES;
 use crate::boundary;
 use crate::consumer::CONSUMERS;

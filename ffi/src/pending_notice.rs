@@ -2,13 +2,11 @@
 
 use std::ffi::CString;
 
-use quorate::PartitionChange;
-use quorate::PartitionNotice;
+use quorate::{PartitionChange, PartitionNotice};
 
-use crate::abi::QUORATE_PARTITION_ASSIGNED;
-use crate::abi::QUORATE_PARTITION_LOST;
-use crate::abi::QUORATE_PARTITION_REVOKED;
-use crate::abi::quorate_notice_t;
+use crate::abi::{
+    QUORATE_PARTITION_ASSIGNED, QUORATE_PARTITION_LOST, QUORATE_PARTITION_REVOKED, quorate_notice_t,
+};
 use crate::permit::BatchPermit;
 
 /// A notice that the program holds. Dropping it confirms it, and then unblocks the next one.

@@ -5,15 +5,10 @@
 use std::fmt::Display;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
-use quorate::ErrorCode;
-use quorate::GroupRecord;
-use quorate::Record;
-use quorate::TopicId;
+use quorate::{ErrorCode, GroupRecord, Record, TopicId};
 use tokio_util::sync::CancellationToken;
 
 use crate::boundary::Wait;

@@ -1,35 +1,22 @@
 //! Producers: accept messages from any thread and return delivery reports.
 
-use std::ffi::c_char;
-use std::ffi::c_void;
+use std::ffi::{c_char, c_void};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use quorate::ErrorCode;
-use quorate::MessageRef;
-use quorate::ReportSink;
+use quorate::{ErrorCode, MessageRef, ReportSink};
 use tokio_util::sync::CancellationToken;
 
-use crate::abi::quorate_client_t;
-use crate::abi::quorate_close_report_t;
-use crate::abi::quorate_config_t;
-use crate::abi::quorate_delivery_t;
-use crate::abi::quorate_message_t;
-use crate::abi::quorate_producer_t;
-use crate::abi::quorate_status_t;
-use crate::boundary;
-use crate::boundary::Out;
-use crate::boundary::Wait;
-use crate::boundary::guard;
-use crate::client::CLIENTS;
-use crate::client::Client;
-use crate::delivery_reports::DeliveryReports;
-use crate::delivery_reports::Function;
+use crate::abi::{
+    quorate_client_t, quorate_close_report_t, quorate_config_t, quorate_delivery_t,
+    quorate_message_t, quorate_producer_t, quorate_status_t,
+};
+use crate::boundary::{Out, Wait, guard};
+use crate::client::{CLIENTS, Client};
+use crate::delivery_reports::{DeliveryReports, Function};
 use crate::failure::Failure;
-use crate::handle::Kind;
-use crate::handle::Table;
-use crate::message;
-use crate::settings;
+use crate::handle::{Kind, Table};
+use crate::{boundary, message, settings};
 
 pub(crate) static PRODUCERS: Table<quorate_producer_t, Producer> = Table::new(Kind::Producer);
 

@@ -5,13 +5,11 @@ use std::ffi::c_char;
 use parking_lot::Mutex;
 use quorate::ClientBuilder;
 
-use crate::abi::quorate_config_t;
-use crate::abi::quorate_status_t;
+use crate::abi::{quorate_config_t, quorate_status_t};
 use crate::boundary;
 use crate::boundary::guard;
 use crate::failure::Failure;
-use crate::handle::Kind;
-use crate::handle::Table;
+use crate::handle::{Kind, Table};
 
 pub(crate) static CONFIGS: Table<quorate_config_t, Mutex<Settings>> = Table::new(Kind::Config);
 

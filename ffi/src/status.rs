@@ -3,16 +3,12 @@
 //! Invariant: a constant is never renumbered or reused. A test compares them with the protocol's
 //! codes.
 
-use std::ffi::CStr;
-use std::ffi::CString;
-use std::ffi::c_char;
+use std::ffi::{CStr, CString, c_char};
 use std::sync::OnceLock;
 
 use quorate::ErrorCode;
 
-use crate::abi::QUORATE_END;
-use crate::abi::QUORATE_OK;
-use crate::abi::quorate_status_t;
+use crate::abi::{QUORATE_END, QUORATE_OK, quorate_status_t};
 
 /// No response arrived before the deadline.
 pub const QUORATE_E_TIMEOUT: quorate_status_t = -0x0101;

@@ -3,15 +3,13 @@
 //! Invariant: the library owns them until then, so freeing a string twice does nothing.
 
 use std::collections::BTreeMap;
-use std::ffi::CString;
-use std::ffi::c_char;
+use std::ffi::{CString, c_char};
 
 use parking_lot::Mutex;
 use quorate::ErrorCode;
 use serde::Serialize;
 
-use crate::boundary::Out;
-use crate::boundary::guard;
+use crate::boundary::{Out, guard};
 use crate::failure::Failure;
 use crate::fork;
 

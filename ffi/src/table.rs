@@ -1,7 +1,6 @@
 //! Tables: the newest record of every key of a compacted topic, in memory.
 
-use std::ffi::c_char;
-use std::ffi::c_void;
+use std::ffi::{c_char, c_void};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -10,22 +9,14 @@ use quorate::Record;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::abi::quorate_batch_t;
-use crate::abi::quorate_client_t;
-use crate::abi::quorate_status_t;
-use crate::abi::quorate_table_t;
-use crate::batch::BATCHES;
-use crate::batch::Batch;
-use crate::boundary;
-use crate::boundary::Wait;
-use crate::boundary::guard;
-use crate::client::CLIENTS;
-use crate::client::Client;
+use crate::abi::{quorate_batch_t, quorate_client_t, quorate_status_t, quorate_table_t};
+use crate::batch::{BATCHES, Batch};
+use crate::boundary::{Wait, guard};
+use crate::client::{CLIENTS, Client};
 use crate::event_fd::EventFd;
 use crate::failure::Failure;
-use crate::handle::Kind;
-use crate::handle::Table;
-use crate::message;
+use crate::handle::{Kind, Table};
+use crate::{boundary, message};
 
 static TABLES: Table<quorate_table_t, KeyTable> = Table::new(Kind::Table);
 

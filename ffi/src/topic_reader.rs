@@ -2,16 +2,10 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
 
-use quorate::ErrorCode;
-use quorate::Position;
-use quorate::Record;
-use quorate::Start;
+use quorate::{ErrorCode, Position, Record, Start};
 use tokio::sync::Mutex;
 
 use crate::any_subscription::AnySubscription;

@@ -2,31 +2,20 @@
 
 use std::sync::Arc;
 
-use quorate::Admin;
-use quorate::Client;
-use quorate::ErrorCode;
-use quorate::TopicSummary;
-use quorate_protocol::Access;
-use quorate_protocol::Permission;
+use quorate::{Admin, Client, ErrorCode, TopicSummary};
+use quorate_protocol::{Access, Permission};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::access::LoginCookies;
-use crate::access::LoginLinks;
-use crate::access::Logouts;
-use crate::access::RateLimiter;
-use crate::access::Tokens;
+use crate::access::{LoginCookies, LoginLinks, Logouts, RateLimiter, Tokens};
 use crate::clients::caller_clients::CallerClients;
 use crate::clients::producer_cache::ProducerCache;
 use crate::clients::queue_members::QueueMembers;
-use crate::clients::totals_cache::Totals;
-use crate::clients::totals_cache::TotalsCache;
+use crate::clients::totals_cache::{Totals, TotalsCache};
 use crate::clock::GatewayClock;
 use crate::config::Limits;
 use crate::feeds::topic_feeds::TopicFeeds;
-use crate::host::AccessChange;
-use crate::host::Caller;
-use crate::host::Host;
+use crate::host::{AccessChange, Caller, Host};
 use crate::problem::Problem;
 use crate::request::body::BodyBudget;
 use crate::response::page_slots::PageSlots;

@@ -1,8 +1,6 @@
 //! The gateway's clocks. No other file of this crate reads the time.
 
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The clocks of one gateway.
 #[derive(Clone, Copy, Debug)]

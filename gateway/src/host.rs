@@ -4,14 +4,11 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate::BrokerId;
-use quorate::QuotaLimit;
-use quorate_protocol::Access;
-use quorate_protocol::Permission;
+use quorate::{BrokerId, QuotaLimit};
+use quorate_protocol::{Access, Permission};
 use serde::Serialize;
 
 /// The authenticated principal that sent a request.

@@ -37,49 +37,28 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::access::AllowedOrigins;
-use crate::access::LoginCookies;
-use crate::access::LoginLinks;
-use crate::access::Logouts;
-use crate::access::RateLimiter;
-use crate::access::Tokens;
-use crate::app::App;
-use crate::app::AppState;
+use crate::access::{AllowedOrigins, LoginCookies, LoginLinks, Logouts, RateLimiter, Tokens};
+use crate::app::{App, AppState};
 use crate::clients::caller_clients::CallerClients;
 use crate::clients::producer_cache::ProducerCache;
 use crate::clients::queue_members::QueueMembers;
 use crate::clients::totals_cache::TotalsCache;
 use crate::clock::GatewayClock;
 use crate::feeds::topic_feeds::TopicFeeds;
-use crate::listener::Acceptor;
-use crate::listener::ConnectionHandler;
-use crate::listener::GatewayTls;
+use crate::listener::{Acceptor, ConnectionHandler, GatewayTls};
 use crate::request::body::BodyBudget;
 use crate::response::page_slots::PageSlots;
 
-pub use crate::access::TokensError;
-pub use crate::access::add_token;
-pub use crate::access::check_tokens;
-pub use crate::access::make_link;
-pub use crate::access::new_token;
-pub use crate::config::Config;
-pub use crate::config::Limits;
-pub use crate::host::AccessChange;
-pub use crate::host::BrokerCounters;
-pub use crate::host::Caller;
-pub use crate::host::CountersFuture;
-pub use crate::host::Health;
-pub use crate::host::Host;
-pub use crate::host::OverQuota;
-pub use crate::host::QuotaConnection;
-pub use crate::host::QuotaTurns;
-pub use crate::host::StoreFuture;
-pub use crate::listener::GatewayCertificate;
-pub use crate::listener::TlsConfigError;
-pub use quorate_protocol::Access;
-pub use quorate_protocol::Permission;
+pub use crate::access::{TokensError, add_token, check_tokens, make_link, new_token};
+pub use crate::config::{Config, Limits};
+pub use crate::host::{
+    AccessChange, BrokerCounters, Caller, CountersFuture, Health, Host, OverQuota, QuotaConnection,
+    QuotaTurns, StoreFuture,
+};
+pub use crate::listener::{GatewayCertificate, TlsConfigError};
 /// The name of [`Permission`] in version 0.2.
 pub use quorate_protocol::Permission as Operation;
+pub use quorate_protocol::{Access, Permission};
 
 /// Why a gateway did not start.
 #[derive(Debug, Error)]

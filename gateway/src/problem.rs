@@ -9,15 +9,10 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::HeaderValue;
-use axum::http::StatusCode;
-use axum::http::header;
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::IntoResponse;
-use axum::response::Response;
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate::Outcome;
+use axum::response::{IntoResponse, Response};
+use quorate::{Error, ErrorCode, Outcome};
 use quorate_json::outcome_name;
 use serde::Serialize;
 

@@ -2,22 +2,15 @@
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::http::Method;
-use axum::http::Uri;
-use axum::middleware;
+use axum::http::{Method, Uri};
+use axum::{Router, middleware};
 
-use crate::access;
 use crate::access::AllowedOrigins;
 use crate::app::App;
-use crate::dashboard;
-use crate::live;
-use crate::problem;
 use crate::problem::Problem;
-use crate::rest;
-use crate::routes::Routes;
-use crate::routes::request_log;
 use crate::routes::request_log::RequestLog;
+use crate::routes::{Routes, request_log};
+use crate::{access, dashboard, live, problem, rest};
 
 /// The route table.
 pub(crate) fn routes() -> Routes {

@@ -1,10 +1,8 @@
 //! Bodies of requests about access rules.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::message::bodies;
 
 /// One access rule.

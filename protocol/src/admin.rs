@@ -1,15 +1,9 @@
 //! Bodies of administrative requests and their replies.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
-use crate::ids::BrokerId;
-use crate::ids::Offset;
-use crate::ids::PartitionId;
-use crate::ids::Term;
-use crate::ids::TopicId;
+use crate::bounded::{Bounded, Text};
+use crate::ids::{BrokerId, Offset, PartitionId, Term, TopicId};
 use crate::message::bodies;
 use crate::stream::StartPosition;
 use crate::topology::TopicSettings;

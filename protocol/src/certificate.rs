@@ -1,7 +1,6 @@
 //! Renewal of a client's certificate by a broker.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::bounded::Text;
 use crate::message::bodies;

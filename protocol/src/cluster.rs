@@ -1,15 +1,9 @@
 //! Bodies of requests about the cluster, and of their replies.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
-use crate::ids::BrokerId;
-use crate::ids::LogIndex;
-use crate::ids::Offset;
-use crate::ids::PartitionId;
-use crate::ids::Term;
+use crate::bounded::{Bounded, Text};
+use crate::ids::{BrokerId, LogIndex, Offset, PartitionId, Term};
 use crate::message::bodies;
 use crate::wire_code::wire_code;
 

@@ -7,22 +7,13 @@
 //! on a SUBSCRIBE stream. In a work queue several members share it: the broker leases records to
 //! each, which arrive on the GROUP stream.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::error_code::ErrorCode;
-use crate::ids::Generation;
-use crate::ids::MemberId;
-use crate::ids::Offset;
-use crate::ids::PartitionId;
-use crate::ids::ProducerEpoch;
-use crate::ids::Term;
-use crate::ids::TopicId;
+use crate::ids::{Generation, MemberId, Offset, PartitionId, ProducerEpoch, Term, TopicId};
 use crate::leases::LentRecord;
-use crate::message::bodies;
-use crate::message::messages;
+use crate::message::{bodies, messages};
 
 /// Parameters of a GROUP stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,16 +1,11 @@
 //! Messages on the first stream of a connection after the handshake, and requests in general.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Blob;
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Blob, Bounded, Text};
 use crate::error_code::ErrorCode;
-use crate::ids::BrokerId;
-use crate::ids::TopicId;
-use crate::message::bodies;
-use crate::message::messages;
+use crate::ids::{BrokerId, TopicId};
+use crate::message::{bodies, messages};
 use crate::operation::Op;
 use crate::topology::TopicInfo;
 use crate::wire_code::wire_code;

@@ -1,7 +1,6 @@
 //! Bodies of the request with which an administrator collects a debug bundle from each broker.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::bounded::Text;
 use crate::message::bodies;

@@ -3,15 +3,10 @@
 //! The broker leaves out records that do not match. The client compares again what it receives, because a broker that
 //! does not know filters sends every record.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::batch::RecordBatch;
-use crate::batch::RecordView;
-use crate::batch::records;
-use crate::bounded::Blob;
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::batch::{RecordBatch, RecordView, records};
+use crate::bounded::{Blob, Bounded, Text};
 use crate::ids::Offset;
 use crate::message::messages;
 
@@ -97,13 +92,8 @@ impl RecordFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::BatchBuilder;
-    use crate::batch::BatchIdentity;
-    use crate::batch::RecordDraft;
-    use crate::batch::Stamp;
-    use crate::ids::GroupId;
-    use crate::ids::HybridTime;
-    use crate::ids::Term;
+    use crate::batch::{BatchBuilder, BatchIdentity, RecordDraft, Stamp};
+    use crate::ids::{GroupId, HybridTime, Term};
 
     type Header<'a> = (&'a str, Option<&'a [u8]>);
 

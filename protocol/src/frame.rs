@@ -4,8 +4,7 @@
 //! allocated for it.
 
 use crate::error_code::ErrorCode;
-use crate::kind::Kind;
-use crate::kind::Limits;
+use crate::kind::{Kind, Limits};
 
 /// Length of a frame header in bytes.
 pub const FRAME_HEADER_LEN: usize = 8;

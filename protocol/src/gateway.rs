@@ -1,10 +1,8 @@
 //! Bodies of requests about the tokens and login links that every HTTP gateway of a cluster accepts.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::message::bodies;
 
 /// Asks to store a token. The client creates the secret and sends only its hash.

@@ -3,18 +3,12 @@
 //! Each broker answers for the partitions that it leads; a client asks all brokers and combines the
 //! answers. [`SurveyGroup`] tells it whether a partition is missing in them.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::cluster::PartitionCursor;
 use crate::consumer_group::GroupSetting;
-use crate::ids::Generation;
-use crate::ids::MemberId;
-use crate::ids::Offset;
-use crate::ids::PartitionId;
-use crate::ids::Term;
+use crate::ids::{Generation, MemberId, Offset, PartitionId, Term};
 use crate::message::bodies;
 use crate::stream::StartPosition;
 use crate::wire_code::wire_code;

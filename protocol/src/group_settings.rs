@@ -3,8 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::consumer_group::GroupSetting;
 use crate::name::TopicName;
 use crate::quantity;

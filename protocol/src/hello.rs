@@ -2,23 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::error_code::ErrorCode;
-use crate::ids::BrokerId;
-use crate::ids::ClusterId;
-use crate::ids::HybridTime;
-use crate::ids::InstanceId;
-use crate::ids::SessionId;
+use crate::ids::{BrokerId, ClusterId, HybridTime, InstanceId, SessionId};
 use crate::kind::Kind;
-use crate::message::DecodeError;
-use crate::message::Message;
-use crate::message::decode_fields;
-use crate::message::encode_fields;
-use crate::message::messages;
+use crate::message::{DecodeError, Message, decode_fields, encode_fields, messages};
 
 /// The protocol version that this build supports.
 pub const PROTOCOL_VERSION: u16 = 1;

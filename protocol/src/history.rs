@@ -1,10 +1,8 @@
 //! Bodies of requests about the history of the cluster.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::message::bodies;
 
 /// Asks for the newest changes of the cluster.

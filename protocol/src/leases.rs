@@ -4,18 +4,11 @@
 //! The member hands out receipts for its records, each with the member's id, the record's position
 //! and the attempt number. The partition's leader settles the record and notifies the member.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
-use crate::ids::Generation;
-use crate::ids::MemberId;
-use crate::ids::Offset;
-use crate::ids::PartitionId;
-use crate::ids::TopicId;
-use crate::message::bodies;
-use crate::message::messages;
+use crate::bounded::{Bounded, Text};
+use crate::ids::{Generation, MemberId, Offset, PartitionId, TopicId};
+use crate::message::{bodies, messages};
 
 /// Records in one list of a request.
 pub const LOANS_MAX: usize = 1_024;

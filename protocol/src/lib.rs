@@ -49,352 +49,106 @@ mod topology;
 mod varint;
 mod wire_code;
 
-pub use access::AccessRuleList;
-pub use access::AccessRuleText;
-pub use access::AccessRulesChanged;
-pub use access::AccessTested;
-pub use access::AccessTrial;
-pub use access::AccessTrialEnded;
-pub use access::ChangeAccessRules;
-pub use access::EndAccessTrial;
-pub use access::ListAccessRules;
-pub use access::ListUsedAccess;
-pub use access::ShowAccessTrial;
-pub use access::TestAccess;
-pub use access::TryAccessRules;
-pub use access::UsedAccessList;
-pub use access::UsedAccessText;
-pub use admin::AlterTopic;
-pub use admin::CreateTopic;
-pub use admin::DeleteRecords;
-pub use admin::DeleteTopic;
-pub use admin::DeletedRange;
-pub use admin::DescribeTopic;
-pub use admin::ListTopics;
-pub use admin::PartitionDescription;
-pub use admin::RecordsDeleted;
-pub use admin::TopicAltered;
-pub use admin::TopicCreated;
-pub use admin::TopicDeleted;
-pub use admin::TopicDescription;
-pub use admin::TopicList;
-pub use admin::TopicSummary;
-pub use batch::Attributes;
-pub use batch::BATCH_BYTES_MAX;
-pub use batch::BATCH_HEADER_LEN;
-pub use batch::BROKER_HEADER_LEN;
-pub use batch::BatchBuilder;
-pub use batch::BatchError;
-pub use batch::BatchIdentity;
-pub use batch::Codec;
-pub use batch::ControlRecord;
-pub use batch::ControlType;
-pub use batch::DraftBatch;
-pub use batch::Headers;
-pub use batch::RECORDS_PER_BATCH_MAX;
-pub use batch::RECORDS_WITH_IDS_MAX;
-pub use batch::RecordBatch;
-pub use batch::RecordDraft;
-pub use batch::RecordRun;
-pub use batch::RecordView;
-pub use batch::Records;
-pub use batch::RunOrigin;
-pub use batch::RunPosition;
-pub use batch::Stamp;
-pub use batch::UNCOMPRESSED_BYTES_MAX;
-pub use batch::compress;
-pub use batch::control_batch;
-pub use batch::decompress;
-pub use batch::records;
-pub use bounded::Blob;
-pub use bounded::Bounded;
-pub use bounded::Text;
-pub use bounded::TooLong;
-pub use certificate::CertificateRenewed;
-pub use certificate::RenewCertificate;
-pub use checksum::Crc32c;
-pub use checksum::crc32c;
-pub use cluster::Alarm;
-pub use cluster::BrokerState;
-pub use cluster::BrokerStatus;
-pub use cluster::ClusterChange;
-pub use cluster::ClusterChangeKind;
-pub use cluster::ClusterChanged;
-pub use cluster::ClusterHealth;
-pub use cluster::ClusterStatus;
-pub use cluster::ClusterStatusRequest;
-pub use cluster::PartitionCursor;
-pub use cluster::PartitionHealth;
-pub use consumer_group::Announce;
-pub use consumer_group::Assign;
-pub use consumer_group::AssignDetails;
-pub use consumer_group::AssignTerm;
-pub use consumer_group::Capacity;
-pub use consumer_group::Claim;
-pub use consumer_group::Demand;
-pub use consumer_group::FailedRecord;
-pub use consumer_group::GroupJoin;
-pub use consumer_group::GroupJoined;
-pub use consumer_group::GroupParams;
-pub use consumer_group::GroupSetting;
-pub use consumer_group::Inherited;
-pub use consumer_group::InheritedSetting;
-pub use consumer_group::Lend;
-pub use consumer_group::Missed;
-pub use consumer_group::Recall;
-pub use consumer_group::Settle;
-pub use consumer_group::Settled;
-pub use consumer_group::Suspects;
-pub use consumer_group::Unassign;
-pub use consumer_group::offset_ranges;
-pub use consumer_group::offset_runs;
-pub use control::ForCaller;
-pub use control::GoAway;
-pub use control::GoAwayReason;
-pub use control::Ping;
-pub use control::Pong;
-pub use control::Reply;
-pub use control::Request;
-pub use control::TopologyUpdate;
-pub use debug::DebugPart;
-pub use debug::DebugText;
-pub use debug::GetDebugReport;
-pub use error_code::ErrorClass;
-pub use error_code::ErrorCode;
-pub use error_code::ErrorInfo;
-pub use error_code::Outcome;
-pub use error_code::ParseCodeError;
-pub use filter::MatchingRecords;
-pub use filter::RecordFilter;
-pub use frame::FRAME_HEADER_LEN;
-pub use frame::Flags;
-pub use frame::FrameError;
-pub use frame::FrameHeader;
-pub use frame::TRACE_LEN;
-pub use gateway::CreateGatewayToken;
-pub use gateway::FindGateway;
-pub use gateway::GatewayFound;
-pub use gateway::GatewayTokenCreated;
-pub use gateway::GatewayTokenInfo;
-pub use gateway::GatewayTokenList;
-pub use gateway::ListGatewayTokens;
-pub use gateway::WithdrawGatewayToken;
-pub use group_admin::AsideList;
-pub use group_admin::ChangeGroup;
-pub use group_admin::DescribeGroup;
-pub use group_admin::DropParked;
-pub use group_admin::GroupChangeKind;
-pub use group_admin::GroupChanged;
-pub use group_admin::GroupDescription;
-pub use group_admin::GroupList;
-pub use group_admin::GroupMember;
-pub use group_admin::GroupMembers;
-pub use group_admin::GroupPartition;
-pub use group_admin::GroupSet;
-pub use group_admin::GroupSummary;
-pub use group_admin::GroupSurvey;
-pub use group_admin::GroupWork;
-pub use group_admin::ListAside;
-pub use group_admin::ListGroupMembers;
-pub use group_admin::ListGroups;
-pub use group_admin::ListParked;
-pub use group_admin::MovedPosition;
-pub use group_admin::ParkedList;
-pub use group_admin::ParkedRecord;
-pub use group_admin::PartitionWork;
-pub use group_admin::SetGroup;
-pub use group_admin::SurveyGroup;
-pub use group_admin::TopicSurvey;
-pub use group_settings::GroupOrder;
-pub use group_settings::GroupSettingError;
-pub use group_settings::GroupSettings;
-pub use group_settings::GroupStart;
-pub use group_settings::retry_wait;
-pub use hello::BrokerInfo;
-pub use hello::ClusterIdentity;
-pub use hello::FEATURE_CALLERS;
-pub use hello::FEATURE_CERTIFICATES;
-pub use hello::FEATURE_CLUSTER_ID;
-pub use hello::FEATURE_FAILING_JOBS;
-pub use hello::FEATURE_LEVELS;
-pub use hello::FEATURE_PATTERNS;
-pub use hello::FEATURE_QUOTAS;
-pub use hello::Hello;
-pub use hello::HelloAck;
-pub use hello::HelloReject;
-pub use hello::PROTOCOL_VERSION;
-pub use history::HistoryEntryText;
-pub use history::HistoryList;
-pub use history::ListHistory;
-pub use ids::BrokerId;
-pub use ids::ByteSize;
-pub use ids::ClusterId;
-pub use ids::ConsumerGroupId;
-pub use ids::Credit;
-pub use ids::Generation;
-pub use ids::GroupId;
-pub use ids::GroupTag;
-pub use ids::HybridTime;
-pub use ids::InstanceId;
-pub use ids::LogIndex;
-pub use ids::MemberId;
-pub use ids::MessageId;
-pub use ids::Offset;
-pub use ids::ParseIdError;
-pub use ids::PartitionId;
-pub use ids::ProducerEpoch;
-pub use ids::ProducerId;
-pub use ids::ReplicaId;
-pub use ids::Sequence;
-pub use ids::SessionId;
-pub use ids::StorageId;
-pub use ids::Term;
-pub use ids::TopicId;
-pub use join::AuthorityFile;
-pub use join::BrokerJoined;
-pub use join::ClusterJoined;
-pub use join::CreateJoinToken;
-pub use join::JoinAsBroker;
-pub use join::JoinCluster;
-pub use join::JoinTokenCreated;
-pub use join::JoinTokenInfo;
-pub use join::JoinTokenList;
-pub use join::JoinTokenWithdrawn;
-pub use join::JoinedMember;
-pub use join::ListJoinTokens;
-pub use join::WithdrawJoinToken;
-pub use kind::Kind;
-pub use kind::Limits;
-pub use leases::AnswerLeases;
-pub use leases::FailedLoan;
-pub use leases::LOANS_MAX;
-pub use leases::LeasesAnswered;
-pub use leases::LentRecord;
-pub use leases::LoansAnswered;
-pub use leases::LoansSettled;
-pub use leases::SettleLoans;
-pub use message::Body;
-pub use message::DecodeError;
-pub use message::Message;
-pub use name::NameError;
-pub use name::TopicName;
-pub use operation::ClientRequest;
-pub use operation::Op;
-pub use operation::OpEffect;
-pub use operation::OpSpec;
-pub use operation::Rpc;
-pub use operation::rpc;
+pub use access::{
+    AccessRuleList, AccessRuleText, AccessRulesChanged, AccessTested, AccessTrial,
+    AccessTrialEnded, ChangeAccessRules, EndAccessTrial, ListAccessRules, ListUsedAccess,
+    ShowAccessTrial, TestAccess, TryAccessRules, UsedAccessList, UsedAccessText,
+};
+pub use admin::{
+    AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, DeletedRange, DescribeTopic, ListTopics,
+    PartitionDescription, RecordsDeleted, TopicAltered, TopicCreated, TopicDeleted,
+    TopicDescription, TopicList, TopicSummary,
+};
+pub use batch::{
+    Attributes, BATCH_BYTES_MAX, BATCH_HEADER_LEN, BROKER_HEADER_LEN, BatchBuilder, BatchError,
+    BatchIdentity, Codec, ControlRecord, ControlType, DraftBatch, Headers, RECORDS_PER_BATCH_MAX,
+    RECORDS_WITH_IDS_MAX, RecordBatch, RecordDraft, RecordRun, RecordView, Records, RunOrigin,
+    RunPosition, Stamp, UNCOMPRESSED_BYTES_MAX, compress, control_batch, decompress, records,
+};
+pub use bounded::{Blob, Bounded, Text, TooLong};
+pub use certificate::{CertificateRenewed, RenewCertificate};
+pub use checksum::{Crc32c, crc32c};
+pub use cluster::{
+    Alarm, BrokerState, BrokerStatus, ClusterChange, ClusterChangeKind, ClusterChanged,
+    ClusterHealth, ClusterStatus, ClusterStatusRequest, PartitionCursor, PartitionHealth,
+};
+pub use consumer_group::{
+    Announce, Assign, AssignDetails, AssignTerm, Capacity, Claim, Demand, FailedRecord, GroupJoin,
+    GroupJoined, GroupParams, GroupSetting, Inherited, InheritedSetting, Lend, Missed, Recall,
+    Settle, Settled, Suspects, Unassign, offset_ranges, offset_runs,
+};
+pub use control::{ForCaller, GoAway, GoAwayReason, Ping, Pong, Reply, Request, TopologyUpdate};
+pub use debug::{DebugPart, DebugText, GetDebugReport};
+pub use error_code::{ErrorClass, ErrorCode, ErrorInfo, Outcome, ParseCodeError};
+pub use filter::{MatchingRecords, RecordFilter};
+pub use frame::{FRAME_HEADER_LEN, Flags, FrameError, FrameHeader, TRACE_LEN};
+pub use gateway::{
+    CreateGatewayToken, FindGateway, GatewayFound, GatewayTokenCreated, GatewayTokenInfo,
+    GatewayTokenList, ListGatewayTokens, WithdrawGatewayToken,
+};
+pub use group_admin::{
+    AsideList, ChangeGroup, DescribeGroup, DropParked, GroupChangeKind, GroupChanged,
+    GroupDescription, GroupList, GroupMember, GroupMembers, GroupPartition, GroupSet, GroupSummary,
+    GroupSurvey, GroupWork, ListAside, ListGroupMembers, ListGroups, ListParked, MovedPosition,
+    ParkedList, ParkedRecord, PartitionWork, SetGroup, SurveyGroup, TopicSurvey,
+};
+pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart, retry_wait};
+pub use hello::{
+    BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
+    FEATURE_FAILING_JOBS, FEATURE_LEVELS, FEATURE_PATTERNS, FEATURE_QUOTAS, Hello, HelloAck,
+    HelloReject, PROTOCOL_VERSION,
+};
+pub use history::{HistoryEntryText, HistoryList, ListHistory};
+pub use ids::{
+    BrokerId, ByteSize, ClusterId, ConsumerGroupId, Credit, Generation, GroupId, GroupTag,
+    HybridTime, InstanceId, LogIndex, MemberId, MessageId, Offset, ParseIdError, PartitionId,
+    ProducerEpoch, ProducerId, ReplicaId, Sequence, SessionId, StorageId, Term, TopicId,
+};
+pub use join::{
+    AuthorityFile, BrokerJoined, ClusterJoined, CreateJoinToken, JoinAsBroker, JoinCluster,
+    JoinTokenCreated, JoinTokenInfo, JoinTokenList, JoinTokenWithdrawn, JoinedMember,
+    ListJoinTokens, WithdrawJoinToken,
+};
+pub use kind::{Kind, Limits};
+pub use leases::{
+    AnswerLeases, FailedLoan, LOANS_MAX, LeasesAnswered, LentRecord, LoansAnswered, LoansSettled,
+    SettleLoans,
+};
+pub use message::{Body, DecodeError, Message};
+pub use name::{NameError, TopicName};
+pub use operation::{ClientRequest, Op, OpEffect, OpSpec, Rpc, rpc};
 pub use partitioning::partition_of_key;
-pub use pattern::TopicPatterns;
-pub use pattern::is_pattern;
-pub use pattern::matches_pattern;
-pub use peer::Envelope;
-pub use peer::FollowerState;
-pub use peer::LaneOpen;
-pub use peer::LedPartition;
-pub use peer::LedRange;
-pub use peer::PeerAlarms;
-pub use peer::PeerBody;
-pub use peer::PeerBootstrap;
-pub use peer::PeerClock;
-pub use peer::PeerClockReply;
-pub use peer::PeerConsumers;
-pub use peer::PeerConsumersReply;
-pub use peer::PeerDelayed;
-pub use peer::PeerEntry;
-pub use peer::PeerExpired;
-pub use peer::PeerExpiredReply;
-pub use peer::PeerFigures;
-pub use peer::PeerForward;
-pub use peer::PeerForwarded;
-pub use peer::PeerHello;
-pub use peer::PeerHelloAck;
-pub use peer::PeerJoined;
-pub use peer::PeerMember;
-pub use peer::PeerMessage;
-pub use peer::PeerPurpose;
-pub use peer::PeerRanges;
-pub use peer::PeerRangesReply;
-pub use peer::PeerStarts;
-pub use peer::PeerStatus;
-pub use peer::PeerTransfer;
-pub use peer::SNAPSHOT_CHUNK_BYTES_MAX;
-pub use peer::SNAPSHOT_CHUNK_HEADER_LEN;
-pub use peer::SNAPSHOT_CHUNK_PREFIX_LEN;
-pub use peer::STARTS_FEATURE;
-pub use peer::SnapshotChunk;
-pub use peer::SnapshotDone;
-pub use peer::SnapshotFile;
-pub use peer::SnapshotFileKind;
-pub use peer::SnapshotManifest;
-pub use peer::SnapshotOpen;
-pub use peer::SnapshotResume;
-pub use permission::Access;
-pub use permission::Permission;
-pub use permission::Resource;
-pub use produce::Ack;
-pub use produce::AckLevel;
-pub use produce::Acks;
-pub use produce::Nack;
-pub use produce::PUBLISH_HEADER_LEN;
-pub use produce::PUBLISH_PREFIX_LEN;
-pub use produce::PublishHeader;
-pub use produce::Rewind;
-pub use quota::ChangeQuota;
-pub use quota::ListQuotas;
-pub use quota::QUOTAS_MAX;
-pub use quota::QuotaInfo;
-pub use quota::QuotaList;
-pub use quota::QuotaText;
-pub use quota::Throttled;
+pub use pattern::{TopicPatterns, is_pattern, matches_pattern};
+pub use peer::{
+    Envelope, FollowerState, LaneOpen, LedPartition, LedRange, PeerAlarms, PeerBody, PeerBootstrap,
+    PeerClock, PeerClockReply, PeerConsumers, PeerConsumersReply, PeerDelayed, PeerEntry,
+    PeerExpired, PeerExpiredReply, PeerFigures, PeerForward, PeerForwarded, PeerHello,
+    PeerHelloAck, PeerJoined, PeerMember, PeerMessage, PeerPurpose, PeerRanges, PeerRangesReply,
+    PeerStarts, PeerStatus, PeerTransfer, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_CHUNK_HEADER_LEN,
+    SNAPSHOT_CHUNK_PREFIX_LEN, STARTS_FEATURE, SnapshotChunk, SnapshotDone, SnapshotFile,
+    SnapshotFileKind, SnapshotManifest, SnapshotOpen, SnapshotResume,
+};
+pub use permission::{Access, Permission, Resource};
+pub use produce::{
+    Ack, AckLevel, Acks, Nack, PUBLISH_HEADER_LEN, PUBLISH_PREFIX_LEN, PublishHeader, Rewind,
+};
+pub use quota::{ChangeQuota, ListQuotas, QUOTAS_MAX, QuotaInfo, QuotaList, QuotaText, Throttled};
 pub use range_set::RangeSet;
-pub use revocation::ChangeRevocation;
-pub use revocation::ListRevocations;
-pub use revocation::RevocationChanged;
-pub use revocation::RevocationList;
-pub use revocation::RevocationText;
-pub use session::InitProducer;
-pub use session::MetadataReply;
-pub use session::MetadataRequest;
-pub use session::ProducerGranted;
-pub use spelling::edit_distance;
-pub use spelling::similar_names;
-pub use stream::COMPACTED_KEY_BYTES_MAX;
-pub use stream::DELIVER_AT_HEADER;
-pub use stream::EXPIRES_HEADER;
-pub use stream::EndPosition;
-pub use stream::FindNewest;
-pub use stream::NEWEST_BYTES_MAX;
-pub use stream::NewestFound;
-pub use stream::NewestParams;
-pub use stream::ProduceParams;
-pub use stream::ReadParams;
-pub use stream::SlowPolicy;
-pub use stream::Start;
-pub use stream::StartPosition;
-pub use stream::StreamAccept;
-pub use stream::StreamOpen;
-pub use stream::StreamReject;
-pub use stream::StreamType;
-pub use stream::SubscribeParams;
-pub use stream::UnknownPosition;
-pub use stream::Until;
-pub use subscribe::Audience;
-pub use subscribe::CreditGrant;
-pub use subscribe::End;
-pub use subscribe::Gap;
-pub use subscribe::GapReason;
-pub use subscribe::MarkTimes;
-pub use subscribe::Progress;
-pub use subscribe::ReadEnd;
-pub use subscribe::TimeMark;
-pub use subscribe::records_header;
-pub use topic_settings::SettingKind;
-pub use topic_settings::SettingUpdate;
-pub use topic_settings::TopicSetting;
-pub use topology::PartitionInfo;
-pub use topology::StorageMode;
-pub use topology::TopicInfo;
-pub use topology::TopicSettings;
-pub use varint::put_varint;
-pub use varint::take_varint;
+pub use revocation::{
+    ChangeRevocation, ListRevocations, RevocationChanged, RevocationList, RevocationText,
+};
+pub use session::{InitProducer, MetadataReply, MetadataRequest, ProducerGranted};
+pub use spelling::{edit_distance, similar_names};
+pub use stream::{
+    COMPACTED_KEY_BYTES_MAX, DELIVER_AT_HEADER, EXPIRES_HEADER, EndPosition, FindNewest,
+    NEWEST_BYTES_MAX, NewestFound, NewestParams, ProduceParams, ReadParams, SlowPolicy, Start,
+    StartPosition, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams,
+    UnknownPosition, Until,
+};
+pub use subscribe::{
+    Audience, CreditGrant, End, Gap, GapReason, MarkTimes, Progress, ReadEnd, TimeMark,
+    records_header,
+};
+pub use topic_settings::{SettingKind, SettingUpdate, TopicSetting};
+pub use topology::{PartitionInfo, StorageMode, TopicInfo, TopicSettings};
+pub use varint::{put_varint, take_varint};

@@ -4,15 +4,11 @@
 //! version.
 
 use bytes::Bytes;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Blob;
-use crate::bounded::TooLong;
+use crate::bounded::{Blob, TooLong};
 use crate::error_code::ErrorCode;
-use crate::frame::FRAME_HEADER_LEN;
-use crate::frame::Flags;
-use crate::frame::FrameHeader;
+use crate::frame::{FRAME_HEADER_LEN, Flags, FrameHeader};
 use crate::kind::Kind;
 
 /// A message: the body of one frame.

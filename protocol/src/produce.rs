@@ -1,24 +1,14 @@
 //! Messages of PRODUCE streams: the client sends batches, the broker sends receipts in the same
 //! order.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::error_code::ErrorCode;
-use crate::frame::FRAME_HEADER_LEN;
-use crate::frame::Flags;
-use crate::frame::FrameHeader;
-use crate::ids::BrokerId;
-use crate::ids::Credit;
-use crate::ids::HybridTime;
-use crate::ids::Offset;
-use crate::ids::Sequence;
-use crate::ids::Term;
+use crate::frame::{FRAME_HEADER_LEN, Flags, FrameHeader};
+use crate::ids::{BrokerId, Credit, HybridTime, Offset, Sequence, Term};
 use crate::kind::Kind;
-use crate::message::DecodeError;
-use crate::message::messages;
+use crate::message::{DecodeError, messages};
 use crate::wire_code::wire_code;
 
 /// Length of a Publish body before its batch.

@@ -1,12 +1,9 @@
 //! Quotas: the bodies of requests about them, and the frame that says that a stream waits for one.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
-use crate::message::bodies;
-use crate::message::messages;
+use crate::bounded::{Bounded, Text};
+use crate::message::{bodies, messages};
 
 /// The maximum number of quotas of a cluster.
 pub const QUOTAS_MAX: usize = 1_000;

@@ -1,10 +1,8 @@
 //! Bodies of requests about certificates that are not accepted any more.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::join::JoinTokenInfo;
 use crate::message::bodies;
 

@@ -1,13 +1,10 @@
 //! Bodies of the requests with which a client fetches metadata and obtains a producer id.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Bounded, Text};
 use crate::hello::BrokerInfo;
-use crate::ids::ProducerEpoch;
-use crate::ids::ProducerId;
+use crate::ids::{ProducerEpoch, ProducerId};
 use crate::message::bodies;
 use crate::topology::TopicInfo;
 

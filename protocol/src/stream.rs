@@ -1,20 +1,11 @@
 //! Opening a stream: its type, its partition and its parameters.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Blob;
-use crate::bounded::Text;
+use crate::bounded::{Blob, Text};
 use crate::error_code::ErrorCode;
-use crate::ids::BrokerId;
-use crate::ids::Credit;
-use crate::ids::Offset;
-use crate::ids::PartitionId;
-use crate::ids::ProducerEpoch;
-use crate::ids::ProducerId;
-use crate::ids::TopicId;
-use crate::message::bodies;
-use crate::message::messages;
+use crate::ids::{BrokerId, Credit, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
+use crate::message::{bodies, messages};
 use crate::wire_code::wire_code;
 
 wire_code! {

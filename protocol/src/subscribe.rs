@@ -1,16 +1,11 @@
 //! Messages of SUBSCRIBE and READ streams.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::bounded::Text;
 use crate::error_code::ErrorCode;
-use crate::frame::FRAME_HEADER_LEN;
-use crate::frame::Flags;
-use crate::frame::FrameHeader;
-use crate::ids::Credit;
-use crate::ids::HybridTime;
-use crate::ids::Offset;
+use crate::frame::{FRAME_HEADER_LEN, Flags, FrameHeader};
+use crate::ids::{Credit, HybridTime, Offset};
 use crate::kind::Kind;
 use crate::message::messages;
 use crate::wire_code::wire_code;

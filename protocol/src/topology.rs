@@ -1,14 +1,9 @@
 //! Topics as clients see them: their partitions, leaders and settings.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
-use crate::ids::BrokerId;
-use crate::ids::PartitionId;
-use crate::ids::Term;
-use crate::ids::TopicId;
+use crate::bounded::{Bounded, Text};
+use crate::ids::{BrokerId, PartitionId, Term, TopicId};
 use crate::produce::AckLevel;
 use crate::wire_code::wire_code;
 

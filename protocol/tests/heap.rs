@@ -8,27 +8,18 @@ mod samples;
 
 use std::alloc::System;
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::prelude::any;
-use proptest::strategy::Strategy;
-use proptest::strategy::ValueTree;
+use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use quorate_protocol::*;
-use stats_alloc::INSTRUMENTED_SYSTEM;
-use stats_alloc::Region;
-use stats_alloc::StatsAlloc;
+use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
-use crate::samples::OwnedRecord;
-use crate::samples::Sample;
-use crate::samples::Source;
-use crate::samples::WIRE_TYPES;
-use crate::samples::WireType;
-use crate::samples::draft_of;
-use crate::samples::envelope_body;
-use crate::samples::message_of;
-use crate::samples::records_of;
+use crate::samples::{
+    OwnedRecord, Sample, Source, WIRE_TYPES, WireType, draft_of, envelope_body, message_of,
+    records_of,
+};
 
 #[global_allocator]
 static HEAP: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;

@@ -7,8 +7,7 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::TrySendError;
+use quorate::{Client, TrySendError};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

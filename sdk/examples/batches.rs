@@ -5,8 +5,7 @@
 use std::time::Duration;
 
 use futures_util::stream;
-use quorate::Client;
-use quorate::Message;
+use quorate::{Client, Message};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> quorate::Result<()> {

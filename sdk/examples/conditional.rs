@@ -5,8 +5,7 @@
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
-use quorate::Client;
-use quorate::ErrorKind;
+use quorate::{Client, ErrorKind};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> quorate::Result<()> {

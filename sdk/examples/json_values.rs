@@ -2,10 +2,8 @@
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
-use quorate::Client;
-use quorate::Message;
-use serde::Deserialize;
-use serde::Serialize;
+use quorate::{Client, Message};
+use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Order {

@@ -4,8 +4,7 @@
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
-use quorate::Client;
-use quorate::MessageId;
+use quorate::{Client, MessageId};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> quorate::Result<()> {

@@ -7,8 +7,7 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Message;
+use quorate::{Client, Message};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> quorate::Result<()> {

@@ -7,10 +7,7 @@
 
 use std::fs;
 
-use quorate::Client;
-use quorate::End;
-use quorate::Position;
-use quorate::Start;
+use quorate::{Client, End, Position, Start};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

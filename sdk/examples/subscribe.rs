@@ -9,9 +9,7 @@
     reason = "an example shows what it does"
 )]
 
-use quorate::Client;
-use quorate::ErrorKind;
-use quorate::Start;
+use quorate::{Client, ErrorKind, Start};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> quorate::Result<()> {

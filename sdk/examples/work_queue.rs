@@ -6,8 +6,7 @@
 
 use std::future::pending;
 
-use quorate::Client;
-use quorate::Record;
+use quorate::{Client, Record};
 
 async fn resize(job: Record) -> Result<(), String> {
     let size = job.text().unwrap_or_default();

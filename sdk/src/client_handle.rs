@@ -6,9 +6,7 @@ use parking_lot::Mutex;
 
 use crate::core::Core;
 use crate::issued_positions::IssuedPositions;
-use crate::producer::ProducerOwner;
-use crate::producer::ProducerRegistry;
-use crate::producer::Unanswered;
+use crate::producer::{ProducerOwner, ProducerRegistry, Unanswered};
 
 /// Ends the client's tasks when it is dropped.
 #[derive(Debug)]

@@ -1,8 +1,6 @@
 //! The clocks of a client. No other file of this crate reads a clock.
 
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The longest sleep before the wall clock is read again.
 const WALL_CHECK: Duration = Duration::from_secs(60);

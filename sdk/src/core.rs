@@ -1,51 +1,28 @@
 //! The state that all tasks and handles of one client share.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::DescribeTopic;
-use quorate_protocol::ErrorClass;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::InitProducer;
-use quorate_protocol::InstanceId;
-use quorate_protocol::ListTopics;
-use quorate_protocol::MetadataReply;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::Outcome;
-use quorate_protocol::ProducerGranted;
-use quorate_protocol::Rpc;
-use quorate_protocol::Text;
-use quorate_protocol::Throttled;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicInfo;
-use quorate_protocol::TopicList;
-use quorate_protocol::TopicName;
-use quorate_protocol::rpc;
-use quorate_protocol::similar_names;
+use quorate_protocol::{
+    Body, Bounded, DescribeTopic, ErrorClass, ErrorCode, InitProducer, InstanceId, ListTopics,
+    MetadataReply, MetadataRequest, Outcome, ProducerGranted, Rpc, Text, Throttled, TopicId,
+    TopicInfo, TopicList, TopicName, rpc, similar_names,
+};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::backoff::Backoff;
-use crate::backoff::random;
+use crate::backoff::{Backoff, random};
 use crate::budget::MemoryBudget;
 use crate::clock::Clock;
 use crate::config::Options;
-use crate::connection::Dialer;
-use crate::connection::Environment;
-use crate::connection::Link;
-use crate::error::Error;
-use crate::error::Result;
-use crate::event::Event;
-use crate::event::EventBus;
-use crate::event::QuotaLimit;
+use crate::connection::{Dialer, Environment, Link};
+use crate::error::{Error, Result};
+use crate::event::{Event, EventBus, QuotaLimit};
 use crate::expiry::Expiry;
 use crate::pool::Pool;
 use crate::random::random_id;

@@ -6,9 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::Outcome;
+use quorate_protocol::{ErrorCode, Offset, Outcome};
 
 use crate::record::Gap;
 

@@ -4,14 +4,11 @@ use std::future::poll_fn;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::SystemTime;
 
 use futures_core::Stream;
-use quorate_protocol::BrokerId;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Term;
+use quorate_protocol::{BrokerId, PartitionId, Term};
 use tokio::sync::broadcast;
 
 use crate::error::Error;

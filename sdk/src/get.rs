@@ -6,22 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Blob;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FindNewest;
-use quorate_protocol::NewestFound;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::partition_of_key;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    Blob, ErrorCode, FindNewest, NewestFound, PartitionId, RecordBatch, partition_of_key, rpc,
+};
 
 use crate::client_handle::ClientHandle;
 use crate::connection::Rejected;
-use crate::consumer::BatchReader;
-use crate::consumer::RecordOrigin;
-use crate::error::Error;
-use crate::error::Result;
-use crate::error::in_topic;
+use crate::consumer::{BatchReader, RecordOrigin};
+use crate::error::{Error, Result, in_topic};
 use crate::reader::Read;
 use crate::record::Record;
 use crate::topology::PartitionRef;

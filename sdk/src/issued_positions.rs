@@ -4,9 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{Offset, PartitionId, TopicId};
 
 /// Beyond this many topics, the position of the first by name is forgotten.
 const TOPICS_MAX: usize = 1000;

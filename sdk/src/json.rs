@@ -4,8 +4,7 @@ use quorate_protocol::ErrorCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::record::Record;
 

@@ -2,24 +2,15 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::Text;
-use quorate_protocol::rpc;
+use quorate_protocol::{Bounded, BrokerId, MetadataRequest, Text, rpc};
 
 use crate::backoff::random;
 use crate::connection::Rejected;
-use crate::core::ANSWER_WAIT;
-use crate::core::Core;
-use crate::core::PROBE_LIMIT;
-use crate::error::Error;
-use crate::error::Result;
+use crate::core::{ANSWER_WAIT, Core, PROBE_LIMIT};
+use crate::error::{Error, Result};
 use crate::retry::Retry;
 use crate::timers::Timers;
-use crate::topology::PartitionRef;
-use crate::topology::Redirect;
-use crate::topology::TriedLeader;
+use crate::topology::{PartitionRef, Redirect, TriedLeader};
 
 impl Core {
     /// Waits before the next attempt to reach a partition: for a connection, if there is none because every

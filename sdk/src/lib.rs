@@ -43,159 +43,55 @@ mod throttling;
 mod timers;
 mod topology;
 
-pub use admin::AccessRule;
-pub use admin::AccessRules;
-pub use admin::AccessTest;
-pub use admin::Admin;
-pub use admin::Alarm;
-pub use admin::AlterTopic;
-pub use admin::AlteredTopic;
-pub use admin::AsideRecord;
-pub use admin::AsideRecords;
-pub use admin::Broker;
-pub use admin::BrokerState;
-pub use admin::BrokerStatus;
-pub use admin::ChangeAccess;
-pub use admin::ChangeCluster;
-pub use admin::Cluster;
-pub use admin::ClusterChanged;
-pub use admin::ClusterHealth;
-pub use admin::ClusterMember;
-pub use admin::ClusterStatus;
-pub use admin::ConfigureGroup;
-pub use admin::ConfiguredGroup;
-pub use admin::CreateJoinToken;
-pub use admin::CreateTopic;
-pub use admin::CreatedTopic;
-pub use admin::DebugReport;
-pub use admin::DeleteRecords;
-pub use admin::DeleteTopic;
-pub use admin::DeletedRecords;
-pub use admin::GatewayTokenKind;
-pub use admin::GatewayTokenSummary;
-pub use admin::GroupDescription;
-pub use admin::GroupMember;
-pub use admin::GroupPartition;
-pub use admin::GroupSummary;
-pub use admin::HistoryEntry;
-pub use admin::JobCounts;
-pub use admin::JoinTokenSummary;
-pub use admin::JoinedBroker;
-pub use admin::JoinedCluster;
-pub use admin::MetadataStatus;
-pub use admin::MovedPosition;
-pub use admin::NewGatewayToken;
-pub use admin::NewJoinToken;
-pub use admin::Partial;
-pub use admin::PartitionCounts;
-pub use admin::PartitionDescription;
-pub use admin::PartitionHealth;
-pub use admin::Quota;
-pub use admin::QuotaReport;
-pub use admin::QuotaUse;
-pub use admin::RecordAddress;
-pub use admin::RedriveDeadLetters;
-pub use admin::ResetGroup;
-pub use admin::Revocation;
-pub use admin::RevocationReport;
-pub use admin::Revoke;
-pub use admin::SetQuota;
-pub use admin::TopicDescription;
-pub use admin::TopicSummary;
-pub use admin::UsedAccess;
-pub use admin::UsedAccessReport;
-pub use client::Client;
-pub use client::ClientBuilder;
-pub use config::Commit;
-pub use config::Compression;
-pub use config::Flush;
-pub use config::OnTruncated;
-pub use config::Partitioner;
-pub use config::Storage;
-pub use config::TopicSettings;
-pub use config::Variable;
-pub use config::WhenSlow;
-pub use config::environment_options;
-pub use config::option_of_variable;
+pub use admin::{
+    AccessRule, AccessRules, AccessTest, Admin, Alarm, AlterTopic, AlteredTopic, AsideRecord,
+    AsideRecords, Broker, BrokerState, BrokerStatus, ChangeAccess, ChangeCluster, Cluster,
+    ClusterChanged, ClusterHealth, ClusterMember, ClusterStatus, ConfigureGroup, ConfiguredGroup,
+    CreateJoinToken, CreateTopic, CreatedTopic, DebugReport, DeleteRecords, DeleteTopic,
+    DeletedRecords, GatewayTokenKind, GatewayTokenSummary, GroupDescription, GroupMember,
+    GroupPartition, GroupSummary, HistoryEntry, JobCounts, JoinTokenSummary, JoinedBroker,
+    JoinedCluster, MetadataStatus, MovedPosition, NewGatewayToken, NewJoinToken, Partial,
+    PartitionCounts, PartitionDescription, PartitionHealth, Quota, QuotaReport, QuotaUse,
+    RecordAddress, RedriveDeadLetters, ResetGroup, Revocation, RevocationReport, Revoke, SetQuota,
+    TopicDescription, TopicSummary, UsedAccess, UsedAccessReport,
+};
+pub use client::{Client, ClientBuilder};
+pub use config::{
+    Commit, Compression, Flush, OnTruncated, Partitioner, Storage, TopicSettings, Variable,
+    WhenSlow, environment_options, option_of_variable,
+};
 #[doc(hidden)]
 pub use connection::Environment;
 #[doc(hidden)]
 pub use connection::renewal_help;
-pub use consumer::Position;
-pub use consumer::Subscribe;
-pub use consumer::SubscribeTopics;
-pub use consumer::Subscription;
-pub use consumer::TopicsSubscription;
+pub use consumer::{Position, Subscribe, SubscribeTopics, Subscription, TopicsSubscription};
 pub use contexts::Contexts;
 #[doc(hidden)]
 pub use contexts::KnownCluster;
-pub use error::Error;
-pub use error::ErrorKind;
-pub use error::Result;
-pub use event::Event;
-pub use event::Events;
-pub use event::QuotaLimit;
+pub use error::{Error, ErrorKind, Result};
+pub use event::{Event, Events, QuotaLimit};
 pub use get::Get;
-pub use group::Group;
-pub use group::GroupRecord;
-pub use group::JoinGroup;
-pub use group::LoanReceipt;
-pub use group::PartitionChange;
-pub use group::PartitionNotice;
-pub use group::PartitionNotices;
-pub use group::RecordPlace;
-pub use group::SettleRecords;
-pub use group::SettledRecords;
+pub use group::{
+    Group, GroupRecord, JoinGroup, LoanReceipt, PartitionChange, PartitionNotice, PartitionNotices,
+    RecordPlace, SettleRecords, SettledRecords,
+};
 pub use inherited::InheritedSetting;
 pub use level::AckLevel;
-pub use message::Message;
-pub use message::MessageRef;
+pub use message::{Message, MessageRef};
 pub use pool::State;
-pub use position::End;
-pub use position::Start;
-pub use producer::BatchReceipt;
-pub use producer::BatchReport;
-pub use producer::Delivery;
-pub use producer::Permit;
-pub use producer::Producer;
-pub use producer::ProducerBuilder;
-pub use producer::Publish;
-pub use producer::ReportSink;
-pub use producer::TrySendError;
-pub use producer::Undelivered;
-pub use quorate_protocol::BrokerId;
-pub use quorate_protocol::ClusterId;
-pub use quorate_protocol::DebugPart;
-pub use quorate_protocol::ErrorCode;
-pub use quorate_protocol::ErrorInfo;
-pub use quorate_protocol::Generation;
-pub use quorate_protocol::GroupOrder;
-pub use quorate_protocol::GroupSettings;
-pub use quorate_protocol::GroupStart;
-pub use quorate_protocol::HybridTime;
-pub use quorate_protocol::LogIndex;
-pub use quorate_protocol::MemberId;
-pub use quorate_protocol::MessageId;
-pub use quorate_protocol::Offset;
-pub use quorate_protocol::Outcome;
-pub use quorate_protocol::PartitionId;
-pub use quorate_protocol::Term;
-pub use quorate_protocol::TopicId;
-pub use reader::Read;
-pub use reader::ReadStream;
-pub use record::Cursor;
-pub use record::Gap;
-pub use record::GapReason;
-pub use record::Headers;
-pub use record::Page;
-pub use record::Receipt;
-pub use record::Record;
-pub use renewal::RenewCertificate;
-pub use renewal::RenewedCertificate;
-pub use requester::Ask;
-pub use requester::OpenRequester;
-pub use requester::Requester;
-pub use stats::CloseReport;
-pub use stats::Stats;
-pub use table::OpenTable;
-pub use table::Table;
+pub use position::{End, Start};
+pub use producer::{
+    BatchReceipt, BatchReport, Delivery, Permit, Producer, ProducerBuilder, Publish, ReportSink,
+    TrySendError, Undelivered,
+};
+pub use quorate_protocol::{
+    BrokerId, ClusterId, DebugPart, ErrorCode, ErrorInfo, Generation, GroupOrder, GroupSettings,
+    GroupStart, HybridTime, LogIndex, MemberId, MessageId, Offset, Outcome, PartitionId, Term,
+    TopicId,
+};
+pub use reader::{Read, ReadStream};
+pub use record::{Cursor, Gap, GapReason, Headers, Page, Receipt, Record};
+pub use renewal::{RenewCertificate, RenewedCertificate};
+pub use requester::{Ask, OpenRequester, Requester};
+pub use stats::{CloseReport, Stats};
+pub use table::{OpenTable, Table};

@@ -3,14 +3,9 @@
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use quorate_protocol::DELIVER_AT_HEADER;
-use quorate_protocol::EXPIRES_HEADER;
-use quorate_protocol::MessageId;
-use quorate_protocol::Offset;
-use quorate_protocol::PublishHeader;
+use quorate_protocol::{DELIVER_AT_HEADER, EXPIRES_HEADER, MessageId, Offset, PublishHeader};
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::record::Record;
 
 /// A message to publish: a value, and optionally a key, headers, an id, a partition and a time.

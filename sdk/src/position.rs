@@ -3,20 +3,13 @@
 
 use std::str::FromStr;
 use std::sync::Once;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate_protocol::EndPosition;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::Start as WireStart;
-use quorate_protocol::StartPosition;
-use quorate_protocol::Until;
+use quorate_protocol::{EndPosition, HybridTime, Offset, Start as WireStart, StartPosition, Until};
 
 use crate::clock::micros_of;
-use crate::parse;
 use crate::parse::MILLISECOND;
-use crate::rfc3339;
+use crate::{parse, rfc3339};
 
 /// Where a subscription or a page starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,57 +1,30 @@
 //! Reads pages of a partition's history.
 
 use std::future::IntoFuture;
-use std::ops::Bound;
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::COMPACTED_KEY_BYTES_MAX;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::NewestParams;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ReadEnd;
-use quorate_protocol::ReadParams;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamType;
-use quorate_protocol::TopicId;
-use quorate_protocol::Until;
+use quorate_protocol::{
+    Blob, Body, BrokerId, COMPACTED_KEY_BYTES_MAX, ErrorCode, Kind, NewestParams, Offset,
+    PartitionId, ReadEnd, ReadParams, RecordBatch, StreamAccept, StreamOpen, StreamType, TopicId,
+    Until,
+};
 
 use crate::client_handle::ClientHandle;
-use crate::config::Options;
-use crate::config::ReadOptions;
-use crate::connection::Frame;
-use crate::connection::Link;
-use crate::connection::PRIORITY_READ;
-use crate::connection::Rejected;
-use crate::connection::milliseconds;
-use crate::consumer::BatchReader;
-use crate::consumer::RecordOrigin;
-use crate::error::Error;
-use crate::error::Result;
-use crate::error::in_topic;
+use crate::config::{Options, ReadOptions};
+use crate::connection::{Frame, Link, PRIORITY_READ, Rejected, milliseconds};
+use crate::consumer::{BatchReader, RecordOrigin};
+use crate::error::{Error, Result, in_topic};
 use crate::event::QuotaLimit;
-use crate::position::End;
-use crate::position::Start;
-use crate::record::Cursor;
-use crate::record::Page;
-use crate::record::Record;
+use crate::position::{End, Start};
+use crate::record::{Cursor, Page, Record};
 use crate::retry::Retry;
-use crate::throttling::ThrottledTime;
-use crate::throttling::within_unthrottled;
-use crate::topology::PartitionRef;
-use crate::topology::TriedLeader;
-use crate::topology::partition;
+use crate::throttling::{ThrottledTime, within_unthrottled};
+use crate::topology::{PartitionRef, TriedLeader, partition};
 
 /// The maximum number of bytes of batches that one page asks for.
 const PAGE_BYTES_MAX: u32 = 16 << 20;

@@ -5,13 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use quorate_protocol::EXPIRES_HEADER;
-use quorate_protocol::HybridTime;
-use quorate_protocol::MessageId;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Term;
-use quorate_protocol::TopicId;
+use quorate_protocol::{EXPIRES_HEADER, HybridTime, MessageId, Offset, PartitionId, Term, TopicId};
 
 use crate::level::AckLevel;
 

@@ -4,19 +4,14 @@ use std::future::IntoFuture;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::rpc;
+use quorate_protocol::{ErrorCode, rpc};
 
 use crate::backoff::random;
-use crate::clock::Clock;
-use crate::clock::time_of;
-use crate::error::Error;
-use crate::error::Result;
-use crate::event::Event;
-use crate::event::EventBus;
+use crate::clock::{Clock, time_of};
+use crate::error::{Error, Result};
+use crate::event::{Event, EventBus};
 use crate::pool::Pool;
 
 /// The longest wait before the certificate is checked again: another process may have renewed it,

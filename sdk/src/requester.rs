@@ -7,18 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::MessageId;
-use quorate_protocol::Outcome;
+use quorate_protocol::{ErrorCode, MessageId, Outcome};
 use tokio::sync::oneshot;
-use tokio_util::sync::CancellationToken;
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::client_handle::ClientHandle;
-use crate::consumer::Subscribe;
-use crate::consumer::Subscription;
-use crate::error::Error;
-use crate::error::Result;
+use crate::consumer::{Subscribe, Subscription};
+use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::position::Start;
 use crate::producer::Publish;

@@ -1,8 +1,6 @@
 //! Parses times in RFC 3339 format, such as `2026-11-20T08:00:00.5Z` or `2026-11-20T09:00:00+01:00`.
 
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Parses a time. None if the text is invalid or the time is before 1970.
 pub(crate) fn parse(text: &str) -> Option<SystemTime> {

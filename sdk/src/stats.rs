@@ -1,7 +1,6 @@
 //! Counters of a client.
 
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counters of a client since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

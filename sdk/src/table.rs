@@ -2,26 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
-use std::pin::Pin;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
+use quorate_protocol::{Offset, PartitionId};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::client_handle::ClientHandle;
 use crate::config::OnTruncated;
-use crate::consumer::Subscribe;
-use crate::consumer::Subscription;
-use crate::error::Error;
-use crate::error::Result;
-use crate::error::in_topic;
+use crate::consumer::{Subscribe, Subscription};
+use crate::error::{Error, Result, in_topic};
 use crate::position::Start;
 use crate::record::Record;
 

@@ -11,9 +11,7 @@ use parking_lot::Mutex;
 use quorate_protocol::Throttled;
 use tokio::runtime::Handle;
 
-use crate::event::Event;
-use crate::event::EventBus;
-use crate::event::QuotaLimit;
+use crate::event::{Event, EventBus, QuotaLimit};
 use crate::timers::Timers;
 
 /// A quota is reported once in this time, however many streams wait for it.

@@ -6,8 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::time::Sleep;
-use tokio::time::Timeout;
+use tokio::time::{Sleep, Timeout};
 
 /// The functions of `tokio::time`, for threads outside the runtime too.
 pub(crate) trait Timers {

@@ -7,22 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::MetadataReply;
-use quorate_protocol::PartitionId;
-use quorate_protocol::PartitionInfo;
-use quorate_protocol::Term;
-use quorate_protocol::Text;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicInfo;
-use quorate_protocol::TopicPatterns;
-use quorate_protocol::TopologyUpdate;
-use quorate_protocol::matches_pattern;
+use quorate_protocol::{
+    Bounded, BrokerId, MetadataReply, PartitionId, PartitionInfo, Term, Text, TopicId, TopicInfo,
+    TopicPatterns, TopologyUpdate, matches_pattern,
+};
 use tokio::sync::watch;
 
-use crate::event::Event;
-use crate::event::EventBus;
+use crate::event::{Event, EventBus};
 
 /// The latest description of each topic that the client uses.
 #[derive(Debug)]

@@ -9,38 +9,17 @@ use std::error::Error;
 use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Sequence;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
-use quorate_storage::Access;
-use quorate_storage::Checkpoint;
-use quorate_storage::DiskStorage;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
-use quorate_storage::LogConfig;
-use quorate_storage::LogIdentity;
-use quorate_storage::ReadMode;
-use quorate_storage::ReadOutcome;
-use quorate_storage::Storage;
-use quorate_storage::create_log;
-use quorate_storage::frame_len;
-use quorate_storage::open_log;
+use quorate_protocol::{
+    BatchBuilder, BatchIdentity, ByteSize, GroupId, GroupTag, HybridTime, LogIndex, Offset,
+    ProducerEpoch, ProducerId, RecordDraft, ReplicaId, Sequence, Stamp, Term,
+};
+use quorate_storage::{
+    Access, Checkpoint, DiskStorage, Entry, EntryKind, LogConfig, LogIdentity, ReadMode,
+    ReadOutcome, Storage, create_log, frame_len, open_log,
+};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 

@@ -1,29 +1,17 @@
 //! Checkpoints: the state of a replica after exactly one log entry. Each is one file, replaced atomically.
 
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
+use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
-use crate::error::OpenError;
-use crate::error::WriteError;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::Storage;
-use crate::file::replace;
+use crate::error::{OpenError, WriteError};
+use crate::file::{Access, Fault, Storage, replace};
 use crate::identity::LogIdentity;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
-use crate::layout::in_memory;
-use crate::segment::checkpoint_index;
-use crate::segment::checkpoint_path;
+use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
+use crate::segment::{checkpoint_index, checkpoint_path};
 
 const MAGIC: &[u8; 8] = b"QRTCKPT\x01";
 const VERSION: u16 = 1;

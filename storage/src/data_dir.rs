@@ -5,29 +5,18 @@
 //! not start; the error names the file and says what to do.
 
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::BrokerId;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::file::Fault;
-use crate::file::Storage;
-use crate::file::create_dir_durably;
-use crate::file::replace;
-use crate::json_file::FORMAT;
-use crate::json_file::fields;
-use crate::json_file::number;
-use crate::json_file::read_small;
-use crate::json_file::text;
+use crate::file::{Fault, Storage, create_dir_durably, replace};
+use crate::json_file::{FORMAT, fields, number, read_small, text};
 use crate::known_starts::KnownStarts;
 use crate::last_start::LastStart;
-use crate::starts::DirectoryStart;
-use crate::starts::StartHistory;
-use crate::state_log::StateLogExpectation;
-use crate::state_log::StateLogLocation;
+use crate::starts::{DirectoryStart, StartHistory};
+use crate::state_log::{StateLogExpectation, StateLogLocation};
 
 const LOCK_FILE: &str = "lock";
 const STORAGE_FILE: &str = "storage.json";

@@ -1,10 +1,6 @@
 //! Log entries: one Raft entry holding one record batch.
 
-use quorate_protocol::ControlRecord;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::Term;
+use quorate_protocol::{ControlRecord, LogIndex, Offset, RecordBatch, Term};
 
 /// What an entry holds. Only data entries have offsets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

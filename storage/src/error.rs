@@ -1,11 +1,9 @@
 //! The errors of a log, one type per operation.
 
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
+use quorate_protocol::{LogIndex, Offset};
 
 use crate::file::Fault;
 

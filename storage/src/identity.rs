@@ -1,8 +1,6 @@
 //! The identity of a log: its Raft group and its replica.
 
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{GroupId, GroupTag, ReplicaId};
 
 /// Which replica a log belongs to. A replica uses only the identity that it finds on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,14 +3,9 @@
 //! The index is only a cache. Each hit is confirmed by the frame that it points to, and a file that does not
 //! fit its segment is rebuilt from the log.
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
+use quorate_protocol::{HybridTime, LogIndex, Offset};
 
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
-use crate::layout::in_memory;
+use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
 use crate::segment::LogCursor;
 
 const MAGIC: &[u8; 8] = b"QRTINDX\x01";

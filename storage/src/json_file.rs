@@ -4,13 +4,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use serde_json::Map;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use crate::file::Access;
-use crate::file::Storage;
-use crate::layout::Crc;
-use crate::layout::in_memory;
+use crate::file::{Access, Storage};
+use crate::layout::{Crc, in_memory};
 
 /// Format of every such file.
 pub(crate) const FORMAT: u64 = 1;

@@ -5,25 +5,15 @@
 //! recreated empty.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
-use quorate_protocol::StorageId;
-use serde_json::Map;
-use serde_json::Value;
-use serde_json::json;
+use quorate_protocol::{BrokerId, StorageId};
+use serde_json::{Map, Value, json};
 
-use crate::file::Fault;
-use crate::file::Storage;
-use crate::file::replace;
-use crate::json_file::FORMAT;
-use crate::json_file::fields;
-use crate::json_file::number;
-use crate::json_file::read_small;
-use crate::json_file::text;
+use crate::file::{Fault, Storage, replace};
+use crate::json_file::{FORMAT, fields, number, read_small, text};
 use crate::starts::DirectoryStart;
 
 const FILE: &str = "peers.json";
@@ -153,8 +143,7 @@ fn decode(broker: &str, value: &Value) -> Option<(BrokerId, KnownStart)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::file::Crash;
-    use crate::file::SimulatedStorage;
+    use crate::file::{Crash, SimulatedStorage};
 
     fn start(number: u64) -> KnownStart {
         KnownStart {

@@ -8,17 +8,10 @@
 use std::io;
 use std::path::Path;
 
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::file::Fault;
-use crate::file::Storage;
-use crate::file::replace;
-use crate::json_file::FORMAT;
-use crate::json_file::fields;
-use crate::json_file::number;
-use crate::json_file::read_small;
-use crate::json_file::text;
+use crate::file::{Fault, Storage, replace};
+use crate::json_file::{FORMAT, fields, number, read_small, text};
 use crate::starts::DirectoryStart;
 
 const FILE: &str = "last_start.json";

@@ -1,7 +1,6 @@
 //! Reading and writing little-endian fields, and the CRC32C that protects them.
 
-use crc_fast::CrcAlgorithm;
-use crc_fast::Digest;
+use crc_fast::{CrcAlgorithm, Digest};
 
 /// CRC32C of one slice.
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {

@@ -24,81 +24,32 @@ mod segment;
 mod starts;
 mod state_log;
 
-pub use checkpoint::Checkpoint;
-pub use checkpoint::CheckpointError;
-pub use checkpoint::CheckpointStore;
-pub use compacted::CompactionOrder;
-pub use compacted::KeyEntry;
-pub use compacted::PassError;
-pub use compaction::CompactionPass;
-pub use compaction::IndexMaintenance;
-pub use compaction::KeyCheck;
-pub use compaction::PassStep;
-pub use data_dir::DataDir;
-pub use data_dir::DataDirError;
-pub use data_dir::StorageIdentity;
-pub use entry::Entry;
-pub use entry::EntryKind;
-pub use error::CreateError;
-pub use error::OpenError;
-pub use error::ReadError;
-pub use error::TrimError;
-pub use error::WriteError;
-pub use file::Access;
-pub use file::BootId;
-pub use file::CheckSpace;
+pub use checkpoint::{Checkpoint, CheckpointError, CheckpointStore};
+pub use compacted::{CompactionOrder, KeyEntry, PassError};
+pub use compaction::{CompactionPass, IndexMaintenance, KeyCheck, PassStep};
+pub use data_dir::{DataDir, DataDirError, StorageIdentity};
+pub use entry::{Entry, EntryKind};
+pub use error::{CreateError, OpenError, ReadError, TrimError, WriteError};
 #[cfg(feature = "simulation")]
 pub use file::Crash;
-pub use file::DirEntry;
-pub use file::DiskStorage;
-pub use file::File;
-pub use file::IoPool;
-pub use file::RamStorage;
-pub use file::ReservedStorage;
 #[cfg(feature = "simulation")]
 pub use file::SimulatedStorage;
-pub use file::Space;
-pub use file::Storage;
-pub use file::Work;
-pub use file::read_file;
-pub use file::write_file;
+pub use file::{
+    Access, BootId, CheckSpace, DirEntry, DiskStorage, File, IoPool, RamStorage, ReservedStorage,
+    Space, Storage, Work, read_file, write_file,
+};
 pub use identity::LogIdentity;
-pub use known_starts::KnownStart;
-pub use known_starts::KnownStarts;
-pub use log::InstallError;
-pub use log::LogConfig;
-pub use log::LogReader;
-pub use log::LogWriter;
-pub use log::OpenedLog;
-pub use log::ReadOutcome;
-pub use log::Recovery;
-pub use log::SegmentInfo;
-pub use log::SnapshotExport;
-pub use log::SnapshotExportError;
-pub use log::SnapshotImport;
-pub use log::SnapshotImportError;
-pub use log::SnapshotVerifier;
-pub use log::TornTail;
-pub use log::VerifiedSnapshot;
-pub use log::create_log;
-pub use log::discard_incoming;
-pub use log::install_snapshot;
-pub use log::log_exists;
-pub use log::log_identity;
-pub use log::mark_flushed;
-pub use log::mark_unflushed;
-pub use log::may_have_lost_writes;
-pub use log::open_committed_log;
-pub use log::open_log;
-pub use log::reopen_log;
+pub use known_starts::{KnownStart, KnownStarts};
+pub use log::{
+    InstallError, LogConfig, LogReader, LogWriter, OpenedLog, ReadOutcome, Recovery, SegmentInfo,
+    SnapshotExport, SnapshotExportError, SnapshotImport, SnapshotImportError, SnapshotVerifier,
+    TornTail, VerifiedSnapshot, create_log, discard_incoming, install_snapshot, log_exists,
+    log_identity, mark_flushed, mark_unflushed, may_have_lost_writes, open_committed_log, open_log,
+    reopen_log,
+};
 pub use read_mode::ReadMode;
-pub use segment::SegmentRoller;
-pub use segment::frame_len;
-pub use starts::DirectoryStart;
-pub use starts::StartHistory;
-pub use state_log::HardState;
-pub use state_log::HardStates;
-pub use state_log::StateLog;
-pub use state_log::StateLogError;
-pub use state_log::StateLogExpectation;
-pub use state_log::StateLogLocation;
+pub use segment::{SegmentRoller, frame_len};
+pub use starts::{DirectoryStart, StartHistory};
+pub use state_log::{
+    HardState, HardStates, StateLog, StateLogError, StateLogExpectation, StateLogLocation,
+};

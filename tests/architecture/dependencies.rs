@@ -1,7 +1,6 @@
 //! Crates point one way; versions stand once, with a reason; floors hold; the tree stays small.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use toml::Table;
 

@@ -1,7 +1,6 @@
 //! Imports point one way: the top-level modules of a crate form no cycle, and a cycle inside one has at most three files.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::source;
 

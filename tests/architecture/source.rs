@@ -1,7 +1,6 @@
 //! Reads source files for the other tests: without comments, contents of strings, and tests.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The directories whose code ships.
 pub(crate) const CRATES: [&str; 14] = [

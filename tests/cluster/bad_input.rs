@@ -1,9 +1,7 @@
 //! A second process with a broker's identity, topics deleted while in use, and followers that
 //! retention has overtaken.
 
-use quorate_tests::ClusterPlan;
-use quorate_tests::eventually;
-use quorate_tests::within;
+use quorate_tests::{ClusterPlan, eventually, within};
 
 use crate::topic;
 

@@ -5,16 +5,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use quorate::Client;
-use quorate::End;
-use quorate::Message;
-use quorate::Start;
-use quorate_tests::Brokers;
-use quorate_tests::ClusterPlan;
-use quorate_tests::SmallDisk;
-use quorate_tests::could_not_run;
-use quorate_tests::eventually;
-use quorate_tests::within;
+use quorate::{Client, End, Message, Start};
+use quorate_tests::{Brokers, ClusterPlan, SmallDisk, could_not_run, eventually, within};
 
 const KEYS: u64 = 150;
 

@@ -1,11 +1,8 @@
 //! Conditional appends: concurrent writers of one value lose no update, even while leaders are
 //! killed.
 
-use quorate::Client;
-use quorate::ErrorKind;
-use quorate::Message;
-use quorate_tests::ClusterPlan;
-use quorate_tests::within;
+use quorate::{Client, ErrorKind, Message};
+use quorate_tests::{ClusterPlan, within};
 use tokio::task::JoinSet;
 
 const WRITERS: u64 = 8;

@@ -1,7 +1,6 @@
 //! Record counts and offsets are current immediately after a publish.
 
-use quorate_tests::ClusterPlan;
-use quorate_tests::within;
+use quorate_tests::{ClusterPlan, within};
 
 use crate::topic;
 

@@ -1,15 +1,9 @@
 //! Damaged log files: a torn tail is truncated; other damage is reported and never skipped.
 
-use quorate::Client;
-use quorate::ErrorKind;
-use quorate_tests::LogDir;
-use quorate_tests::TestBroker;
-use quorate_tests::TestCluster;
-use quorate_tests::cut;
-use quorate_tests::end_of_frames;
-use quorate_tests::flip;
-use quorate_tests::overwrite;
-use quorate_tests::read_all;
+use quorate::{Client, ErrorKind};
+use quorate_tests::{
+    LogDir, TestBroker, TestCluster, cut, end_of_frames, flip, overwrite, read_all,
+};
 
 use crate::topic;
 

@@ -1,7 +1,6 @@
 //! A data directory is used by one process at a time, and only by its own broker and cluster.
 
-use quorate_tests::FailedStart;
-use quorate_tests::TestCluster;
+use quorate_tests::{FailedStart, TestCluster};
 
 fn assert_refused(refused: &FailedStart, names: &[&str]) {
     let FailedStart { code, stderr } = refused;

@@ -1,12 +1,7 @@
 //! Publishing a message id again returns the first receipt, even after a restart or retention.
 
-use quorate::Client;
-use quorate::Receipt;
-use quorate_tests::LogDir;
-use quorate_tests::TestCluster;
-use quorate_tests::eventually;
-use quorate_tests::read_all;
-use quorate_tests::within;
+use quorate::{Client, Receipt};
+use quorate_tests::{LogDir, TestCluster, eventually, read_all, within};
 
 use crate::topic;
 

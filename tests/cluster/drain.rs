@@ -3,11 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_tests::History;
-use quorate_tests::Load;
-use quorate_tests::Plan;
-use quorate_tests::TestCluster;
-use quorate_tests::eventually;
+use quorate_tests::{History, Load, Plan, TestCluster, eventually};
 
 use crate::topic;
 

@@ -3,13 +3,7 @@
 use std::sync::Arc;
 
 use quorate::Client;
-use quorate_tests::Brokers;
-use quorate_tests::ClusterPlan;
-use quorate_tests::Follower;
-use quorate_tests::History;
-use quorate_tests::Load;
-use quorate_tests::Plan;
-use quorate_tests::within;
+use quorate_tests::{Brokers, ClusterPlan, Follower, History, Load, Plan, within};
 
 use crate::topic;
 

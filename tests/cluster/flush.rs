@@ -2,13 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_tests::History;
-use quorate_tests::Load;
-use quorate_tests::Plan;
-use quorate_tests::SyncFault;
-use quorate_tests::TestCluster;
-use quorate_tests::could_not_run;
-use quorate_tests::within;
+use quorate_tests::{History, Load, Plan, SyncFault, TestCluster, could_not_run, within};
 
 use crate::topic;
 

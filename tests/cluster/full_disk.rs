@@ -3,18 +3,10 @@
 use std::collections::VecDeque;
 use std::fs;
 
-use quorate::Client;
-use quorate::ErrorKind;
-use quorate::Message;
-use quorate::Outcome;
-use quorate::Receipt;
-use quorate_tests::History;
-use quorate_tests::SmallDisk;
-use quorate_tests::TestCluster;
-use quorate_tests::could_not_run;
-use quorate_tests::eventually;
-use quorate_tests::read_topic;
-use quorate_tests::within;
+use quorate::{Client, ErrorKind, Message, Outcome, Receipt};
+use quorate_tests::{
+    History, SmallDisk, TestCluster, could_not_run, eventually, read_topic, within,
+};
 
 use crate::topic;
 

@@ -1,12 +1,7 @@
 //! A work queue that has filled the disk with its open segments frees it once its jobs are done.
 
 use quorate::ErrorKind;
-use quorate_tests::SmallDisk;
-use quorate_tests::TestCluster;
-use quorate_tests::could_not_run;
-use quorate_tests::eventually;
-use quorate_tests::kept_offsets;
-use quorate_tests::within;
+use quorate_tests::{SmallDisk, TestCluster, could_not_run, eventually, kept_offsets, within};
 
 use crate::topic;
 

@@ -3,17 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Group;
-use quorate::GroupRecord;
-use quorate::Message;
-use quorate_tests::Brokers;
-use quorate_tests::ClusterPlan;
-use quorate_tests::Network;
-use quorate_tests::SmallDisk;
-use quorate_tests::could_not_run;
-use quorate_tests::eventually;
-use quorate_tests::within;
+use quorate::{Client, Group, GroupRecord, Message};
+use quorate_tests::{Brokers, ClusterPlan, Network, SmallDisk, could_not_run, eventually, within};
 
 use crate::topic;
 

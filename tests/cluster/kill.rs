@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_tests::History;
-use quorate_tests::Load;
-use quorate_tests::Plan;
-use quorate_tests::TestCluster;
+use quorate_tests::{History, Load, Plan, TestCluster};
 
 use crate::topic;
 

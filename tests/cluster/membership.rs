@@ -1,12 +1,7 @@
 //! Adding, removing and replacing brokers, and moving partitions, under load.
 
-use quorate::BrokerId;
-use quorate::BrokerState;
-use quorate::Client;
-use quorate::PartitionId;
-use quorate_tests::ClusterPlan;
-use quorate_tests::eventually;
-use quorate_tests::within;
+use quorate::{BrokerId, BrokerState, Client, PartitionId};
+use quorate_tests::{ClusterPlan, eventually, within};
 
 use crate::failover::Traffic;
 

@@ -4,18 +4,10 @@ use std::fs;
 use std::fs::DirEntry;
 use std::time::Duration;
 
-use quorate::BrokerId;
-use quorate::PartitionId;
-use quorate::Start;
-use quorate_tests::ClusterPlan;
-use quorate_tests::LogDir;
-use quorate_tests::SmallDisk;
-use quorate_tests::SyncFault;
-use quorate_tests::could_not_run;
-use quorate_tests::eventually;
-use quorate_tests::flip;
-use quorate_tests::read_all;
-use quorate_tests::within;
+use quorate::{BrokerId, PartitionId, Start};
+use quorate_tests::{
+    ClusterPlan, LogDir, SmallDisk, SyncFault, could_not_run, eventually, flip, read_all, within,
+};
 
 use crate::failover::Traffic;
 use crate::topic;

@@ -1,9 +1,6 @@
 //! Network partitions between brokers, in both directions or in one.
 
-use quorate_tests::Brokers;
-use quorate_tests::ClusterPlan;
-use quorate_tests::Network;
-use quorate_tests::could_not_run;
+use quorate_tests::{Brokers, ClusterPlan, Network, could_not_run};
 
 use crate::failover::Traffic;
 

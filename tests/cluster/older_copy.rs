@@ -3,9 +3,7 @@
 
 use std::fs;
 
-use quorate_tests::ClusterPlan;
-use quorate_tests::copy_dir;
-use quorate_tests::read_all;
+use quorate_tests::{ClusterPlan, copy_dir, read_all};
 
 use crate::topic;
 

@@ -1,13 +1,7 @@
 //! A broker that is paused for longer than the delivery timeout of its clients.
 
-use quorate::Delivery;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::Outcome;
-use quorate::Producer;
-use quorate_tests::History;
-use quorate_tests::TestCluster;
-use quorate_tests::within;
+use quorate::{Delivery, Message, MessageId, Outcome, Producer};
+use quorate_tests::{History, TestCluster, within};
 
 use crate::topic;
 

@@ -2,13 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::BrokerId;
-use quorate::BrokerState;
-use quorate::Client;
-use quorate::ClusterStatus;
-use quorate_tests::ClusterPlan;
-use quorate_tests::eventually;
-use quorate_tests::within;
+use quorate::{BrokerId, BrokerState, Client, ClusterStatus};
+use quorate_tests::{ClusterPlan, eventually, within};
 
 async fn wait_for_status(client: &Client, what: &str, wanted: impl Fn(&ClusterStatus) -> bool) {
     let look = async || {

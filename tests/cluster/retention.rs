@@ -1,16 +1,7 @@
 //! Retention as clients see it: the log start moves, and readers get an error or a gap.
 
-use quorate::Client;
-use quorate::ErrorKind;
-use quorate::GapReason;
-use quorate::OnTruncated;
-use quorate::Start;
-use quorate_tests::ClusterPlan;
-use quorate_tests::TestCluster;
-use quorate_tests::eventually;
-use quorate_tests::kept_offsets;
-use quorate_tests::read_all;
-use quorate_tests::within;
+use quorate::{Client, ErrorKind, GapReason, OnTruncated, Start};
+use quorate_tests::{ClusterPlan, TestCluster, eventually, kept_offsets, read_all, within};
 
 use crate::topic;
 

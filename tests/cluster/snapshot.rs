@@ -1,12 +1,7 @@
 //! Snapshot transfer to a follower that lacks removed records.
 
 use quorate::Client;
-use quorate_tests::Brokers;
-use quorate_tests::ClusterPlan;
-use quorate_tests::compare_replicas;
-use quorate_tests::eventually;
-use quorate_tests::kept_offsets;
-use quorate_tests::within;
+use quorate_tests::{Brokers, ClusterPlan, compare_replicas, eventually, kept_offsets, within};
 
 use crate::topic;
 

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::Message;
-use quorate::MessageId;
-use quorate_tests::ClusterPlan;
-use quorate_tests::within;
+use quorate::{Message, MessageId};
+use quorate_tests::{ClusterPlan, within};
 
 use crate::failover::Traffic;
 

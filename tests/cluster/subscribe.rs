@@ -2,15 +2,8 @@
 
 use std::sync::Arc;
 
-use quorate::Start;
-use quorate::Subscription;
-use quorate_tests::History;
-use quorate_tests::Load;
-use quorate_tests::Plan;
-use quorate_tests::TestCluster;
-use quorate_tests::eventually;
-use quorate_tests::read_topic;
-use quorate_tests::within;
+use quorate::{Start, Subscription};
+use quorate_tests::{History, Load, Plan, TestCluster, eventually, read_topic, within};
 use tokio::task::JoinSet;
 
 use crate::topic;

@@ -1,20 +1,10 @@
 //! Creates the topic `orders`, publishes to it, and checks its content.
 
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate::Client;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::Receipt;
-use quorate::Record;
-use quorate_tests::History;
-use quorate_tests::ObservedRecord;
-use quorate_tests::check;
-use quorate_tests::eventually;
-use quorate_tests::read_topic;
-use quorate_tests::within;
+use quorate::{Client, Message, MessageId, Receipt, Record};
+use quorate_tests::{History, ObservedRecord, check, eventually, read_topic, within};
 
 /// Creates the topic `orders`.
 pub(crate) async fn create(client: &Client, partitions: u32) {

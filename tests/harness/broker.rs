@@ -8,9 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::cluster::TestCluster;
-use crate::process::FailedStart;
-use crate::process::Process;
-use crate::process::written;
+use crate::process::{FailedStart, Process, written};
 
 /// The first start chooses a free port; later starts use the same one.
 const ANY_PORT: &str = "127.0.0.1:0";

@@ -1,24 +1,17 @@
 //! The broker processes of a cluster, which a test can start, pause, kill and wipe one by one.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate::Client;
 use rustix::process::Signal;
 
 use crate::network::Network;
 use crate::plan::ClusterPlan;
-use crate::process::FailedStart;
-use crate::process::Launch;
-use crate::process::Process;
-use crate::process::written;
-use crate::replicas::Comparison;
-use crate::replicas::compare_replicas;
-use crate::timeouts::eventually;
-use crate::timeouts::within;
+use crate::process::{FailedStart, Launch, Process, written};
+use crate::replicas::{Comparison, compare_replicas};
+use crate::timeouts::{eventually, within};
 
 /// How many lines of each broker's log a failed test prints.
 const LOG_LINES_SHOWN: usize = 40;

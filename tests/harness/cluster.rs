@@ -2,19 +2,15 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use quorate::Client;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
+use quorate_certs::{BrokerRequest, InitRequest, Initialised};
 use tempfile::TempDir;
 
 use crate::broker::TestBroker;
-use crate::process::FailedStart;
-use crate::process::Launch;
+use crate::process::{FailedStart, Launch};
 use crate::timeouts::within;
 
 /// A cluster of one broker that is not running.

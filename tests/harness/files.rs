@@ -1,11 +1,9 @@
 //! Finds and damages the log files of a stopped broker.
 
 use std::fs;
-use std::fs::File;
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Position of the first frame in a segment.
 const FRAMES: usize = 4096;

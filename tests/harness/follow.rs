@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use quorate::Client;
-use quorate::Start;
+use quorate::{Client, Start};
 use quorate_checker::History;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::timeouts::eventually;
-use crate::timeouts::within;
+use crate::timeouts::{eventually, within};
 
 /// A running subscriber. Any error of its subscription fails the test.
 #[derive(Debug)]

@@ -1,10 +1,8 @@
 //! A small file system that a test can fill.
 
 use std::fs;
-use std::io::ErrorKind;
-use std::io::Write;
-use std::path::Path;
-use std::path::PathBuf;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;

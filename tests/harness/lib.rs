@@ -33,40 +33,22 @@ mod timeouts;
 pub use broker::TestBroker;
 pub use brokers::Brokers;
 pub use cluster::TestCluster;
-pub use files::LogDir;
-pub use files::copy_dir;
-pub use files::cut;
-pub use files::end_of_frames;
-pub use files::flip;
-pub use files::overwrite;
+pub use files::{LogDir, copy_dir, cut, end_of_frames, flip, overwrite};
 pub use follow::Follower;
 pub use full_disk::SmallDisk;
-pub use load::Load;
-pub use load::Plan;
-pub use network::CLIENT;
-pub use network::Network;
+pub use load::{Load, Plan};
+pub use network::{CLIENT, Network};
 pub use plan::ClusterPlan;
 pub use process::FailedStart;
-pub use reading::kept_offsets;
-pub use reading::read_all;
-pub use reading::read_topic;
-pub use replicas::Comparison;
-pub use replicas::compare_replicas;
-pub use replicas::compare_volumes;
+pub use reading::{kept_offsets, read_all, read_topic};
+pub use replicas::{Comparison, compare_replicas, compare_volumes};
 pub use secrets::revealed;
 pub use sync_fault::SyncFault;
-pub use timeouts::eventually;
-pub use timeouts::within;
+pub use timeouts::{eventually, within};
 
-pub use quorate_checker::Answer;
-pub use quorate_checker::Attempt;
-pub use quorate_checker::Content;
-pub use quorate_checker::History;
-pub use quorate_checker::NAME_HEADER;
-pub use quorate_checker::ObservedRecord;
-pub use quorate_checker::RecordPosition;
-pub use quorate_checker::Verdict;
-pub use quorate_checker::check;
+pub use quorate_checker::{
+    Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition, Verdict, check,
+};
 
 /// Reports that a test could not run on this machine.
 ///

@@ -3,14 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use quorate::Client;
-use quorate::Delivery;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::Producer;
-use quorate_checker::Attempt;
-use quorate_checker::Content;
-use quorate_checker::History;
+use quorate::{Client, Delivery, Message, MessageId, Producer};
+use quorate_checker::{Attempt, Content, History};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -7,11 +7,9 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::process::Command;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use rustix::thread::LinkNameSpaceType;
-use rustix::thread::move_into_link_name_space;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// The host number of the client.
 pub const CLIENT: u16 = 254;
@@ -183,8 +181,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
-    use std::net::UdpSocket;
+    use std::net::{SocketAddr, UdpSocket};
     use std::thread;
     use std::time::Duration;
 

@@ -4,18 +4,11 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::net::UdpSocket;
-use std::path::Path;
-use std::path::PathBuf;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorate::Client;
-use quorate_certs::Authority;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
-use quorate_certs::IssueRequest;
-use quorate_certs::Role;
+use quorate_certs::{Authority, BrokerRequest, InitRequest, Initialised, IssueRequest, Role};
 use tempfile::TempDir;
 
 use crate::brokers::Brokers;

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate::Client;
-use quorate::ErrorKind;
+use quorate::{Client, ErrorKind};
 use quorate_checker::ObservedRecord;
 
-use crate::timeouts::eventually;
-use crate::timeouts::within;
+use crate::timeouts::{eventually, within};
 
 /// All records of one partition.
 ///

@@ -2,20 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::crc32c;
-use quorate_storage::Access;
-use quorate_storage::DiskStorage;
-use quorate_storage::EntryKind;
-use quorate_storage::LogConfig;
-use quorate_storage::Storage;
-use quorate_storage::log_identity;
-use quorate_storage::open_log;
+use quorate_protocol::{ByteSize, crc32c};
+use quorate_storage::{Access, DiskStorage, EntryKind, LogConfig, Storage, log_identity, open_log};
 
 /// Bytes of entries that are read at a time.
 const CHUNK: usize = 8 << 20;

@@ -1,8 +1,7 @@
 //! Makes flushes fail or wait on demand, with a library that is compiled and preloaded into the broker.
 
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::cluster::TestCluster;

@@ -7,37 +7,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_broker::clock::HybridClock;
-use quorate_broker::clock::SystemClock;
-use quorate_broker::partition;
-use quorate_broker::partition::Members;
-use quorate_broker::partition::Partition;
-use quorate_broker::partition::PartitionSpec;
-use quorate_broker::partition::Registry;
-use quorate_broker::peers::Lane;
-use quorate_broker::peers::MessageReceiver;
-use quorate_broker::replication;
-use quorate_broker::replication::PeerSender;
-use quorate_broker::replication::Replication;
-use quorate_broker::replication::ReplicationConfig;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::Envelope;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::GroupTag;
-use quorate_protocol::PartitionId;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
-use quorate_storage::RamStorage;
-use quorate_storage::Storage;
+use quorate_broker::clock::{HybridClock, SystemClock};
+use quorate_broker::partition::{Members, Partition, PartitionSpec, Registry};
+use quorate_broker::peers::{Lane, MessageReceiver};
+use quorate_broker::replication::{PeerSender, Replication, ReplicationConfig};
+use quorate_broker::{partition, replication};
+use quorate_protocol::{
+    BrokerId, ByteSize, Envelope, FRAME_HEADER_LEN, GroupTag, PartitionId, PeerMessage, ReplicaId,
+    TopicName, TopicSettings,
+};
+use quorate_storage::{RamStorage, Storage};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::Outcome;
-use crate::paths::GROUP;
-use crate::paths::TOPIC;
+use crate::paths::{GROUP, TOPIC};
 
 /// The message receivers of all brokers.
 type Receivers = Arc<Mutex<BTreeMap<BrokerId, Arc<dyn MessageReceiver>>>>;

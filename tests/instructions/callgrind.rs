@@ -1,12 +1,9 @@
 //! Counts instructions with Valgrind. The difference between many and few rounds excludes the setup.
 
-use std::process::Command;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
-use crate::Outcome;
-use crate::PATH;
-use crate::ROUNDS;
 use crate::paths::Path;
+use crate::{Outcome, PATH, ROUNDS};
 
 pub(crate) fn is_installed() -> bool {
     let found = Command::new("valgrind")

@@ -7,34 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_broker::partition::Partition;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::ByteSize;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Sequence;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
-use quorate_protocol::TopicId;
-use quorate_protocol::records;
-use quorate_storage::Checkpoint;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
-use quorate_storage::LogConfig;
-use quorate_storage::LogIdentity;
-use quorate_storage::RamStorage;
-use quorate_storage::Storage;
-use quorate_storage::create_log;
-use quorate_storage::open_log;
+use quorate_protocol::{
+    BatchBuilder, BatchIdentity, ByteSize, DraftBatch, GroupId, GroupTag, HybridTime, LogIndex,
+    Offset, ProducerEpoch, ProducerId, RecordBatch, RecordDraft, ReplicaId, Sequence, Stamp, Term,
+    TopicId, records,
+};
+use quorate_storage::{
+    Checkpoint, Entry, EntryKind, LogConfig, LogIdentity, RamStorage, Storage, create_log, open_log,
+};
 
 use crate::Outcome;
 use crate::brokers::with_partition;

@@ -2,26 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::panic;
-use std::process;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::thread;
 use std::time::Duration;
+use std::{panic, process, thread};
 
 use parking_lot::Mutex;
-use rustix::process::Resource;
-use rustix::process::Rlimit;
-use rustix::process::setrlimit;
+use rustix::process::{Resource, Rlimit, setrlimit};
 
-use crate::command::Batch;
-use crate::command::SCENARIO_SEED;
+use crate::command::{Batch, SCENARIO_SEED};
 use crate::host::Log;
-use crate::interpose;
-use crate::planted;
-use crate::run;
 use crate::run::Options;
-use crate::trace;
+use crate::{interpose, planted, run, trace};
 
 /// Unoptimised builds of the simulated programs need large stack frames.
 const STACK_BYTES: usize = 64 << 20;

@@ -1,38 +1,28 @@
 //! A simulated machine that runs a broker.
 
 use std::fmt::Write;
-use std::fs;
-use std::io;
-use std::net::IpAddr;
-use std::net::SocketAddr;
-use std::path::Path;
-use std::path::PathBuf;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use parking_lot::Mutex;
 use quinn::AsyncUdpSocket;
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::Exit;
-use quorate_broker::InitMode;
 use quorate_broker::config::Config;
 use quorate_broker::transport::Crypto;
+use quorate_broker::{Broker, Environment, Exit, InitMode};
 use quorate_protocol::ByteSize;
 use tokio::sync::Notify;
 
-use crate::certificates::CLUSTER;
-use crate::certificates::Identity;
-use crate::clock;
+use crate::certificates::{CLUSTER, Identity};
 use crate::clock::HostClock;
-use crate::disk::Disk;
-use crate::disk::Mounted;
-use crate::disk::Power;
+use crate::disk::{Disk, Mounted, Power};
 use crate::host::Host;
 use crate::network::Network;
 use crate::random::Random;
 use crate::socket::Socket;
-use crate::trace;
+use crate::{clock, trace};
 
 pub(crate) const CLIENT_PORT: u16 = 4747;
 const PEER_PORT: u16 = 4748;

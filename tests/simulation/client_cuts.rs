@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use crate::clock;
 use crate::random::Random;
-use crate::trace;
 use crate::world::World;
+use crate::{clock, trace};
 
 /// The cuts, which are scheduled independently of the other faults.
 pub(crate) struct ClientCuts {

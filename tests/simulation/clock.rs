@@ -3,9 +3,8 @@
 //! Time advances in whole milliseconds, directly to the next event.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use quorate_broker::clock::Clock;

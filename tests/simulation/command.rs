@@ -4,11 +4,10 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::disasters;
-use crate::planted;
 use crate::run::Options;
 use crate::scenario::Scenario;
 use crate::tests::FOUND_SEED;
+use crate::{disasters, planted};
 
 const USAGE: &str = "\
 usage: cargo test --config tests/simulation/optimised.toml -p quorate-tests --test simulation -- [OPTIONS]

@@ -1,16 +1,12 @@
 //! Exactly-once processing: consumers publish a copy of a record before they acknowledge it, and
 //! each record must have exactly one copy.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::Client;
-use quorate::GroupRecord;
-use quorate::Message;
+use quorate::{Client, GroupRecord, Message};
 
 use crate::trace;
-use crate::workload::PAUSE;
-use crate::workload::Shared;
+use crate::workload::{PAUSE, Shared};
 
 pub(crate) const COPIES: &str = "copies";
 /// Longer than the clocks of brokers jump, in milliseconds.

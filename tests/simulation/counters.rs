@@ -6,14 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::Client;
-use quorate::Message;
-use quorate::Outcome;
+use quorate::{Client, Message, Outcome};
 
 use crate::random::Random;
 use crate::trace;
-use crate::workload::PAUSE;
-use crate::workload::Shared;
+use crate::workload::{PAUSE, Shared};
 
 pub(crate) const COUNTERS: &str = "counters";
 const KEYS: u64 = 3;

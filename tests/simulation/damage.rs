@@ -4,11 +4,9 @@
 //! write that a crash has torn. The positions are those of `docs/internals/storage.md`.
 
 use std::ops::Range;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
+use quorate_storage::{SimulatedStorage, Storage};
 
 use crate::random::Random;
 

@@ -1,7 +1,6 @@
 //! Checks the timestamps of records while the clock of one broker is hours ahead.
 
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorate::Record;
 

@@ -6,33 +6,22 @@
 use std::collections::VecDeque;
 use std::io;
 use std::io::IoSlice;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::crc32c;
-use quorate_storage::Access;
-use quorate_storage::BootId;
-use quorate_storage::Crash;
-use quorate_storage::DirEntry;
-use quorate_storage::File;
-use quorate_storage::IoPool;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Space;
-use quorate_storage::Storage;
-use quorate_storage::Work;
+use quorate_storage::{
+    Access, BootId, Crash, DirEntry, File, IoPool, SimulatedStorage, Space, Storage, Work,
+};
 use tokio::runtime::Handle;
 
 use crate::broker::DATA;
-use crate::clock;
-use crate::damage;
 use crate::damage::Damage;
 use crate::random::Random;
-use crate::trace;
-use crate::trace::Change;
-use crate::trace::Event;
+use crate::trace::{Change, Event};
+use crate::{clock, damage, trace};
 
 /// A disk, which is kept when the processes that use it exit.
 #[derive(Debug)]

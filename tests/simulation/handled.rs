@@ -2,8 +2,7 @@
 //! it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;

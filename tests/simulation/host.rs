@@ -1,24 +1,18 @@
 //! A simulated machine with an address and at most one process, which has its own runtime.
 
-use std::cell::Cell;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::io::Write;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
-use crate::clock;
-use crate::coverage;
-use crate::disk::Power;
-use crate::disk::Supply;
+use crate::disk::{Power, Supply};
 use crate::network::Network;
-use crate::trace;
-use crate::turn;
+use crate::{clock, coverage, trace, turn};
 
 /// Longer than any simulation.
 const FOREVER: Duration = Duration::from_secs(365 * 86_400);

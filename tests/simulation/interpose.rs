@@ -12,13 +12,11 @@
 #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
 compile_error!("the interposed functions rely on the calling convention of x86-64 Linux");
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use crate::clock;
 use crate::random::split_mix;
-use crate::turn;
+use crate::{clock, turn};
 
 /// Selects the command of a `futex` call without its flags.
 const FUTEX_COMMANDS: i64 = 0x7f;

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::PartitionDescription;
+use quorate::{Client, PartitionDescription};
 
 use crate::run::PROBING;
-use crate::scenario::Scenario;
-use crate::scenario::Step;
+use crate::scenario::{Scenario, Step};
 use crate::world::World;
 
 const TOPIC: &str = "large";

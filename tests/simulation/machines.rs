@@ -1,12 +1,10 @@
 //! The simulated operator's requests to provision and clear machines, and reports of lost disks.
 
-use std::collections::BTreeSet;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate::BrokerId;
-use quorate::Client;
+use quorate::{BrokerId, Client};
 use quorate_broker::InitMode;
 
 use crate::trace;

@@ -6,22 +6,14 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Group;
-use quorate::GroupDescription;
-use quorate::GroupRecord;
+use quorate::{Client, Group, GroupDescription, GroupRecord};
 use tokio::task::JoinSet;
 
-use crate::clock;
-use crate::copies;
-use crate::handled::Acknowledged;
-use crate::handled::id_of;
+use crate::handled::{Acknowledged, id_of};
 use crate::random::Random;
-use crate::trace;
-use crate::workload::PAUSE;
-use crate::workload::Shared;
-use crate::workload::TOPIC;
+use crate::workload::{PAUSE, Shared, TOPIC};
 use crate::world::Connecting;
+use crate::{clock, copies, trace};
 
 pub(crate) const GROUP: &str = "workers";
 /// The time limit for the group to handle half of what is left, once nothing is published any more.

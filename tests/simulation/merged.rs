@@ -1,24 +1,14 @@
 //! Subscribers that merge the records of two topics in timestamp order.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::End;
-use quorate::Gap;
-use quorate::HybridTime;
-use quorate::Record;
-use quorate::Start;
+use quorate::{Client, End, Gap, HybridTime, Record, Start};
 
 use crate::counters::COUNTERS;
 use crate::trace;
-use crate::workload::PAUSE;
-use crate::workload::Plan;
-use crate::workload::Shared;
-use crate::workload::TOPIC;
-use crate::workload::advance;
+use crate::workload::{PAUSE, Plan, Shared, TOPIC, advance};
 
 const WITHIN: Duration = Duration::from_millis(50);
 /// How many records of each partition the closed range has.

@@ -8,14 +8,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::client_cuts::ClientCuts;
-use crate::clock;
 use crate::dates::shift_by_hours;
 use crate::fault::Fault;
 use crate::network::DatagramFaults;
 use crate::random::Random;
-use crate::trace;
 use crate::workload::Plan;
 use crate::world::World;
+use crate::{clock, trace};
 
 /// The fault injector.
 pub(crate) struct Nemesis {

@@ -3,11 +3,8 @@
 //! A datagram arrives at least one tick after it was sent, so that the order in which hosts run within a
 //! tick has no effect.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::collections::VecDeque;
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -15,11 +12,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_protocol::crc32c;
 
-use crate::clock;
 use crate::clock::TICK;
 use crate::random::Random;
-use crate::trace;
 use crate::trace::Event;
+use crate::{clock, trace};
 
 /// Datagrams that a socket queues; further ones are dropped.
 const WAITING_MAX: usize = 4_096;

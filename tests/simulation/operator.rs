@@ -6,23 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::BrokerId;
-use quorate::Client;
-use quorate::ErrorKind;
-use quorate::Message;
-use quorate::Outcome;
-use quorate::PartitionId;
+use quorate::{BrokerId, Client, ErrorKind, Message, Outcome, PartitionId};
 use quorate_broker::InitMode;
 
 use crate::broker::BrokerHost;
-use crate::machines::Machines;
-use crate::machines::Order;
+use crate::machines::{Machines, Order};
 use crate::random::Random;
 use crate::trace;
-use crate::workload::PAUSE;
-use crate::workload::Plan;
-use crate::workload::Shared;
-use crate::workload::TOPIC;
+use crate::workload::{PAUSE, Plan, Shared, TOPIC};
 
 /// A topic that is repeatedly created and deleted.
 const TEMPORARY: &str = "passing";

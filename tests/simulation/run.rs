@@ -2,56 +2,32 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::BrokerState;
-use quorate::BrokerStatus;
-use quorate::Client;
-use quorate::Flush;
-use quorate::PartitionHealth;
+use quorate::{BrokerState, BrokerStatus, Client, Flush, PartitionHealth};
 use quorate_storage::Storage;
-use quorate_tests::Attempt;
-use quorate_tests::Comparison;
-use quorate_tests::Content;
-use quorate_tests::History;
-use quorate_tests::ObservedRecord;
-use quorate_tests::Verdict;
-use quorate_tests::check;
-use quorate_tests::compare_volumes;
+use quorate_tests::{
+    Attempt, Comparison, Content, History, ObservedRecord, Verdict, check, compare_volumes,
+};
 use tokio::sync::watch;
 
-use crate::broker::BrokerHost;
-use crate::broker::DATA;
-use crate::clock;
-use crate::copies;
+use crate::broker::{BrokerHost, DATA};
 use crate::copies::COPIES;
-use crate::counters;
 use crate::counters::COUNTERS;
-use crate::coverage;
 use crate::dates::Dates;
 use crate::fault::Fault;
-use crate::host::Host;
-use crate::host::Slot;
-use crate::large_topic;
-use crate::members;
-use crate::merged;
+use crate::host::{Host, Slot};
 use crate::nemesis::Nemesis;
-use crate::operator::Done;
-use crate::operator::Operator;
-use crate::operator::Task;
-use crate::scenario::Scenario;
-use crate::scenario::Step;
-use crate::tombstones;
-use crate::trace;
+use crate::operator::{Done, Operator, Task};
+use crate::scenario::{Scenario, Step};
 use crate::trace::Summary;
-use crate::workload;
-use crate::workload::Plan;
-use crate::workload::Shared;
-use crate::workload::TOPIC;
+use crate::workload::{Plan, Shared, TOPIC};
 use crate::world::World;
+use crate::{
+    clock, copies, counters, coverage, large_topic, members, merged, tombstones, trace, workload,
+};
 
 /// Limit for the first start of a cluster, and for the creation of its first topic.
 const CREATION: Duration = Duration::from_secs(60);

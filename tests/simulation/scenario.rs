@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use crate::broker::BrokerHost;
 use crate::damage::Damage;
-use crate::disasters;
 use crate::network::DatagramFaults;
 use crate::run::PRODUCING;
-use crate::trace;
 use crate::workload::Plan;
 use crate::world::World;
+use crate::{disasters, trace};
 
 /// The id of a broker.
 type Broker = u16;

@@ -2,23 +2,17 @@
 
 use std::io;
 use std::io::IoSliceMut;
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
-use quinn::AsyncUdpSocket;
-use quinn::UdpPoller;
-use quinn::udp::RecvMeta;
-use quinn::udp::Transmit;
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, UdpPoller};
 
-use crate::disk::Power;
-use crate::disk::Supply;
-use crate::network::Mailbox;
-use crate::network::Network;
+use crate::disk::{Power, Supply};
+use crate::network::{Mailbox, Network};
 
 /// Datagrams that quinn may pass in one call.
 const SEGMENTS_MAX: usize = 10;

@@ -1,25 +1,18 @@
 //! The tests that `cargo test` runs: a few short seeds, and on request all scenarios.
 
-use std::fs;
 use std::fs::File;
-use std::io;
-use std::io::BufRead;
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::thread;
+use std::{fs, io, thread};
 
 use parking_lot::Mutex;
 
-use crate::batch::Ended;
-use crate::batch::run_in_child;
-use crate::command::Batch;
-use crate::command::Command;
-use crate::command::SCENARIO_SEED;
-use crate::disasters;
-use crate::planted;
+use crate::batch::{Ended, run_in_child};
+use crate::command::{Batch, Command, SCENARIO_SEED};
 use crate::scenario::Scenario;
+use crate::{disasters, planted};
 
 /// A test with its name.
 type Test = (String, Box<dyn Fn() -> Result<(), String> + Send>);

@@ -4,19 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::End;
-use quorate::Message;
-use quorate::Outcome;
-use quorate::Record;
-use quorate::Start;
+use quorate::{Client, End, Message, Outcome, Record, Start};
 
 use crate::counters::COUNTERS;
 use crate::random::Random;
 use crate::trace;
-use crate::workload::PAUSE;
-use crate::workload::Plan;
-use crate::workload::Shared;
+use crate::workload::{PAUSE, Plan, Shared};
 
 /// The prefix of these keys. The others are counters, whose long values make the brokers compact.
 const PREFIX: &str = "key of ";

@@ -4,8 +4,7 @@
 //! process's turn ends, and its caller gets the time of that timer.
 
 use std::cell::RefCell;
-use std::task::Poll;
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use tokio::runtime::Runtime;

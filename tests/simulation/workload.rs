@@ -5,31 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::AckLevel;
-use quorate::Client;
-use quorate::Delivery;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::OnTruncated;
-use quorate::Outcome;
-use quorate::Producer;
-use quorate::Receipt;
-use quorate::Start;
-use quorate_tests::Attempt;
-use quorate_tests::Content;
-use quorate_tests::History;
-use quorate_tests::NAME_HEADER;
-use tokio::sync::mpsc;
-use tokio::sync::watch;
+use quorate::{
+    AckLevel, Client, Delivery, Message, MessageId, OnTruncated, Outcome, Producer, Receipt, Start,
+};
+use quorate_tests::{Attempt, Content, History, NAME_HEADER};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::clock;
 use crate::counters::Counters;
 use crate::handled::Handled;
 use crate::operator::Task;
 use crate::random::Random;
 use crate::tombstones::KeyChanges;
-use crate::trace;
+use crate::{clock, trace};
 
 pub(crate) const TOPIC: &str = "orders";
 /// The pause before a client retries a failed operation.

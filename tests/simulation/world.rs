@@ -2,31 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::BrokerId;
-use quorate::Client;
+use quorate::{BrokerId, Client};
 use quorate_broker::InitMode;
 
-use crate::broker::BrokerHost;
-use crate::broker::CLIENT_PORT;
-use crate::broker::End;
-use crate::broker::Files;
-use crate::broker::Phase;
-use crate::broker::client_environment;
-use crate::certificates::Authority;
-use crate::certificates::Identity;
-use crate::clock;
+use crate::broker::{BrokerHost, CLIENT_PORT, End, Files, Phase, client_environment};
+use crate::certificates::{Authority, Identity};
 use crate::clock::TICK;
-use crate::host::Host;
-use crate::host::Slot;
-use crate::machines::Machines;
-use crate::machines::Order;
+use crate::host::{Host, Slot};
+use crate::machines::{Machines, Order};
 use crate::network::Network;
-use crate::trace;
+use crate::{clock, trace};
 
 /// The pause before a broker that exited by itself is started again.
 const RESTART: Duration = Duration::from_secs(1);

@@ -3,13 +3,11 @@
 //! Most generators are tests named `..._is_fresh`, because they need private items of their crate.
 //! Such a test compares its file with the source, and rewrites it if `QUORATE_GENERATE` is set.
 
-use std::io::BufRead;
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::process::Command;
 
 use crate::task;
-use crate::task::Result;
-use crate::task::Task;
+use crate::task::{Result, Task};
 
 /// Generators that run by default. One that reads a generated file comes after its generator.
 pub(crate) const DERIVED: &[Task<fn() -> Result>] = &[

@@ -1,15 +1,12 @@
 //! `cargo xtask lint`: the static checks of CI.
 
-use std::env;
-use std::fs;
 use std::io::Read;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, fs};
 
 use crate::task;
-use crate::task::Result;
-use crate::task::Task;
+use crate::task::{Result, Task};
 
 /// The fast ones come first.
 pub(crate) const LINTS: &[Task<fn() -> Result>] = &[

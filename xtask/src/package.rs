@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use crate::task;
-use crate::task::Result;
-use crate::task::Task;
+use crate::task::{Result, Task};
 
 /// The action is a script, and the arguments that come before the output directory.
 pub(crate) const PACKAGES: &[Task<(&str, &str)>] = &[

@@ -8,16 +8,11 @@ use tokio::sync::watch;
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
-use crate::ledger::Arrival;
-use crate::ledger::Ledger;
-use crate::ledger::Published;
-use crate::ledger::Received;
+use crate::ledger::{Arrival, Ledger, Published, Received};
 use crate::load::SlowestConsumer;
 use crate::meter::Meter;
 use crate::payload;
-use crate::target::Consumer;
-use crate::target::ConsumerKind;
-use crate::target::Target;
+use crate::target::{Consumer, ConsumerKind, Target};
 
 /// After publishing has ended: if no message arrives for this long, the missing ones count as lost.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,6 +6,5 @@ mod publisher;
 mod slowest_consumer;
 
 pub(crate) use crate::load::consumer::ConsumerTask;
-pub(crate) use crate::load::publisher::Pace;
-pub(crate) use crate::load::publisher::PublisherTask;
+pub(crate) use crate::load::publisher::{Pace, PublisherTask};
 pub(crate) use crate::load::slowest_consumer::SlowestConsumer;

@@ -6,18 +6,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::clock::MonotonicTime;
-use crate::clock::Timer;
+use crate::clock::{MonotonicTime, Timer};
 use crate::error::BenchError;
 use crate::ledger::Published;
 use crate::load::SlowestConsumer;
 use crate::meter::Meter;
-use crate::payload::Payload;
-use crate::payload::ProducerTag;
-use crate::payload::Stamp;
+use crate::payload::{Payload, ProducerTag, Stamp};
 use crate::schedule::Schedule;
-use crate::target::Acks;
-use crate::target::Publisher;
+use crate::target::{Acks, Publisher};
 
 /// After this many bytes the publisher yields, so that the client's network task can run.
 const BURST_BYTES: usize = 64 << 10;

@@ -1,8 +1,7 @@
 //! Progress of the slowest consumer in this process. In the `fanout` workload a publisher waits for it, so that only
 //! the consumers limit the rate.
 
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 

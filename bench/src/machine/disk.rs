@@ -2,8 +2,7 @@
 
 use std::fs::DirEntry;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A broker keeps this file in its data directory open while it runs.
 const LOCK: &str = "lock";

@@ -1,7 +1,6 @@
 //! Describes the machine for the report.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::schema::HostInfo;
 

@@ -6,8 +6,5 @@ mod process;
 mod sockets;
 
 pub(crate) use crate::machine::host::describe;
-pub(crate) use crate::machine::process::ProcessMonitor;
-pub(crate) use crate::machine::process::Suspended;
-pub(crate) use crate::machine::process::allow_open_files;
-pub(crate) use crate::machine::process::kill;
+pub(crate) use crate::machine::process::{ProcessMonitor, Suspended, allow_open_files, kill};
 pub(crate) use crate::machine::sockets::owners;

@@ -1,14 +1,10 @@
 //! Samples CPU time, memory, open files and disk space of processes.
 
-use rustix::process::Pid;
-use rustix::process::Resource;
-use rustix::process::Rlimit;
-use rustix::process::Signal;
+use rustix::process::{Pid, Resource, Rlimit, Signal};
 
 use crate::clock::MonotonicTime;
 use crate::machine::disk::DiskGauge;
-use crate::schema::Sample;
-use crate::schema::Usage;
+use crate::schema::{Sample, Usage};
 
 /// Takes samples of processes.
 #[derive(Debug, Default)]

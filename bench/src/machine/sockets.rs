@@ -1,11 +1,7 @@
 //! Finds the local process that owns a UDP address.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// The processes with UDP sockets at these addresses; `None` for a process on another machine, or one whose open
 /// files this user may not read.

@@ -5,14 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::error::BenchError;
-use crate::report::metric::METRICS;
-use crate::report::metric::Metric;
-use crate::report::metric::Noise;
-use crate::schema::Comparison;
-use crate::schema::MetricChange;
-use crate::schema::Report;
-use crate::schema::Second;
-use crate::schema::Spread;
+use crate::report::metric::{METRICS, Metric, Noise};
+use crate::schema::{Comparison, MetricChange, Report, Second, Spread};
 
 /// Parameters that may differ between comparable runs.
 const INCIDENTAL: [&str; 2] = ["command", "topic"];

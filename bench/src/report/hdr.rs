@@ -4,8 +4,7 @@ use std::fmt::Write;
 use std::time::UNIX_EPOCH;
 
 use hdrhistogram::serialization::V2DeflateSerializer;
-use hdrhistogram::serialization::interval_log::IntervalLogWriterBuilder;
-use hdrhistogram::serialization::interval_log::Tag;
+use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 
 use crate::error::BenchError;
 use crate::histogram::Latencies;

@@ -1,8 +1,6 @@
 //! The metrics by which runs are compared.
 
-use crate::schema::Latency;
-use crate::schema::Results;
-use crate::schema::Second;
+use crate::schema::{Latency, Results, Second};
 
 /// One metric of the results.
 pub(crate) struct Metric {

@@ -14,6 +14,4 @@ pub use crate::report::html::page;
 pub use crate::report::repeat::median_run;
 pub use crate::report::run::Run;
 
-pub(crate) use crate::report::series::Interval;
-pub(crate) use crate::report::series::Total;
-pub(crate) use crate::report::series::Totals;
+pub(crate) use crate::report::series::{Interval, Total, Totals};

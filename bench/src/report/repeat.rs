@@ -1,12 +1,8 @@
 //! Combines repeated runs: the median run, and the range of every metric.
 
-use crate::report::Run;
 use crate::report::metric::METRICS;
-use crate::report::rivals;
-use crate::schema::BarePath;
-use crate::schema::Results;
-use crate::schema::SkeletonComparison;
-use crate::schema::Spread;
+use crate::report::{Run, rivals};
+use crate::schema::{BarePath, Results, SkeletonComparison, Spread};
 
 /// Returns the run with the median primary metric, with the range of every metric over all runs;
 /// `None` if there are no runs.

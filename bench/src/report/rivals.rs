@@ -1,13 +1,8 @@
 //! Compares Quorate with other brokers, metric by metric, over pairs of alternating runs.
 
 use crate::report::Run;
-use crate::report::metric::METRICS;
-use crate::report::metric::Metric;
-use crate::schema::MetricChange;
-use crate::schema::Results;
-use crate::schema::RivalMetric;
-use crate::schema::RivalReport;
-use crate::schema::Spread;
+use crate::report::metric::{METRICS, Metric};
+use crate::schema::{MetricChange, Results, RivalMetric, RivalReport, Spread};
 
 /// A smaller factor between two brokers counts as no difference.
 const DIFFERENCE: f64 = 1.1;

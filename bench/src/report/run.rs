@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use crate::report::Interval;
-use crate::schema::BarePath;
-use crate::schema::Report;
-use crate::schema::RivalReport;
+use crate::schema::{BarePath, Report, RivalReport};
 
 /// The report of a run, and the latency distributions of its seconds.
 #[derive(Clone, Debug)]

@@ -13,18 +13,13 @@ use std::path::Path;
 use std::str::FromStr;
 
 use crate::error::BenchError;
-use crate::params::Mode;
-use crate::params::Params;
-use crate::rival::server::AckMode;
-use crate::rival::server::Server;
-use crate::rival::server::ServerSetup;
+use crate::params::{Mode, Params};
+use crate::rival::server::{AckMode, Server, ServerSetup};
 use crate::rival_setup::RivalSetup;
-use crate::schema::Report;
-use crate::schema::RivalReport;
+use crate::schema::{Report, RivalReport};
 use crate::workload;
 use crate::workload::context;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunEnvironment;
+use crate::workload::context::{RunContext, RunEnvironment};
 
 /// A broker and the durability of its acks, such as `nats` or `nats:fsync`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,21 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use async_nats::jetstream::Context;
 use async_nats::jetstream::consumer::PullConsumer;
-use async_nats::jetstream::stream;
 use async_nats::jetstream::stream::ClusterInfo;
+use async_nats::jetstream::{Context, stream};
 
 use crate::error::BenchError;
 use crate::rival::server;
-use crate::rival::server::AckMode;
-use crate::rival::server::Server;
-use crate::rival::server::ServerSetup;
-use crate::rival::server::StartedRival;
-use crate::target::GroupConfig;
-use crate::target::GroupOrder;
-use crate::target::Nats;
-use crate::target::durable_consumer;
+use crate::rival::server::{AckMode, Server, ServerSetup, StartedRival};
+use crate::target::{GroupConfig, GroupOrder, Nats, durable_consumer};
 use crate::workers::TargetConfig;
 
 pub(super) const PROGRAM: &str = "nats-server";

@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use crate::error::BenchError;
 use crate::rival::server;
-use crate::rival::server::AckMode;
-use crate::rival::server::Server;
-use crate::rival::server::ServerSetup;
-use crate::rival::server::StartedRival;
+use crate::rival::server::{AckMode, Server, ServerSetup, StartedRival};
 use crate::target::Redis;
 use crate::workers::TargetConfig;
 

@@ -1,7 +1,6 @@
 //! Cumulative acks on a stream: 8 bytes with the highest acknowledged sequence number.
 
-use quinn::RecvStream;
-use quinn::SendStream;
+use quinn::{RecvStream, SendStream};
 use tokio::sync::watch;
 
 use crate::error::BenchError;

@@ -1,26 +1,18 @@
 //! The clients of the bare path: a publisher that is limited only by its window, and a subscriber.
 
-use std::cell::Cell;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
-use quinn::RecvStream;
-use quinn::SendStream;
+use quinn::{RecvStream, SendStream};
 use tokio::sync::Notify;
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::histogram::Latencies;
-use crate::payload::Payload;
-use crate::payload::ProducerTag;
-use crate::payload::Stamp;
-use crate::skeleton::acks;
-use crate::skeleton::frame;
+use crate::payload::{Payload, ProducerTag, Stamp};
 use crate::skeleton::frame::BatchReader;
-use crate::skeleton::link;
-use crate::skeleton::wire::Published;
-use crate::skeleton::wire::SkeletonMessage;
-use crate::skeleton::wire::SkeletonPlan;
+use crate::skeleton::wire::{Published, SkeletonMessage, SkeletonPlan};
+use crate::skeleton::{acks, frame, link};
 use crate::workers::MessageWriter;
 
 /// Receives committed batches and counts their messages.

@@ -1,10 +1,7 @@
 //! A batch of the bare path: a header, and messages with a CRC32C that every receiver checks. The same bytes are sent,
 //! written to the disk, and delivered.
 
-use bytes::Buf;
-use bytes::BufMut;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quinn::RecvStream;
 
 use crate::error::BenchError;

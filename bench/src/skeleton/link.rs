@@ -1,35 +1,23 @@
 //! QUIC connections of the bare path, configured like those of brokers and clients: mutual TLS 1.3 with AES-128-GCM,
 //! large socket buffers, and the largest datagrams that the path supports.
 
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::ClientConfig;
-use quinn::Connection;
-use quinn::Endpoint;
-use quinn::EndpointConfig;
-use quinn::MtuDiscoveryConfig;
-use quinn::Runtime;
-use quinn::ServerConfig;
-use quinn::TokioRuntime;
-use quinn::TransportConfig;
-use quinn::VarInt;
-use quinn::crypto::rustls::QuicClientConfig;
-use quinn::crypto::rustls::QuicServerConfig;
-use quorate_net::CappedSocket;
-use quorate_net::payload_bytes_max;
-use rustls::CipherSuite;
-use rustls::RootCertStore;
+use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::{
+    ClientConfig, Connection, Endpoint, EndpointConfig, MtuDiscoveryConfig, Runtime, ServerConfig,
+    TokioRuntime, TransportConfig, VarInt,
+};
+use quorate_net::{CappedSocket, payload_bytes_max};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::version::TLS13;
+use rustls::{CipherSuite, RootCertStore};
 
 use crate::error::BenchError;
 

@@ -17,23 +17,16 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::histogram::Latencies;
 use crate::machine::ProcessMonitor;
 use crate::params::Params;
-use crate::schema::BarePath;
-use crate::schema::Report;
-use crate::skeleton::wire::SkeletonMessage;
-use crate::skeleton::wire::SkeletonPlan;
-use crate::skeleton::wire::SkeletonRole;
-use crate::workers::Channel;
-use crate::workers::MessageReader;
-use crate::workers::WorkerProcess;
-use crate::workers::WorkerProgram;
+use crate::schema::{BarePath, Report};
+use crate::skeleton::wire::{SkeletonMessage, SkeletonPlan, SkeletonRole};
+use crate::workers::{Channel, MessageReader, WorkerProcess, WorkerProgram};
 
 /// Time for filling the logs with zeros and emptying the queues, in addition to the time of publishing.
 const OVERHEAD_MAX: Duration = Duration::from_secs(120);

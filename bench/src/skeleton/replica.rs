@@ -3,22 +3,15 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quinn::Connection;
-use quinn::Endpoint;
-use quinn::RecvStream;
-use quinn::SendStream;
-use tokio::sync::mpsc;
-use tokio::sync::watch;
+use quinn::{Connection, Endpoint, RecvStream, SendStream};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::error::BenchError;
-use crate::skeleton::acks;
-use crate::skeleton::frame::BatchFrame;
-use crate::skeleton::frame::BatchReader;
+use crate::skeleton::frame::{BatchFrame, BatchReader};
 use crate::skeleton::journal::Journal;
-use crate::skeleton::link;
-use crate::skeleton::wire::SkeletonMessage;
-use crate::skeleton::wire::SkeletonPlan;
+use crate::skeleton::wire::{SkeletonMessage, SkeletonPlan};
+use crate::skeleton::{acks, link};
 use crate::workers::MessageWriter;
 
 /// Larger than the publisher's window.

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The parameters of a run of the bare path.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -4,16 +4,14 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::clock::MonotonicTime;
 use crate::meter::Meter;
-use crate::number_ranges::NumberRanges;
-use crate::number_ranges::NumberSet;
+use crate::number_ranges::{NumberRanges, NumberSet};
 use crate::schedule::Schedule;
 use crate::target::send_times::SendTimes;
 

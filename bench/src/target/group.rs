@@ -5,8 +5,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// After this time without a message, a group has handled the whole topic.
 pub(crate) const GROUP_IDLE: Duration = Duration::from_millis(500);

@@ -22,14 +22,8 @@ mod send_times;
 #[cfg(feature = "rivals")]
 pub(crate) use crate::target::ack_batcher::AckBatcher;
 pub(crate) use crate::target::acks::Acks;
-pub(crate) use crate::target::client::Consumer;
-pub(crate) use crate::target::client::ConsumerKind;
-pub(crate) use crate::target::client::Publisher;
-pub(crate) use crate::target::client::Target;
-pub(crate) use crate::target::group::GROUP_IDLE;
-pub(crate) use crate::target::group::GroupConfig;
-pub(crate) use crate::target::group::GroupOrder;
-pub(crate) use crate::target::group::available;
+pub(crate) use crate::target::client::{Consumer, ConsumerKind, Publisher, Target};
+pub(crate) use crate::target::group::{GROUP_IDLE, GroupConfig, GroupOrder, available};
 #[cfg(feature = "rivals")]
 pub(crate) use crate::target::nats::Nats;
 #[cfg(feature = "rivals")]

@@ -7,29 +7,19 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use async_nats::Client;
-use async_nats::ConnectOptions;
-use async_nats::Subject;
-use async_nats::jetstream;
 use async_nats::jetstream::Context;
 use async_nats::jetstream::consumer::DeliverPolicy;
-use async_nats::jetstream::consumer::push::Ordered;
-use async_nats::jetstream::consumer::push::OrderedConfig;
+use async_nats::jetstream::consumer::push::{Ordered, OrderedConfig};
 use async_nats::jetstream::context::PublishAckFuture;
+use async_nats::{Client, ConnectOptions, Subject, jetstream};
 use bytes::Bytes;
 use futures_core::Stream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::error::BenchError;
-use crate::target::AckBatcher;
-use crate::target::Acks;
-use crate::target::Consumer;
-use crate::target::ConsumerKind;
-use crate::target::GroupConfig;
-use crate::target::Publisher;
-use crate::target::Target;
 use crate::target::nats_member::NatsMember;
+use crate::target::{AckBatcher, Acks, Consumer, ConsumerKind, GroupConfig, Publisher, Target};
 
 /// Above the in-flight limit of any run, so that only the run's limit applies.
 const IN_FLIGHT_MAX: usize = 1 << 20;

@@ -6,20 +6,13 @@ use std::time::Duration;
 
 use async_nats::Client;
 use async_nats::jetstream::Message;
-use async_nats::jetstream::consumer::AckPolicy;
-use async_nats::jetstream::consumer::PullConsumer;
-use async_nats::jetstream::consumer::pull;
+use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
 use futures_core::Stream;
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
-use crate::target::GROUP_IDLE;
-use crate::target::GroupConfig;
-use crate::target::GroupOrder;
-use crate::target::available;
-use crate::target::nats::MESSAGES_AT_ONCE;
-use crate::target::nats::Nats;
-use crate::target::nats::failed;
+use crate::target::nats::{MESSAGES_AT_ONCE, Nats, failed};
+use crate::target::{GROUP_IDLE, GroupConfig, GroupOrder, available};
 
 /// The limit on unacknowledged messages over all members. The server's default of 1,000 makes them
 /// wait for each other.

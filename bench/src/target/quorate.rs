@@ -5,27 +5,15 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::AckLevel;
-use quorate::BatchReport;
-use quorate::Client;
-use quorate::End;
-use quorate::ErrorCode;
-use quorate::Group;
-use quorate::MessageRef;
-use quorate::Producer;
-use quorate::ReportSink;
-use quorate::Start;
-use quorate::Subscription;
+use quorate::{
+    AckLevel, BatchReport, Client, End, ErrorCode, Group, MessageRef, Producer, ReportSink, Start,
+    Subscription,
+};
 
 use crate::error::BenchError;
-use crate::target::Acks;
-use crate::target::Consumer;
-use crate::target::ConsumerKind;
-use crate::target::GROUP_IDLE;
-use crate::target::GroupConfig;
-use crate::target::Publisher;
-use crate::target::Target;
-use crate::target::available;
+use crate::target::{
+    Acks, Consumer, ConsumerKind, GROUP_IDLE, GroupConfig, Publisher, Target, available,
+};
 
 /// Small enough for a batch to stay in the CPU cache.
 const RECORDS_AT_ONCE: usize = 256;

@@ -5,23 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redis::ClientTlsConfig;
-use redis::Pipeline;
-use redis::TlsCertificates;
-use redis::Value;
 use redis::aio::MultiplexedConnection;
+use redis::{ClientTlsConfig, Pipeline, TlsCertificates, Value};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::error::BenchError;
-use crate::target::AckBatcher;
-use crate::target::Acks;
-use crate::target::Consumer;
-use crate::target::ConsumerKind;
-use crate::target::GroupConfig;
-use crate::target::Publisher;
-use crate::target::Target;
 use crate::target::redis_member::RedisMember;
+use crate::target::{AckBatcher, Acks, Consumer, ConsumerKind, GroupConfig, Publisher, Target};
 
 /// Commands in one pipeline.
 const PIPELINE_MAX: usize = 1000;

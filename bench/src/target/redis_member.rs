@@ -2,18 +2,13 @@
 
 use std::sync::Arc;
 
-use redis::Cmd;
-use redis::Pipeline;
-use redis::Value;
 use redis::aio::MultiplexedConnection;
+use redis::{Cmd, Pipeline, Value};
 use tokio::task::JoinSet;
 
 use crate::error::BenchError;
 use crate::target::GROUP_IDLE;
-use crate::target::redis::MESSAGES_AT_ONCE;
-use crate::target::redis::entry;
-use crate::target::redis::failed;
-use crate::target::redis::first_stream;
+use crate::target::redis::{MESSAGES_AT_ONCE, entry, failed, first_stream};
 
 /// A client that requests the next messages before it handles the last ones, so that neither side waits for the other.
 /// Each request also acknowledges what was handled before it.

@@ -4,14 +4,10 @@
 mod wire;
 mod worker;
 
-pub(crate) use crate::workers::wire::Assignment;
-pub(crate) use crate::workers::wire::Channel;
-pub(crate) use crate::workers::wire::Consumers;
-pub(crate) use crate::workers::wire::MessageReader;
-pub(crate) use crate::workers::wire::MessageWriter;
-pub(crate) use crate::workers::wire::PaceConfig;
-pub(crate) use crate::workers::wire::TargetConfig;
-pub(crate) use crate::workers::wire::WorkerTotals;
+pub(crate) use crate::workers::wire::{
+    Assignment, Channel, Consumers, MessageReader, MessageWriter, PaceConfig, TargetConfig,
+    WorkerTotals,
+};
 
 pub use crate::workers::worker::run_worker;
 
@@ -22,8 +18,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::process::Child;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -31,8 +26,7 @@ use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::ledger::Published;
 use crate::meter::Row;
-use crate::workers::wire::Instruction;
-use crate::workers::wire::WorkerReport;
+use crate::workers::wire::{Instruction, WorkerReport};
 
 /// Reports of load generator processes that wait to be processed.
 const REPORTS_MAX: usize = 1024;

@@ -4,22 +4,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::AsyncWriteExt;
-use tokio::io::BufReader;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
-use tokio::net::unix::OwnedReadHalf;
-use tokio::net::unix::OwnedWriteHalf;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
-use crate::ledger::Published;
-use crate::ledger::Received;
-use crate::meter::LongestGap;
-use crate::meter::Row;
+use crate::ledger::{Published, Received};
+use crate::meter::{LongestGap, Row};
 use crate::target::GroupConfig;
 
 /// The broker that the load goes to. Each variant has its own [`Target`](crate::target::Target).

@@ -8,34 +8,20 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::JoinError;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
-use crate::ledger::Published;
-use crate::ledger::Received;
-use crate::load::ConsumerTask;
-use crate::load::Pace;
-use crate::load::PublisherTask;
-use crate::load::SlowestConsumer;
+use crate::ledger::{Published, Received};
+use crate::load::{ConsumerTask, Pace, PublisherTask, SlowestConsumer};
 use crate::machine;
-use crate::meter::Meter;
-use crate::meter::Window;
+use crate::meter::{Meter, Window};
 use crate::schedule::Schedule;
-use crate::target::Acks;
-use crate::target::ConsumerKind;
-use crate::target::Quorate;
-use crate::target::Target;
-use crate::workers::wire::Assignment;
-use crate::workers::wire::Channel;
-use crate::workers::wire::Instruction;
-use crate::workers::wire::MessageReader;
-use crate::workers::wire::MessageWriter;
-use crate::workers::wire::PaceConfig;
-use crate::workers::wire::TargetConfig;
-use crate::workers::wire::WorkerReport;
-use crate::workers::wire::WorkerTotals;
+use crate::target::{Acks, ConsumerKind, Quorate, Target};
+use crate::workers::wire::{
+    Assignment, Channel, Instruction, MessageReader, MessageWriter, PaceConfig, TargetConfig,
+    WorkerReport, WorkerTotals,
+};
 
 /// Time between two reports of complete rows.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);

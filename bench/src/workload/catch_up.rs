@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use crate::error::BenchError;
 use crate::params::Params;
-use crate::workers::Consumers;
-use crate::workers::PaceConfig;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunProgress;
-use crate::workload::phase;
-use crate::workload::phase::LoadPlan;
-use crate::workload::phase::Measurement;
-use crate::workload::results;
+use crate::workers::{Consumers, PaceConfig};
+use crate::workload::context::{RunContext, RunProgress};
+use crate::workload::phase::{LoadPlan, Measurement};
 use crate::workload::results::WorkloadResult;
+use crate::workload::{phase, results};
 
 /// The time limit for filling a topic with a fixed number of messages; no run comes near it.
 const FILLING_MAX: Duration = Duration::from_secs(86_400);

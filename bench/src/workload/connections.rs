@@ -4,13 +4,9 @@ use std::time::Duration;
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
-use crate::schema::Connections;
-use crate::schema::Results;
-use crate::workers::Consumers;
-use crate::workers::PaceConfig;
-use crate::workers::Workers;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunProgress;
+use crate::schema::{Connections, Results};
+use crate::workers::{Consumers, PaceConfig, Workers};
+use crate::workload::context::{RunContext, RunProgress};
 use crate::workload::phase;
 use crate::workload::phase::LoadPlan;
 use crate::workload::results::WorkloadResult;

@@ -6,13 +6,10 @@ use quorate::Client;
 
 use crate::clock;
 use crate::machine::ProcessMonitor;
-use crate::params::Mode;
-use crate::params::Params;
+use crate::params::{Mode, Params};
 use crate::schema::Second;
-use crate::target::GroupConfig;
-use crate::target::GroupOrder;
-use crate::workers::TargetConfig;
-use crate::workers::WorkerProgram;
+use crate::target::{GroupConfig, GroupOrder};
+use crate::workers::{TargetConfig, WorkerProgram};
 
 /// The inputs that the caller provides.
 #[derive(Clone, Copy)]

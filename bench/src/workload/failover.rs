@@ -4,15 +4,11 @@ use crate::error::BenchError;
 use crate::meter::LongestGap;
 use crate::schema::Failover;
 use crate::workers::WorkerTotals;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunProgress;
-use crate::workload::phase;
-use crate::workload::phase::Kill;
-use crate::workload::phase::LoadPlan;
-use crate::workload::results;
+use crate::workload::context::{RunContext, RunProgress};
+use crate::workload::phase::{Kill, LoadPlan};
 use crate::workload::results::WorkloadResult;
-use crate::workload::topic::PartitionLeader;
-use crate::workload::topic::Topic;
+use crate::workload::topic::{PartitionLeader, Topic};
+use crate::workload::{phase, results};
 
 pub(super) async fn run(
     context: &RunContext<'_>,

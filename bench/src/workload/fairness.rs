@@ -5,18 +5,13 @@ use std::time::Duration;
 
 use crate::error::BenchError;
 use crate::params::Params;
-use crate::schema::Interference;
-use crate::schema::Results;
-use crate::workers::Consumers;
-use crate::workers::PaceConfig;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunEnvironment;
-use crate::workload::context::RunProgress;
-use crate::workload::phase;
+use crate::schema::{Interference, Results};
+use crate::workers::{Consumers, PaceConfig};
+use crate::workload::context::{RunContext, RunEnvironment, RunProgress};
 use crate::workload::phase::LoadPlan;
-use crate::workload::results;
 use crate::workload::results::WorkloadResult;
 use crate::workload::topic::Topic;
+use crate::workload::{phase, results};
 
 /// The heavy load starts this much earlier, so that the modest publisher never sees an idle
 /// cluster.

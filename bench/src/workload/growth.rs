@@ -2,10 +2,7 @@
 //! quarter is ignored because caches, pools and the log fill up then. For the disk the maxima are compared, because its
 //! usage rises until retention removes a whole segment.
 
-use crate::schema::Growth;
-use crate::schema::Sample;
-use crate::schema::Second;
-use crate::schema::Usage;
+use crate::schema::{Growth, Sample, Second, Usage};
 
 /// The largest difference between two quarters that does not count as growth.
 struct Tolerance {

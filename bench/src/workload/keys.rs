@@ -8,17 +8,13 @@ use quorate::Client;
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::histogram::Latencies;
-use crate::params::Mode;
-use crate::params::Params;
-use crate::schema::Latency;
-use crate::schema::Lookups;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunProgress;
-use crate::workload::phase;
+use crate::params::{Mode, Params};
+use crate::schema::{Latency, Lookups};
+use crate::workload::context::{RunContext, RunProgress};
 use crate::workload::phase::LoadPlan;
-use crate::workload::results;
 use crate::workload::results::WorkloadResult;
 use crate::workload::topic::Topic;
+use crate::workload::{phase, results};
 
 /// The longest run against the uncompacted topic.
 const PLAIN_TIME_MAX: Duration = Duration::from_secs(10);

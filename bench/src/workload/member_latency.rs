@@ -3,16 +3,12 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Group;
-use quorate::Producer;
-use quorate::Start;
+use quorate::{Client, Group, Producer, Start};
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::histogram::Latencies;
-use crate::schema::MemberCosts;
-use crate::schema::Results;
+use crate::schema::{MemberCosts, Results};
 use crate::target::GroupOrder;
 use crate::workload::context::RunContext;
 

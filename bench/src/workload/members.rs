@@ -1,24 +1,19 @@
 //! `members`: the latency of consumer groups, and the memory that brokers need for idle members and for records in flight.
 
-use std::hash::BuildHasher;
-use std::hash::RandomState;
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Group;
-use quorate::GroupRecord;
+use quorate::{Client, Group, GroupRecord};
 use tokio::task::JoinSet;
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::machine::ProcessMonitor;
 use crate::schema::Results;
-use crate::workload::catch_up;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunProgress;
-use crate::workload::member_latency;
+use crate::workload::context::{RunContext, RunProgress};
 use crate::workload::results::WorkloadResult;
 use crate::workload::topic::Topic;
+use crate::workload::{catch_up, member_latency};
 
 /// Wait this long before the brokers' memory is read: a member has joined when the first broker has accepted it.
 const SETTLING: Duration = Duration::from_secs(2);

@@ -16,23 +16,18 @@ mod recovery;
 mod results;
 mod topic;
 
-pub use crate::workload::context::RunEnvironment;
-pub use crate::workload::context::RunProgress;
+pub use crate::workload::context::{RunEnvironment, RunProgress};
 
-use crate::clock;
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
-use crate::machine;
-use crate::params::Mode;
-use crate::params::Params;
+use crate::params::{Mode, Params};
 use crate::report::Run;
-use crate::schema::Report;
-use crate::schema::SCHEMA;
-use crate::schema::Tool;
+use crate::schema::{Report, SCHEMA, Tool};
 use crate::workload::context::RunContext;
 use crate::workload::phase::LoadPlan;
 use crate::workload::results::WorkloadResult;
 use crate::workload::topic::Topic;
+use crate::{clock, machine};
 
 /// Runs a workload. A topic that was created for the run is deleted afterwards.
 ///

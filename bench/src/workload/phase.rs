@@ -8,19 +8,12 @@ use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::machine;
 use crate::machine::ProcessMonitor;
-use crate::params::Mode;
-use crate::params::Params;
-use crate::report::Total;
-use crate::report::Totals;
-use crate::workers::Assignment;
-use crate::workers::Consumers;
-use crate::workers::Outcome;
-use crate::workers::PaceConfig;
-use crate::workers::RunEvent;
-use crate::workers::RunningWorkers;
-use crate::workers::Workers;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunProgress;
+use crate::params::{Mode, Params};
+use crate::report::{Total, Totals};
+use crate::workers::{
+    Assignment, Consumers, Outcome, PaceConfig, RunEvent, RunningWorkers, Workers,
+};
+use crate::workload::context::{RunContext, RunProgress};
 
 /// The most clients that connect at the same time: a broker accepts 50 handshakes at once from one address.
 const CONNECTING_MAX: u32 = 32;

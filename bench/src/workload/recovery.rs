@@ -5,14 +5,11 @@ use std::time::Duration;
 use crate::error::BenchError;
 use crate::machine::Suspended;
 use crate::schema::FollowerRecovery;
-use crate::workload::catch_up;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunProgress;
-use crate::workload::phase;
+use crate::workload::context::{RunContext, RunProgress};
 use crate::workload::phase::LoadPlan;
-use crate::workload::results;
 use crate::workload::results::WorkloadResult;
 use crate::workload::topic::Topic;
+use crate::workload::{catch_up, phase, results};
 
 /// Publishing ends when the follower has caught up, long before this time.
 const PUBLISHING_MAX: Duration = Duration::from_secs(3_600);

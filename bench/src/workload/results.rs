@@ -4,8 +4,7 @@ use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::params::Params;
 use crate::report::Interval;
-use crate::schema::Results;
-use crate::schema::Usage;
+use crate::schema::{Results, Usage};
 use crate::workload::phase::Measurement;
 
 /// The results of a workload.

@@ -3,22 +3,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate::BrokerId;
-use quorate::Client;
-use quorate::Flush;
-use quorate::PartitionDescription;
-use quorate::Storage;
+use quorate::{BrokerId, Client, Flush, PartitionDescription, Storage};
 
 use crate::error::BenchError;
 use crate::machine;
-use crate::params::Mode;
-use crate::params::Params;
+use crate::params::{Mode, Params};
 use crate::schema::ClusterFacts;
 use crate::workers::TargetConfig;
 use crate::workload::context;
-use crate::workload::context::RunContext;
-use crate::workload::context::RunEnvironment;
-use crate::workload::context::ServerProcess;
+use crate::workload::context::{RunContext, RunEnvironment, ServerProcess};
 
 /// The longest wait until all partitions have a leader and all replicas are in sync.
 const READY_WITHIN: Duration = Duration::from_secs(30);

@@ -5,9 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_protocol::Access;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Permission;
+use quorate_protocol::{Access, ErrorCode, Permission};
 
 /// An action as the audit log and the cluster's history describe it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,17 +2,10 @@
 //!
 //! A rule that denies wins over all that allow, and what no rule allows is refused.
 
-use quorate_protocol::Access;
-use quorate_protocol::Permission;
+use quorate_protocol::{Access, Permission};
 
-use crate::auth::actions::ALL;
-use crate::auth::actions::Actions;
-use crate::auth::actions::CONSUME;
-use crate::auth::actions::MONITOR;
-use crate::auth::actions::SEE;
-use crate::auth::actions::needed;
-use crate::auth::identity::Principal;
-use crate::auth::identity::Role;
+use crate::auth::actions::{ALL, Actions, CONSUME, MONITOR, SEE, needed};
+use crate::auth::identity::{Principal, Role};
 use crate::auth::permission::permits;
 
 /// Maximum rules in a cluster.

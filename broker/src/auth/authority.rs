@@ -2,14 +2,10 @@
 //!
 //! The private keys of the CAs are read for each certificate and not kept in memory.
 
-use std::path::Path;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_certs::Authority;
-use quorate_certs::key_number;
+use quorate_certs::{Authority, key_number};
 use thiserror::Error;
 
 use crate::auth::identity::Role;

@@ -7,21 +7,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_protocol::Access;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Permission;
-use quorate_protocol::SessionId;
+use quorate_protocol::{Access, ErrorCode, Permission, SessionId};
 
-use crate::audit::Audit;
-use crate::audit::AuditEvent;
-use crate::audit::AuditedAction;
-use crate::auth::access_rules::AccessDenied;
-use crate::auth::access_rules::AccessRules;
+use crate::audit::{Audit, AuditEvent, AuditedAction};
+use crate::auth::access_rules::{AccessDenied, AccessRules};
 use crate::auth::identity::Principal;
 use crate::auth::refusal_sampler::RefusalSampler;
-use crate::auth::revocations::Credential;
-use crate::auth::revocations::Revocations;
-use crate::auth::revocations::Revoked;
+use crate::auth::revocations::{Credential, Revocations, Revoked};
 use crate::auth::used_access::AccessRecorder;
 use crate::clock::Clock;
 use crate::metrics::Metrics;

@@ -118,15 +118,11 @@ fn malformed(reason: impl ToString) -> CertificateError {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rcgen::CertificateParams;
-    use rcgen::KeyPair;
-    use rcgen::SanType;
     use rcgen::string::Ia5String;
+    use rcgen::{CertificateParams, KeyPair, SanType};
 
     use super::*;
-    use crate::auth::IdentityError;
-    use crate::auth::Principal;
-    use crate::auth::TrustDomain;
+    use crate::auth::{IdentityError, Principal, TrustDomain};
 
     fn uri(text: &str) -> SanType {
         SanType::URI(Ia5String::try_from(text).unwrap())

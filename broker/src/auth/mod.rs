@@ -13,35 +13,20 @@ mod refusal_sampler;
 mod revocations;
 mod used_access;
 
-pub use crate::auth::access_rules::ACCESS_RULES_MAX;
-pub use crate::auth::access_rules::AccessDenied;
-pub use crate::auth::access_rules::AccessRule;
-pub use crate::auth::access_rules::AccessRules;
 pub(crate) use crate::auth::access_rules::GROUP_PREFIX;
-pub use crate::auth::access_rules::check_principals;
+pub use crate::auth::access_rules::{
+    ACCESS_RULES_MAX, AccessDenied, AccessRule, AccessRules, check_principals,
+};
 pub use crate::auth::actions::Actions;
-pub use crate::auth::authority::AuthorityError;
-pub use crate::auth::authority::CertificateAuthority;
-pub use crate::auth::authority::NewCertificate;
 pub(crate) use crate::auth::authority::requested_key;
-pub use crate::auth::authorizer::Authorizer;
-pub(crate) use crate::auth::authorizer::Policy;
-pub(crate) use crate::auth::authorizer::PolicyChange;
-pub use crate::auth::authorizer::Requester;
-pub use crate::auth::certificate::Certificate;
-pub use crate::auth::certificate::CertificateError;
-pub use crate::auth::identity::IdentityError;
-pub use crate::auth::identity::Principal;
-pub use crate::auth::identity::PrincipalKey;
-pub use crate::auth::identity::Role;
-pub use crate::auth::identity::TrustDomain;
+pub use crate::auth::authority::{AuthorityError, CertificateAuthority, NewCertificate};
+pub use crate::auth::authorizer::{Authorizer, Requester};
+pub(crate) use crate::auth::authorizer::{Policy, PolicyChange};
+pub use crate::auth::certificate::{Certificate, CertificateError};
+pub use crate::auth::identity::{IdentityError, Principal, PrincipalKey, Role, TrustDomain};
 pub use crate::auth::permission::permits;
-pub use crate::auth::revocations::Credential;
-pub use crate::auth::revocations::Revocation;
-pub use crate::auth::revocations::Revocations;
-pub use crate::auth::revocations::Revoked;
-pub use crate::auth::used_access::AccessRecorder;
-pub use crate::auth::used_access::Use;
+pub use crate::auth::revocations::{Credential, Revocation, Revocations, Revoked};
+pub use crate::auth::used_access::{AccessRecorder, Use};
 pub use quorate_protocol::Permission;
 /// The name of [`Permission`] in version 0.2.
 pub use quorate_protocol::Permission as Operation;

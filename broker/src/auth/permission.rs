@@ -2,8 +2,7 @@
 
 use quorate_protocol::Permission;
 
-use crate::auth::Principal;
-use crate::auth::Role;
+use crate::auth::{Principal, Role};
 
 /// Whether the role of a principal has a permission. Access rules can forbid more.
 #[must_use]

@@ -49,8 +49,7 @@ impl RefusalSampler {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::Access;
-    use quorate_protocol::Permission;
+    use quorate_protocol::{Access, Permission};
 
     use super::*;
 

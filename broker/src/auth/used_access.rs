@@ -1,15 +1,13 @@
 //! Records which access clients have used, so that an administrator can write rules that allow it.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use quorate_protocol::Permission;
 
 use crate::auth::actions::action_of;
-use crate::auth::identity::Principal;
-use crate::auth::identity::Role;
+use crate::auth::identity::{Principal, Role};
 
 /// Maximum entries. Further ones are not recorded.
 const ENTRIES_MAX: usize = 65_536;

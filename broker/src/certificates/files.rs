@@ -3,17 +3,13 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Notify;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::CertificateAuthority;
 use crate::certificates::renewal::CertificateRenewal;
 use crate::clock::Clock;
-use crate::config::ChangedFiles;
-use crate::config::FileChange;
-use crate::config::TlsFiles;
-use crate::config::TlsMaterial;
+use crate::config::{ChangedFiles, FileChange, TlsFiles, TlsMaterial};
 use crate::metadata::LocalStatus;
 use crate::transport::BrokerTls;
 

@@ -3,8 +3,7 @@
 
 use std::io;
 use std::ops::RangeInclusive;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +11,9 @@ use quorate_pem::Replacement;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::AuthorityError;
-use crate::auth::Certificate;
-use crate::auth::CertificateAuthority;
+use crate::auth::{AuthorityError, Certificate, CertificateAuthority};
 use crate::clock::Clock;
-use crate::config::Config;
-use crate::config::FileError;
-use crate::config::TlsFiles;
+use crate::config::{Config, FileError, TlsFiles};
 use crate::transport::BrokerTls;
 
 /// Maximum sleep before the wall clock is read again, in case it was set.

@@ -10,12 +10,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::CheckedClock;
-use crate::clock::Clock;
-use crate::metadata::CertificateState;
-use crate::metadata::LocalStatus;
-use crate::metrics::Metrics;
-use crate::metrics::float;
+use crate::clock::{CheckedClock, Clock};
+use crate::metadata::{CertificateState, LocalStatus};
+use crate::metrics::{Metrics, float};
 use crate::transport::BrokerTls;
 
 /// Time between two checks.

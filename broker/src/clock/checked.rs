@@ -2,18 +2,13 @@
 //! Log messages call it the "time of records".
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::clock::Clock;
-use crate::clock::selector::Readings;
-use crate::clock::selector::TimeSelector;
-use crate::clock::selector::micros;
-use crate::clock::signed_difference;
+use crate::clock::selector::{Readings, TimeSelector, micros};
+use crate::clock::{Clock, signed_difference};
 
 /// Time between two checks whether the clock has settled.
 const SETTLING: Duration = Duration::from_millis(10);

@@ -1,8 +1,7 @@
 //! Hybrid logical time: close to wall time, but always strictly increasing.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_protocol::HybridTime;
 

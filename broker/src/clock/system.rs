@@ -1,11 +1,8 @@
 //! The machine's clocks.
 
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use rustix::time::ClockId;
-use rustix::time::Timespec;
-use rustix::time::clock_gettime;
+use rustix::time::{ClockId, Timespec, clock_gettime};
 
 use crate::clock::Clock;
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Interval;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Interval, MissedTickBehavior};
 
 /// Ticks at each multiple of `period` on a clock that shows `now`. A late tick does not move the later ones, and missed ticks are
 /// dropped.

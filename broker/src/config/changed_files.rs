@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::files::FileError;
-use crate::config::files::TlsMaterial;
+use crate::config::files::{FileError, TlsMaterial};
 
 /// Polling interval. Contents are compared, because file system events are unreliable in mounted
 /// directories.

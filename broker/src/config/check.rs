@@ -1,13 +1,11 @@
 //! Validates the type and range of a setting's value.
 
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use crate::config::error::ConfigError;
 use crate::config::key::Form;
-use crate::config::raw::RawSetting;
-use crate::config::raw::RawValue;
+use crate::config::raw::{RawSetting, RawValue};
 use crate::config::value::Unit;
 
 /// The longest text of a setting, in bytes.

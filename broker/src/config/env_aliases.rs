@@ -5,8 +5,7 @@
 //! configuration file.
 
 use crate::config::error::ConfigError;
-use crate::config::raw::RawSetting;
-use crate::config::raw::RawValue;
+use crate::config::raw::{RawSetting, RawValue};
 use crate::config::source::SettingSource;
 
 /// (variable, the keys it sets with their values; `{}` stands for the variable's text)

@@ -1,10 +1,6 @@
 //! The commented example configuration, generated from the table of keys.
 
-use crate::config::key::Form;
-use crate::config::key::KEYS;
-use crate::config::key::Key;
-use crate::config::key::KeyDefault;
-use crate::config::key::sections;
+use crate::config::key::{Form, KEYS, Key, KeyDefault, sections};
 use crate::config::peers::FIELDS;
 use crate::config::reload::LIVE_KEYS;
 use crate::config::value::Unit;

@@ -2,13 +2,11 @@
 //!
 //! A private key that other users can access is refused, not loaded with a warning.
 
-use std::fmt;
 use std::fs::File;
-use std::io;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use quorate_pem::PemError;
 use thiserror::Error;

@@ -1,7 +1,6 @@
 //! The table of all configuration keys: section, name, form, range, default and description.
 
-use crate::config::value::PrintedValue;
-use crate::config::value::Unit;
+use crate::config::value::{PrintedValue, Unit};
 
 /// The accepted values of a key.
 #[derive(Clone, Copy, Debug)]

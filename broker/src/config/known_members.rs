@@ -1,9 +1,7 @@
 //! The format of the file in which a broker stores its cluster's id and member brokers.
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ClusterId;
-use toml::Table;
-use toml::Value;
+use quorate_protocol::{BrokerId, ClusterId};
+use toml::{Table, Value};
 
 use crate::config::peers::PeerSeed;
 

@@ -2,32 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_protocol::BrokerId;
 
-use crate::config::env_aliases;
 use crate::config::error::ConfigError;
 use crate::config::files::read_text;
 use crate::config::gateway::GatewayConfig;
-use crate::config::merge::Settings;
-use crate::config::merge::env_settings;
-use crate::config::merge::flag_settings;
-use crate::config::peers::PeerList;
-use crate::config::peers::PeerSeed;
-use crate::config::print;
-use crate::config::sections::AuditConfig;
-use crate::config::sections::LimitsConfig;
-use crate::config::sections::ListenersConfig;
-use crate::config::sections::LoggingConfig;
-use crate::config::sections::MetricsConfig;
-use crate::config::sections::NodeConfig;
-use crate::config::sections::RaftConfig;
-use crate::config::sections::StorageConfig;
-use crate::config::sections::TlsFiles;
+use crate::config::merge::{Settings, env_settings, flag_settings};
+use crate::config::peers::{PeerList, PeerSeed};
+use crate::config::sections::{
+    AuditConfig, LimitsConfig, ListenersConfig, LoggingConfig, MetricsConfig, NodeConfig,
+    RaftConfig, StorageConfig, TlsFiles,
+};
 use crate::config::source::SettingSource;
-use crate::config::toml_file;
+use crate::config::{env_aliases, print, toml_file};
 
 /// The complete configuration of a broker.
 #[derive(Clone, Debug)]

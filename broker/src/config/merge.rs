@@ -9,15 +9,11 @@ use std::time::Duration;
 
 use quorate_protocol::ByteSize;
 
-use crate::config::check::Value;
-use crate::config::check::check_form;
+use crate::config::check::{Value, check_form};
 use crate::config::error::ConfigError;
-use crate::config::key::KEYS;
-use crate::config::key::Key;
-use crate::config::key::KeyDefault;
+use crate::config::key::{KEYS, Key, KeyDefault};
 use crate::config::nearest::nearest_key;
-use crate::config::raw::RawSetting;
-use crate::config::raw::RawValue;
+use crate::config::raw::{RawSetting, RawValue};
 use crate::config::source::SettingSource;
 
 /// Maximum number of characters of an unknown key in an error message.

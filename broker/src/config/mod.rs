@@ -24,30 +24,20 @@ mod source;
 mod toml_file;
 mod value;
 
-pub use crate::config::changed_files::ChangedFiles;
-pub use crate::config::changed_files::FileChange;
+pub use crate::config::changed_files::{ChangedFiles, FileChange};
 pub use crate::config::env_aliases::is_setting;
 pub use crate::config::error::ConfigError;
 pub use crate::config::example::example_toml;
-pub use crate::config::files::FileError;
-pub use crate::config::files::TlsMaterial;
+pub use crate::config::files::{FileError, TlsMaterial};
 pub use crate::config::gateway::GatewayConfig;
 pub(crate) use crate::config::known_members::KnownMembers;
 pub use crate::config::load::Config;
 pub use crate::config::peers::PeerSeed;
-pub use crate::config::reload::ConfigSource;
-pub use crate::config::reload::ReloadReport;
-pub use crate::config::sections::AuditConfig;
-pub use crate::config::sections::LimitsConfig;
-pub use crate::config::sections::ListenersConfig;
-pub use crate::config::sections::LogFormat;
-pub use crate::config::sections::LogLevel;
-pub use crate::config::sections::LoggingConfig;
-pub use crate::config::sections::MetricsConfig;
-pub use crate::config::sections::NodeConfig;
-pub use crate::config::sections::RaftConfig;
-pub use crate::config::sections::StorageConfig;
-pub use crate::config::sections::TlsFiles;
+pub use crate::config::reload::{ConfigSource, ReloadReport};
+pub use crate::config::sections::{
+    AuditConfig, LimitsConfig, ListenersConfig, LogFormat, LogLevel, LoggingConfig, MetricsConfig,
+    NodeConfig, RaftConfig, StorageConfig, TlsFiles,
+};
 pub use crate::config::source::SettingSource;
 
 #[cfg(test)]
@@ -56,8 +46,7 @@ mod tests {
     use std::path::Path;
     use std::time::Duration;
 
-    use quorate_protocol::BrokerId;
-    use quorate_protocol::ByteSize;
+    use quorate_protocol::{BrokerId, ByteSize};
 
     use super::*;
 

@@ -7,14 +7,12 @@ use std::collections::BTreeSet;
 
 use quorate_protocol::BrokerId;
 
-use crate::config::check::Value;
-use crate::config::check::check_form;
+use crate::config::check::{Value, check_form};
 use crate::config::error::ConfigError;
 use crate::config::key::Form;
 use crate::config::raw::RawSetting;
 use crate::config::source::SettingSource;
-use crate::config::value::PrintedValue;
-use crate::config::value::Unit;
+use crate::config::value::{PrintedValue, Unit};
 
 /// Maximum number of brokers of a cluster.
 const PEERS_MAX: usize = 64;

@@ -3,10 +3,7 @@
 use quorate_net::without_secrets;
 
 use crate::config::check::Value;
-use crate::config::key::Form;
-use crate::config::key::KEYS;
-use crate::config::key::Key;
-use crate::config::key::sections;
+use crate::config::key::{Form, KEYS, Key, sections};
 use crate::config::merge::Settings;
 use crate::config::peers::PeerList;
 use crate::config::value::PrintedValue;

@@ -1,12 +1,10 @@
 //! The typed settings of each section of the configuration.
 
 use std::net::SocketAddr;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
+use quorate_protocol::{BrokerId, ByteSize};
 
 use crate::config::merge::Settings;
 

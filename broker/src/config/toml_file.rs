@@ -1,15 +1,11 @@
 //! Parses the text of `quorate.toml` into keys and values with their lines.
 
 use toml::Spanned;
-use toml::de::DeArray;
-use toml::de::DeString;
-use toml::de::DeTable;
-use toml::de::DeValue;
+use toml::de::{DeArray, DeString, DeTable, DeValue};
 
 use crate::config::error::ConfigError;
 use crate::config::peers::RawPeer;
-use crate::config::raw::RawSetting;
-use crate::config::raw::RawValue;
+use crate::config::raw::{RawSetting, RawValue};
 use crate::config::source::SettingSource;
 
 /// The only section that is a list of tables.

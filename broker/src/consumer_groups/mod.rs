@@ -19,9 +19,7 @@ use std::sync::Arc;
 
 pub(crate) use admin::viewer::Viewer;
 pub(crate) use runtime::membership::Membership;
-pub use runtime::service::ConsumerGroups;
-pub use runtime::service::GroupError;
-pub use runtime::service::GroupParts;
+pub use runtime::service::{ConsumerGroups, GroupError, GroupParts};
 
 impl ConsumerGroups {
     /// Starts the background tasks that all groups share.

@@ -1,8 +1,7 @@
 //! Reads the cgroup memory limit of this process, which containers set.
 
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Lists the cgroups of this process, one line `NUMBER:CONTROLLERS:PATH` per hierarchy.
 const OWN_GROUPS: &str = "/proc/self/cgroup";

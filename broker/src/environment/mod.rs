@@ -4,27 +4,19 @@
 
 mod memory_limit;
 
-use std::fmt;
-use std::io;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::{fmt, io};
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::FEATURE_LEVELS;
-use quorate_storage::DiskStorage;
-use quorate_storage::Storage;
+use quorate_protocol::{ByteSize, FEATURE_LEVELS};
+use quorate_storage::{DiskStorage, Storage};
 
 use crate::audit::AuditLog;
-use crate::clock::Clock;
-use crate::clock::SystemClock;
+use crate::clock::{Clock, SystemClock};
 use crate::config::ConfigSource;
 use crate::metadata::Entropy;
-use crate::metrics::Metrics;
-use crate::metrics::SpanSink;
-use crate::metrics::TimedStorage;
-use crate::transport::Crypto;
-use crate::transport::Socket;
+use crate::metrics::{Metrics, SpanSink, TimedStorage};
+use crate::transport::{Crypto, Socket};
 
 /// Binds a UDP socket.
 pub type Sockets = Arc<dyn Fn(SocketAddr) -> io::Result<Socket> + Send + Sync>;

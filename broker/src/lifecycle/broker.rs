@@ -5,29 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
-use quorate_storage::DataDir;
-use quorate_storage::IoPool;
-use quorate_storage::Storage;
-use tokio::sync::Notify;
-use tokio::sync::oneshot;
-use tokio::sync::watch::Receiver;
-use tokio::sync::watch::Sender;
+use quorate_storage::{DataDir, IoPool, Storage};
+use tokio::sync::watch::{Receiver, Sender};
+use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::config::Config;
-use crate::config::ReloadReport;
+use crate::config::{Config, ReloadReport};
 use crate::environment::Environment;
 use crate::lifecycle::reload::Reloader;
-use crate::metadata::LocalStatus;
-use crate::metadata::Metadata;
-use crate::metadata::Reload;
+use crate::metadata::{LocalStatus, Metadata, Reload};
 use crate::monitor::Monitor;
 use crate::monitor::failures::Exit;
 use crate::monitor::raft_groups::RaftGroups;
 use crate::peers::Peers;
-use crate::session::Diagnostics;
-use crate::session::Service;
+use crate::session::{Diagnostics, Service};
 use crate::transport::Listener;
 
 /// How long sessions may take to end after the clients have disconnected, and other tasks after the logs are closed.

@@ -8,21 +8,14 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_storage::DataDir;
-use quorate_storage::StartHistory;
-use quorate_storage::Storage;
-use quorate_storage::StorageIdentity;
-use quorate_storage::log_identity;
+use quorate_storage::{DataDir, StartHistory, Storage, StorageIdentity, log_identity};
 
-use crate::config::Config;
-use crate::config::PeerSeed;
+use crate::config::{Config, PeerSeed};
 use crate::environment::Environment;
 use crate::lifecycle::error::StartError;
-use crate::lifecycle::membership_file::MembershipFile;
-use crate::lifecycle::membership_file::knows_peers;
+use crate::lifecycle::membership_file::{MembershipFile, knows_peers};
 use crate::metadata;
-use crate::metadata::ClusterOrigin;
-use crate::metadata::FirstStart;
+use crate::metadata::{ClusterOrigin, FirstStart};
 
 /// What to do with the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -243,18 +236,8 @@ fn create_data(config: &Config, environment: &Environment) -> Result<DataDir, St
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use quorate_protocol::GroupId;
-    use quorate_protocol::GroupTag;
-    use quorate_protocol::HybridTime;
-    use quorate_protocol::LogIndex;
-    use quorate_protocol::Offset;
-    use quorate_protocol::ReplicaId;
-    use quorate_protocol::Term;
-    use quorate_storage::Access;
-    use quorate_storage::Checkpoint;
-    use quorate_storage::LogIdentity;
-    use quorate_storage::SimulatedStorage;
-    use quorate_storage::create_log;
+    use quorate_protocol::{GroupId, GroupTag, HybridTime, LogIndex, Offset, ReplicaId, Term};
+    use quorate_storage::{Access, Checkpoint, LogIdentity, SimulatedStorage, create_log};
 
     use super::*;
 

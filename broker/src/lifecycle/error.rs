@@ -4,16 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ClusterId;
+use quorate_protocol::{BrokerId, ClusterId};
 use quorate_storage::DataDirError;
 
-use crate::auth;
 use crate::certificates::renewal::RenewalError;
-use crate::config;
-use crate::metadata;
-use crate::replication;
-use crate::transport;
+use crate::{auth, config, metadata, replication, transport};
 
 /// Why a broker did not start. The text of each error says what to do.
 #[derive(Debug, thiserror::Error)]

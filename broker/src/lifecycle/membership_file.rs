@@ -7,16 +7,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use quorate_storage::IoPool;
-use quorate_storage::Storage;
-use quorate_storage::read_file;
-use quorate_storage::write_file;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use quorate_storage::{IoPool, Storage, read_file, write_file};
+use tokio::sync::{oneshot, watch};
 
-use crate::config::Config;
-use crate::config::KnownMembers;
-use crate::config::PeerSeed;
+use crate::config::{Config, KnownMembers, PeerSeed};
 use crate::environment::Environment;
 use crate::lifecycle::error::StartError;
 use crate::metadata::Topology;

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use quorate_protocol::ByteSize;
 
-use crate::config;
-use crate::replication;
+use crate::{config, replication};
 
 /// In-memory topics may use the broker's memory divided by this.
 const MEMORY_TOPICS_SHARE: u64 = 2;

@@ -6,12 +6,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::config::Config;
-use crate::config::ConfigSource;
-use crate::config::ReloadReport;
+use crate::config::{Config, ConfigSource, ReloadReport};
 use crate::metadata;
-use crate::metadata::Metadata;
-use crate::metadata::Reload;
+use crate::metadata::{Metadata, Reload};
 use crate::peers::BoxFuture;
 use crate::session::Service;
 use crate::transport::Listener;

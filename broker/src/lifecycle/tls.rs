@@ -9,8 +9,7 @@ use crate::certificates::renewal::prepare_certificate;
 use crate::config::Config;
 use crate::environment::Environment;
 use crate::lifecycle::error::StartError;
-use crate::transport::BindError;
-use crate::transport::BrokerTls;
+use crate::transport::{BindError, BrokerTls};
 
 /// Reads and checks the files. Before that, issues or renews this broker's certificate if it has to.
 pub(crate) fn load_certificates(

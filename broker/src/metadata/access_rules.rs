@@ -3,27 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::AccessRuleList;
-use quorate_protocol::AccessRuleText;
-use quorate_protocol::AccessRulesChanged;
-use quorate_protocol::Bounded;
-use quorate_protocol::ChangeAccessRules;
-use quorate_protocol::Text;
-use quorate_protocol::TopicName;
+use quorate_protocol::{
+    AccessRuleList, AccessRuleText, AccessRulesChanged, Bounded, ChangeAccessRules, Text, TopicName,
+};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::auth::AccessRule;
-use crate::auth::AccessRules;
-use crate::auth::Actions;
-use crate::auth::GROUP_PREFIX;
-use crate::auth::Policy;
-use crate::auth::PolicyChange;
-use crate::auth::Revocations;
-use crate::auth::check_principals;
+use crate::auth::{
+    AccessRule, AccessRules, Actions, GROUP_PREFIX, Policy, PolicyChange, Revocations,
+    check_principals,
+};
 use crate::metadata::error::MetadataError;
-use crate::metadata::handle::Metadata;
-use crate::metadata::handle::unexpected_effect;
+use crate::metadata::handle::{Metadata, unexpected_effect};
 use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::AccessRulesChanged;
-use quorate_protocol::AccessTrialEnded;
-use quorate_protocol::TryAccessRules;
+use quorate_protocol::{AccessRulesChanged, AccessTrialEnded, TryAccessRules};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;

@@ -2,26 +2,15 @@
 
 use std::time::Duration;
 
-use quorate_protocol::AlterTopic;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
-use quorate_protocol::PeerExpired;
-use quorate_protocol::PeerExpiredReply;
-use quorate_protocol::StorageMode;
-use quorate_protocol::Text;
-use quorate_protocol::TopicAltered;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
-use quorate_protocol::quantity::counted;
-use quorate_protocol::quantity::rounded_size;
+use quorate_protocol::quantity::{counted, rounded_size};
+use quorate_protocol::{
+    AlterTopic, Body, Bounded, ErrorCode, Op, PeerExpired, PeerExpiredReply, StorageMode, Text,
+    TopicAltered, TopicName, TopicSettings,
+};
 
 use crate::metadata::error::MetadataError;
-use crate::metadata::handle::Metadata;
-use crate::metadata::handle::unexpected_effect;
-use crate::metadata::reconciler::safety::broker_list;
-use crate::metadata::reconciler::safety::waits_for_brokers;
+use crate::metadata::handle::{Metadata, unexpected_effect};
+use crate::metadata::reconciler::safety::{broker_list, waits_for_brokers};
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::to_usize;

@@ -1,7 +1,6 @@
 //! Auto-creates a topic when a producer first opens it.
 
-use quorate_protocol::CreateTopic;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{CreateTopic, TopicSettings};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;

@@ -2,20 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupSet;
-use quorate_protocol::GroupSetting;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::SetGroup;
-use quorate_protocol::TopicName;
+use quorate_protocol::{ErrorCode, GroupSet, GroupSetting, GroupSettings, SetGroup, TopicName};
 
 use crate::auth::Principal;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::consumer_groups::ConsumerGroup;
-use crate::metadata::state::consumer_groups::GroupCommand;
-use crate::metadata::state::consumer_groups::unknown_group;
+use crate::metadata::state::consumer_groups::{ConsumerGroup, GroupCommand, unknown_group};
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::validate;
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::Text;
+use quorate_protocol::{ClusterChanged, Text};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

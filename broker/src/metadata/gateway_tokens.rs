@@ -2,25 +2,18 @@
 
 use std::time::Duration;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::CreateGatewayToken;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GatewayTokenCreated;
-use quorate_protocol::GatewayTokenInfo;
-use quorate_protocol::GatewayTokenList;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Bounded, CreateGatewayToken, ErrorCode, GatewayTokenCreated, GatewayTokenInfo,
+    GatewayTokenList, Text,
+};
 
-use crate::auth::Credential;
-use crate::auth::Principal;
-use crate::auth::Role;
-use crate::auth::TrustDomain;
+use crate::auth::{Credential, Principal, Role, TrustDomain};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
-use crate::metadata::state::gateway_tokens::GatewayCommand;
-use crate::metadata::state::gateway_tokens::GatewayToken;
-use crate::metadata::state::gateway_tokens::ID_DIGITS;
-use crate::metadata::state::gateway_tokens::no_such_token;
+use crate::metadata::state::gateway_tokens::{
+    GatewayCommand, GatewayToken, ID_DIGITS, no_such_token,
+};
 
 const HASH_DIGITS: usize = 64;
 /// The longest lifetime of a token that expires: 100 years.

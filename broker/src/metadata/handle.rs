@@ -5,28 +5,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use parking_lot::RwLock;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ClusterChange;
-use quorate_protocol::ClusterChangeKind;
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::ClusterStatus;
-use quorate_protocol::ClusterStatusRequest;
-use quorate_protocol::CreateTopic;
-use quorate_protocol::DeleteTopic;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupId;
-use quorate_protocol::InitProducer;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerGranted;
-use quorate_protocol::ProducerId;
-use quorate_protocol::Term;
-use quorate_protocol::TopicCreated;
-use quorate_protocol::TopicDeleted;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
+use parking_lot::{Mutex, RwLock};
 use quorate_protocol::quantity::counted;
+use quorate_protocol::{
+    BrokerId, ClusterChange, ClusterChangeKind, ClusterChanged, ClusterStatus,
+    ClusterStatusRequest, CreateTopic, DeleteTopic, ErrorCode, GroupId, InitProducer,
+    ProducerEpoch, ProducerGranted, ProducerId, Term, TopicCreated, TopicDeleted, TopicId,
+    TopicName,
+};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -38,18 +24,14 @@ use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reports::cluster_status::StatusBuilder;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::peer_requests::PeerRequestHandler;
-use crate::metadata::settings::Config;
-use crate::metadata::settings::Entropy;
-use crate::metadata::settings::LocalStatus;
+use crate::metadata::settings::{Config, Entropy, LocalStatus};
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::history::HistoryEntry;
 use crate::metadata::state::limits::REPLICAS_DEFAULT;
 use crate::metadata::state::machine::AppliedMetadata;
-use crate::metadata::state::producers::NamedProducer;
-use crate::metadata::state::producers::ProducerIdBlock;
-use crate::metadata::state::topology::Topic;
-use crate::metadata::state::topology::Topology;
+use crate::metadata::state::producers::{NamedProducer, ProducerIdBlock};
+use crate::metadata::state::topology::{Topic, Topology};
 use crate::metadata::state::validate;
 use crate::metadata::state::validate::Limits;
 use crate::partition::Registry;

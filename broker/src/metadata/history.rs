@@ -1,9 +1,6 @@
 //! Lists the newest changes of the cluster.
 
-use quorate_protocol::Bounded;
-use quorate_protocol::HistoryEntryText;
-use quorate_protocol::HistoryList;
-use quorate_protocol::Text;
+use quorate_protocol::{Bounded, HistoryEntryText, HistoryList, Text};
 
 use crate::metadata::handle::Metadata;
 

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
 
-use crate::auth::Credential;
-use crate::auth::Principal;
+use crate::auth::{Credential, Principal};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;

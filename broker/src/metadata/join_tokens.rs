@@ -1,16 +1,13 @@
 //! Creates, uses and withdraws join tokens.
 
-use quorate_protocol::JoinTokenInfo;
-use quorate_protocol::Text;
+use quorate_protocol::{JoinTokenInfo, Text};
 
 use crate::auth::Credential;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::credentials::CredentialCommand;
-use crate::metadata::state::join_tokens::JoinToken;
-use crate::metadata::state::join_tokens::JoinTokenCommand;
-use crate::metadata::state::join_tokens::refused;
+use crate::metadata::state::join_tokens::{JoinToken, JoinTokenCommand, refused};
 
 impl Metadata {
     /// The join tokens, as far as this broker has applied the metadata, ordered by expiry.

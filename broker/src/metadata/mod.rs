@@ -32,40 +32,26 @@ mod start;
 mod state;
 
 pub use error::MetadataError;
-pub use handle::Metadata;
-pub use handle::MetadataHealth;
+pub use handle::{Metadata, MetadataHealth};
 pub(crate) use quorum::directory::members_from_seeds;
 pub use reload_slot::Reload;
 pub(crate) use reports::consumers::TopicConsumers;
 pub use reports::describe;
 pub use reports::leaders::Leaders;
-pub use settings::CertificateState;
-pub use settings::Config;
-pub use settings::Entropy;
-pub use settings::Environment;
-pub use settings::FirstStart;
-pub use settings::LocalStatus;
-pub use settings::MetadataStartError;
-pub use state::consumer_groups::ConsumerGroup;
-pub use state::consumer_groups::GroupAuthors;
+pub use settings::{
+    CertificateState, Config, Entropy, Environment, FirstStart, LocalStatus, MetadataStartError,
+};
+pub use state::consumer_groups::{ConsumerGroup, GroupAuthors};
 pub use state::gateway_tokens::GatewayToken;
 pub(crate) use state::gateway_tokens::ID_DIGITS as GATEWAY_TOKEN_ID_DIGITS;
 pub use state::history::HistoryEntry;
-pub(crate) use state::join_tokens::JoinToken;
-pub(crate) use state::join_tokens::USES_MAX as JOIN_TOKEN_USES_MAX;
+pub(crate) use state::join_tokens::{JoinToken, USES_MAX as JOIN_TOKEN_USES_MAX};
 pub use state::level_file::load_feature_level;
-pub use state::machine::CommandReply;
-pub use state::machine::MetadataMachine;
-pub use state::machine::Proposal;
-pub use state::origin::ClusterOrigin;
-pub use state::origin::OriginError;
-pub use state::topology::AssignedReplica;
-pub use state::topology::Assignment;
-pub use state::topology::BrokerRecord;
-pub use state::topology::PlannedMove;
-pub use state::topology::Registration;
-pub use state::topology::Topic;
-pub use state::topology::Topology;
+pub use state::machine::{CommandReply, MetadataMachine, Proposal};
+pub use state::origin::{ClusterOrigin, OriginError};
+pub use state::topology::{
+    AssignedReplica, Assignment, BrokerRecord, PlannedMove, Registration, Topic, Topology,
+};
 pub use state::validate::Limits;
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Creates, changes and removes quotas.
 
-use quorate_protocol::ChangeQuota;
-use quorate_protocol::QuotaText;
+use quorate_protocol::{ChangeQuota, QuotaText};
 
 use crate::auth::check_principals;
 use crate::metadata::error::MetadataError;

@@ -3,17 +3,11 @@
 use std::sync::Weak;
 
 use bytes::Bytes;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
-use quorate_protocol::Text;
+use quorate_protocol::{Body, BrokerId, ClusterChanged, ErrorCode, Op, Text};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
-use crate::metadata::reload_slot::CHECKED_ANSWER_TIME_MAX;
-use crate::metadata::reload_slot::Reload;
+use crate::metadata::reload_slot::{CHECKED_ANSWER_TIME_MAX, Reload};
 use crate::metadata::state::validate::Limits;
 
 impl Metadata {

@@ -1,14 +1,10 @@
 //! Holds the callback that reloads or validates this broker's configuration on request.
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::OnceLock;
-use std::sync::Weak;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Text;
+use quorate_protocol::{ClusterChanged, ErrorCode, Text};
 
 use crate::config::ReloadReport;
 use crate::metadata::error::MetadataError;

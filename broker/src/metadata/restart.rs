@@ -2,11 +2,7 @@
 //! supervisor starts it again.
 
 use bytes::Bytes;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
-use quorate_protocol::Text;
+use quorate_protocol::{BrokerId, ClusterChanged, ErrorCode, Op, Text};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;

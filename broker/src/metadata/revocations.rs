@@ -2,28 +2,18 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ChangeRevocation;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::JoinTokenInfo;
-use quorate_protocol::RevocationChanged;
-use quorate_protocol::RevocationList;
-use quorate_protocol::RevocationText;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Bounded, ChangeRevocation, ErrorCode, JoinTokenInfo, RevocationChanged, RevocationList,
+    RevocationText, Text,
+};
 
-use crate::auth::Principal;
-use crate::auth::Revocation;
-use crate::auth::Revocations;
-use crate::auth::Role;
-use crate::auth::TrustDomain;
+use crate::auth::{Principal, Revocation, Revocations, Role, TrustDomain};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::credentials::CredentialCommand;
-use crate::metadata::state::join_tokens::JoinToken;
-use crate::metadata::state::join_tokens::JoinTokenCommand;
-use crate::metadata::state::revocations::RevocationCommand;
-use crate::metadata::state::revocations::key;
+use crate::metadata::state::join_tokens::{JoinToken, JoinTokenCommand};
+use crate::metadata::state::revocations::{RevocationCommand, key};
 
 /// Maximum number of digits of a serial number. RFC 5280 allows 40.
 const SERIAL_DIGITS_MAX: usize = 64;

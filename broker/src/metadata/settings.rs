@@ -1,10 +1,9 @@
 //! The configuration and environment of the metadata module, and its startup errors.
 
-use std::fmt;
-use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use quorate_protocol::BrokerId;
 use quorate_storage::Storage;
@@ -16,16 +15,14 @@ use crate::clock::Clock;
 use crate::config::PeerSeed;
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::machine::MetadataMachine;
-use crate::metadata::state::origin::ClusterOrigin;
-use crate::metadata::state::origin::OriginError;
+use crate::metadata::state::origin::{ClusterOrigin, OriginError};
 use crate::metadata::state::topology::Registration;
 use crate::metadata::state::validate::Limits;
 use crate::metrics::Metrics;
 use crate::partition::Registry;
 use crate::peers::Peers;
 use crate::replication;
-use crate::replication::Halt;
-use crate::replication::Replication;
+use crate::replication::{Halt, Replication};
 
 /// Returns 128 random bits.
 pub type Entropy = Arc<dyn Fn() -> u128 + Send + Sync>;

@@ -1,51 +1,35 @@
 //! Starts the metadata: opens group 0, registers this broker, and starts the background tasks.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorate_protocol::ClusterId;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
 use crate::metadata::access_trial::end_expired_trials;
-use crate::metadata::handle::Metadata;
-use crate::metadata::handle::MetadataInner;
-use crate::metadata::quorum::bootstrap::group_spec;
-use crate::metadata::quorum::bootstrap::register_and_catch_up;
-use crate::metadata::quorum::bootstrap::start_failure;
-use crate::metadata::quorum::cluster_id::assign_cluster_id;
-use crate::metadata::quorum::cluster_id::assign_cluster_id_later;
+use crate::metadata::handle::{Metadata, MetadataInner};
+use crate::metadata::quorum::bootstrap::{group_spec, register_and_catch_up, start_failure};
+use crate::metadata::quorum::cluster_id::{assign_cluster_id, assign_cluster_id_later};
 use crate::metadata::quorum::directory::BrokerDirectory;
 use crate::metadata::quorum::discovery::publish_members;
 use crate::metadata::quorum::first_start::join_or_bootstrap;
-use crate::metadata::quorum::level::publish_level;
-use crate::metadata::quorum::level::raise_at_start;
-use crate::metadata::quorum::level::raise_without_topics;
+use crate::metadata::quorum::level::{publish_level, raise_at_start, raise_without_topics};
 use crate::metadata::quorum::propose::Proposer;
-use crate::metadata::quorum::voters::maintain_voters;
-use crate::metadata::quorum::voters::wait_for_voters;
+use crate::metadata::quorum::voters::{maintain_voters, wait_for_voters};
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::controller::Reconciler;
 use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::reconciler::local_replicas::LocalReplicas;
-use crate::metadata::reconciler::removal::removed_before_start;
-use crate::metadata::reconciler::removal::watch_removal;
+use crate::metadata::reconciler::removal::{removed_before_start, watch_removal};
 use crate::metadata::reload_slot::ReloadSlot;
 use crate::metadata::reports::leaders::Leaders;
-use crate::metadata::reports::peer_requests::PeerRequestHandler;
-use crate::metadata::reports::peer_requests::WeakPeerRequestHandler;
-use crate::metadata::reports::send::ReportHistory;
-use crate::metadata::reports::send::StatusReporter;
-use crate::metadata::settings::Config;
-use crate::metadata::settings::Environment;
-use crate::metadata::settings::FirstStart;
-use crate::metadata::settings::MetadataStartError;
-use crate::metadata::state::machine::AppliedMetadata;
-use crate::metadata::state::machine::MetadataMachine;
+use crate::metadata::reports::peer_requests::{PeerRequestHandler, WeakPeerRequestHandler};
+use crate::metadata::reports::send::{ReportHistory, StatusReporter};
+use crate::metadata::settings::{Config, Environment, FirstStart, MetadataStartError};
+use crate::metadata::state::machine::{AppliedMetadata, MetadataMachine};
 use crate::metadata::state::origin::ClusterOrigin;
 
 impl Metadata {

@@ -7,22 +7,14 @@ use std::sync::Arc;
 
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::MetricType;
-use prometheus_client::registry::Metric;
-use prometheus_client::registry::Registry;
-use quorate_protocol::Bounded;
-use quorate_protocol::PeerFigures;
+use prometheus_client::registry::{Metric, Registry};
+use quorate_protocol::{Bounded, PeerFigures};
 
-use crate::metrics::groups::GroupColumn;
-use crate::metrics::groups::GroupGauges;
-use crate::metrics::groups::GroupMeter;
-use crate::metrics::groups::GroupMeters;
+use crate::metrics::groups::{GroupColumn, GroupGauges, GroupMeter, GroupMeters};
 use crate::metrics::histogram::Histogram;
 use crate::metrics::labelled::Labelled;
-use crate::metrics::number::Counter;
-use crate::metrics::number::Gauge;
-use crate::metrics::topics::TopicColumn;
-use crate::metrics::topics::TopicMeter;
-use crate::metrics::topics::Topics;
+use crate::metrics::number::{Counter, Gauge};
+use crate::metrics::topics::{TopicColumn, TopicMeter, Topics};
 
 /// The first part of every metric name.
 const PREFIX: &str = "quorate";

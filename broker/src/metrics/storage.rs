@@ -1,21 +1,13 @@
 //! Measures how long the flushes of a [`Storage`] take.
 
-use std::fmt;
-use std::io;
 use std::io::IoSlice;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
-use quorate_storage::Access;
-use quorate_storage::BootId;
-use quorate_storage::DirEntry;
-use quorate_storage::File;
-use quorate_storage::IoPool;
-use quorate_storage::Space;
-use quorate_storage::Storage;
-use quorate_storage::Work;
+use quorate_storage::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
 
 use crate::metrics::histogram::Histogram;
 

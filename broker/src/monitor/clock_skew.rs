@@ -7,13 +7,8 @@ use quorate_protocol::BrokerId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::AGREEMENT_MICROS;
-use crate::clock::CheckedClock;
-use crate::clock::Clock;
-use crate::clock::difference;
-use crate::peers::PeerStates;
-use crate::peers::Peers;
-use crate::peers::Reach;
+use crate::clock::{AGREEMENT_MICROS, CheckedClock, Clock, difference};
+use crate::peers::{PeerStates, Peers, Reach};
 
 /// Time between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(1);

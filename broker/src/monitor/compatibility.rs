@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Access;
-use quorate_protocol::Permission;
+use quorate_protocol::{Access, Permission};
 
-use crate::auth::AccessRules;
-use crate::auth::Credential;
+use crate::auth::{AccessRules, Credential};
 use crate::monitor::Monitor;
 
 #[doc(hidden)]

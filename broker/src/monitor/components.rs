@@ -6,23 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ClusterStatus;
-use quorate_protocol::ClusterStatusRequest;
-use quorate_protocol::Op;
-use quorate_protocol::PeerFigures;
+use quorate_protocol::{Body, BrokerId, ClusterStatus, ClusterStatusRequest, Op, PeerFigures};
 
-use crate::clock::Clock;
-use crate::clock::offset_of;
+use crate::clock::{Clock, offset_of};
 use crate::metadata::Metadata;
-use crate::metrics::Metrics;
-use crate::metrics::float;
+use crate::metrics::{Metrics, float};
 use crate::monitor::raft_groups::RaftGroups;
 use crate::partition::Partition;
-use crate::peers::PeerState;
-use crate::peers::Peers;
-use crate::peers::Reach;
+use crate::peers::{PeerState, Peers, Reach};
 use crate::session::Service;
 use crate::transport::dropped_packets;
 

@@ -1,24 +1,17 @@
 //! Watches the free space of the data directory's disk, and refuses publishing when it is too low.
 
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_storage::IoPool;
-use quorate_storage::ReservedStorage;
-use quorate_storage::Space;
-use quorate_storage::Storage;
-use tokio::sync::Notify;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use quorate_storage::{IoPool, ReservedStorage, Space, Storage};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::config;
 use crate::metadata::LocalStatus;
-use crate::metrics::Metrics;
-use crate::metrics::float;
+use crate::metrics::{Metrics, float};
 use crate::session::Service;
 
 /// Maximum time between two checks of the free space, normally and while space is low.

@@ -9,10 +9,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::audit::AuditLog;
-use crate::metadata::LocalStatus;
-use crate::metadata::Metadata;
-use crate::monitor::raft_groups::RaftGroups;
-use crate::monitor::raft_groups::storage_failed;
+use crate::metadata::{LocalStatus, Metadata};
+use crate::monitor::raft_groups::{RaftGroups, storage_failed};
 use crate::peers::Peers;
 use crate::session::Service;
 use crate::transport::Listener;

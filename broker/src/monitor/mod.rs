@@ -12,26 +12,18 @@ pub(crate) mod raft_groups;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerState;
-use quorate_protocol::BrokerStatus;
-use quorate_protocol::ClusterStatusRequest;
-use quorate_protocol::PeerFigures;
+use quorate_protocol::{BrokerId, BrokerState, BrokerStatus, ClusterStatusRequest, PeerFigures};
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::Authorizer;
 use crate::clock::Clock;
-use crate::metadata::Metadata;
-use crate::metadata::MetadataHealth;
+use crate::metadata::{Metadata, MetadataHealth};
 use crate::metrics::Metrics;
-use crate::monitor::components::Components;
-use crate::monitor::components::PEER_METRICS_TIMEOUT;
+use crate::monitor::components::{Components, PEER_METRICS_TIMEOUT};
 use crate::monitor::raft_groups::RaftGroups;
 use crate::quotas::Quotas;
 

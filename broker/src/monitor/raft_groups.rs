@@ -6,8 +6,7 @@ use tokio::sync::watch;
 
 use crate::metadata::MetadataMachine;
 use crate::partition::PartitionMachine;
-use crate::replication::Poison;
-use crate::replication::Replication;
+use crate::replication::{Poison, Replication};
 
 /// The metadata group and the partitions. They are driven separately, so that neither delays the
 /// other.

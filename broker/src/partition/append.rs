@@ -2,21 +2,14 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
-use std::task::ready;
+use std::task::{Context, Poll, ready};
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::Outcome;
+use quorate_protocol::{BrokerId, ErrorCode, Offset, Outcome};
 
 use crate::partition::machine::Reply;
-use crate::partition::receipt::Receipt;
-use crate::partition::receipt::Refusal;
+use crate::partition::receipt::{Receipt, Refusal};
 use crate::partition::spec::Members;
-use crate::replication::GroupError;
-use crate::replication::Ticket;
+use crate::replication::{GroupError, Ticket};
 
 /// Why a batch got no receipt.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -5,12 +5,10 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
+use quorate_protocol::{Offset, RecordBatch};
 
 /// Bytes per partition.
 const BYTES_MAX: usize = 2 << 20;
@@ -120,16 +118,10 @@ impl Drop for BatchCache {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::BatchBuilder;
-    use quorate_protocol::BatchIdentity;
-    use quorate_protocol::GroupId;
-    use quorate_protocol::HybridTime;
-    use quorate_protocol::ProducerEpoch;
-    use quorate_protocol::ProducerId;
-    use quorate_protocol::RecordDraft;
-    use quorate_protocol::Sequence;
-    use quorate_protocol::Stamp;
-    use quorate_protocol::Term;
+    use quorate_protocol::{
+        BatchBuilder, BatchIdentity, GroupId, HybridTime, ProducerEpoch, ProducerId, RecordDraft,
+        Sequence, Stamp, Term,
+    };
 
     use super::*;
 

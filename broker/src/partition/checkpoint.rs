@@ -4,23 +4,14 @@
 //! Equal states have equal bytes. Bytes that are not exactly one state are refused.
 
 use bytes::Bytes;
-use quorate_protocol::ControlRecord;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::Sequence;
-use quorate_protocol::Term;
+use quorate_protocol::{
+    ControlRecord, HybridTime, Offset, ProducerEpoch, ProducerId, Sequence, Term,
+};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::compaction::CompactionHistory;
 use crate::partition::cursors::Cursors;
-use crate::partition::dedup::BatchFingerprint;
-use crate::partition::dedup::BatchPosition;
-use crate::partition::dedup::Dedup;
-use crate::partition::dedup::WindowLimits;
+use crate::partition::dedup::{BatchFingerprint, BatchPosition, Dedup, WindowLimits};
 
 /// A state without positions of consumer groups. Every release can read it.
 const WITHOUT_CURSORS: u16 = 1;
@@ -139,14 +130,11 @@ pub(crate) fn decode_duplicates(
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::ConsumerGroupId;
-    use quorate_protocol::LogIndex;
-    use quorate_protocol::MessageId;
+    use quorate_protocol::{ConsumerGroupId, LogIndex, MessageId};
     use quorate_storage::CompactionOrder;
 
     use super::*;
-    use crate::partition::cursors::CursorChange;
-    use crate::partition::cursors::encode_changes;
+    use crate::partition::cursors::{CursorChange, encode_changes};
 
     /// The largest state that storage accepts in a checkpoint.
     const STATE_BYTES_MAX: usize = 8 << 20;

@@ -5,16 +5,10 @@
 
 use std::time::Duration;
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::TopicSettings;
-use quorate_storage::CompactionOrder;
-use quorate_storage::SegmentInfo;
+use quorate_protocol::{ByteSize, LogIndex, Offset, TopicSettings};
+use quorate_storage::{CompactionOrder, SegmentInfo};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::retention::RetentionStep;
 
 /// A pass begins when the new records reach this percentage of the bytes of the compacted ones.

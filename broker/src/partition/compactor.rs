@@ -4,9 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_storage::IoPool;
-use quorate_storage::PassError;
-use quorate_storage::Storage;
+use quorate_storage::{IoPool, PassError, Storage};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 

@@ -1,12 +1,9 @@
 //! Conditional appends: what a producer expects of the log at the moment of the append.
 
-use quorate_protocol::DraftBatch;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
+use quorate_protocol::{DraftBatch, ErrorCode, Offset};
 
 use crate::partition::receipt::Refusal;
-use crate::partition::recent_keys::RecentKeys;
-use crate::partition::recent_keys::first_key;
+use crate::partition::recent_keys::{RecentKeys, first_key};
 
 /// A batch is appended only if this holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,42 +6,23 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::ControlRecord;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
-use quorate_protocol::control_batch;
-use quorate_storage::CompactionOrder;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
+use quorate_protocol::{
+    ControlRecord, DraftBatch, ErrorCode, LogIndex, Offset, RecordBatch, ReplicaId, Stamp, Term,
+    control_batch,
+};
+use quorate_storage::{CompactionOrder, Entry, EntryKind};
 
 use crate::partition::batch_cache::BatchCache;
 use crate::partition::checkpoint;
 use crate::partition::checkpoint::RemovedRecords;
 use crate::partition::condition::Condition;
 use crate::partition::cursors::SharedCursors;
-use crate::partition::dedup::BatchFingerprint;
-use crate::partition::dedup::BatchPosition;
-use crate::partition::dedup::Dedup;
-use crate::partition::dedup::IdVerdict;
-use crate::partition::dedup::SequenceVerdict;
-use crate::partition::progress::Leadership;
-use crate::partition::progress::Progress;
-use crate::partition::receipt::Receipt;
-use crate::partition::receipt::Refusal;
+use crate::partition::dedup::{BatchFingerprint, BatchPosition, Dedup, IdVerdict, SequenceVerdict};
+use crate::partition::progress::{Leadership, Progress};
+use crate::partition::receipt::{Receipt, Refusal};
 use crate::partition::recent_keys::RecentKeys;
 use crate::partition::rules::Rules;
-use crate::replication::Admission;
-use crate::replication::Applied;
-use crate::replication::EntrySlot;
-use crate::replication::RaftRole;
-use crate::replication::RestoreError;
-use crate::replication::StateMachine;
+use crate::replication::{Admission, Applied, EntrySlot, RaftRole, RestoreError, StateMachine};
 
 /// A request to the leader of a partition.
 #[derive(Debug)]

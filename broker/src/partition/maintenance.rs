@@ -3,13 +3,10 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::PeerExpired;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{PeerExpired, TopicSettings};
 
 use crate::partition::compactor::Compactor;
-use crate::partition::registry::Config;
-use crate::partition::registry::Environment;
-use crate::partition::registry::Registry;
+use crate::partition::registry::{Config, Environment, Registry};
 use crate::partition::scrub::Scrubber;
 
 impl Registry {

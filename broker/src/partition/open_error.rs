@@ -3,8 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use quorate_protocol::GroupId;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{GroupId, ReplicaId};
 
 use crate::replication::OpenError;
 

@@ -2,19 +2,14 @@
 //!
 //! The partition's state machine writes these values; any number of sessions read them.
 
-use std::sync::Arc;
-use std::sync::OnceLock;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use quorate_protocol::Offset;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{Offset, ReplicaId, Term};
 use tokio::sync::watch;
 
-use crate::metrics::Counter;
-use crate::metrics::Metrics;
+use crate::metrics::{Counter, Metrics};
 use crate::partition::compaction::CompactionHistory;
 use crate::replication::RaftRole;
 

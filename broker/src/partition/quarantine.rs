@@ -2,8 +2,7 @@
 //! can still inspect it.
 
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_storage::Storage;
 

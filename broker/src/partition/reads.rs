@@ -3,20 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::EXPIRES_HEADER;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::Start;
-use quorate_protocol::Until;
-use quorate_protocol::records;
-use quorate_storage::IoPool;
-use quorate_storage::LogReader;
-use quorate_storage::PassError;
-use quorate_storage::ReadError;
-use quorate_storage::ReadMode;
-use quorate_storage::ReadOutcome;
-use quorate_storage::Storage;
+use quorate_protocol::{EXPIRES_HEADER, ErrorCode, Offset, RecordBatch, Start, Until, records};
+use quorate_storage::{IoPool, LogReader, PassError, ReadError, ReadMode, ReadOutcome, Storage};
 use tokio::sync::oneshot;
 
 use crate::partition::batch_cache::BatchCache;

@@ -1,13 +1,8 @@
 //! The two results of publishing a batch: a receipt, or the reason why it was refused.
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
+use quorate_protocol::{ErrorCode, HybridTime, Offset, Term};
 
-use crate::partition::dedup::BatchFingerprint;
-use crate::partition::dedup::BatchPosition;
-use crate::partition::dedup::SequenceVerdict;
+use crate::partition::dedup::{BatchFingerprint, BatchPosition, SequenceVerdict};
 
 /// The position of a batch in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,13 +4,9 @@
 //! appended. Only this table knows their keys at that moment.
 
 use std::collections::VecDeque;
-use std::hash::DefaultHasher;
-use std::hash::Hasher;
+use std::hash::{DefaultHasher, Hasher};
 
-use quorate_protocol::DraftBatch;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordView;
-use quorate_protocol::records;
+use quorate_protocol::{DraftBatch, Offset, RecordView, records};
 
 /// Maximum number of keys, in 256 KiB.
 const KEYS_MAX: usize = 16_384;
@@ -101,12 +97,9 @@ fn hash(key: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::BatchBuilder;
-    use quorate_protocol::BatchIdentity;
-    use quorate_protocol::ProducerEpoch;
-    use quorate_protocol::ProducerId;
-    use quorate_protocol::RecordDraft;
-    use quorate_protocol::Sequence;
+    use quorate_protocol::{
+        BatchBuilder, BatchIdentity, ProducerEpoch, ProducerId, RecordDraft, Sequence,
+    };
 
     use super::*;
 

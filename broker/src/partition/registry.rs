@@ -2,63 +2,37 @@
 //!
 //! It never changes the directory of a Raft group that the caller has not named.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::OnceLock;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::StorageMode;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicSettings;
-use quorate_storage::Storage;
-use quorate_storage::log_exists;
-use quorate_storage::log_identity;
+use quorate_protocol::{
+    ByteSize, GroupId, GroupTag, PartitionId, ReplicaId, StorageMode, TopicId, TopicSettings,
+};
+use quorate_storage::{Storage, log_exists, log_identity};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::clock::Clock;
-use crate::clock::settled;
-use crate::metrics::Metrics;
-use crate::metrics::TracedBatches;
-use crate::partition::batch_cache::BatchCache;
-use crate::partition::batch_cache::CacheTotal;
+use crate::clock::{Clock, settled};
+use crate::metrics::{Metrics, TracedBatches};
+use crate::partition::batch_cache::{BatchCache, CacheTotal};
 use crate::partition::cursors::SharedCursors;
-use crate::partition::handle::Partition;
-use crate::partition::handle::PartitionMetrics;
+use crate::partition::handle::{Partition, PartitionMetrics};
 use crate::partition::machine::PartitionMachine;
-use crate::partition::open_error::DeleteError;
-use crate::partition::open_error::PartitionOpenError;
-use crate::partition::progress::LeadershipChanges;
-use crate::partition::progress::Progress;
+use crate::partition::open_error::{DeleteError, PartitionOpenError};
+use crate::partition::progress::{LeadershipChanges, Progress};
 use crate::partition::quarantine::quarantine;
 use crate::partition::reads::CommittedReader;
 use crate::partition::retention;
-use crate::partition::retention::Reclaim;
-use crate::partition::retention::needs_smaller_segments;
+use crate::partition::retention::{Reclaim, needs_smaller_segments};
 use crate::partition::rules::Rules;
 use crate::partition::space::SpaceReports;
-use crate::partition::spec::DeletedReplica;
-use crate::partition::spec::PartitionSpec;
-use crate::partition::spec::durability;
-use crate::partition::spec::group_dir;
-use crate::partition::spec::group_of_dir;
-use crate::replication::Durability;
-use crate::replication::GroupError;
-use crate::replication::GroupSpec;
-use crate::replication::Halt;
-use crate::replication::Inspection;
-use crate::replication::Replication;
+use crate::partition::spec::{DeletedReplica, PartitionSpec, durability, group_dir, group_of_dir};
+use crate::replication::{Durability, GroupError, GroupSpec, Halt, Inspection, Replication};
 
 /// Brokers of this feature level support hiding records before their segment is removed.
 const HIDING_LEVEL: u16 = 2;

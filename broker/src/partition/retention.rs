@@ -6,14 +6,8 @@
 
 use std::time::Duration;
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::TopicSettings;
-use quorate_storage::CompactionOrder;
-use quorate_storage::LogConfig;
-use quorate_storage::SegmentInfo;
+use quorate_protocol::{ByteSize, HybridTime, LogIndex, Offset, TopicSettings};
+use quorate_storage::{CompactionOrder, LogConfig, SegmentInfo};
 
 /// The smallest segment size for a topic with a low byte limit.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;

@@ -4,21 +4,13 @@
 //! topic's limit for one record.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
-use quorate_protocol::ByteSize;
-use quorate_protocol::COMPACTED_KEY_BYTES_MAX;
-use quorate_protocol::Codec;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RecordView;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicSettings;
-use quorate_protocol::partition_of_key;
-use quorate_protocol::records;
+use quorate_protocol::{
+    ByteSize, COMPACTED_KEY_BYTES_MAX, Codec, DraftBatch, ErrorCode, PartitionId, RecordView,
+    TopicId, TopicSettings, partition_of_key, records,
+};
 
 use crate::partition::dedup::WindowLimits;
 use crate::partition::receipt::Refusal;
@@ -231,12 +223,9 @@ fn foreign_key(number: usize, partition: u32, own: u32) -> Refusal {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::BatchBuilder;
-    use quorate_protocol::BatchIdentity;
-    use quorate_protocol::ProducerEpoch;
-    use quorate_protocol::ProducerId;
-    use quorate_protocol::RecordDraft;
-    use quorate_protocol::Sequence;
+    use quorate_protocol::{
+        BatchBuilder, BatchIdentity, ProducerEpoch, ProducerId, RecordDraft, Sequence,
+    };
 
     use super::*;
 

@@ -5,14 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::GroupId;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::ReplicaId;
-use quorate_storage::IoPool;
-use quorate_storage::ReadError;
-use quorate_storage::ReadMode;
-use quorate_storage::ReadOutcome;
-use quorate_storage::Storage;
+use quorate_protocol::{GroupId, RecordBatch, ReplicaId};
+use quorate_storage::{IoPool, ReadError, ReadMode, ReadOutcome, Storage};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 

@@ -8,8 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
+use quorate_protocol::{HybridTime, LogIndex};
 use quorate_storage::SegmentInfo;
 
 /// The age of a segment at a time of the monotonic clock.
@@ -77,8 +76,7 @@ impl SegmentAges {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::ByteSize;
-    use quorate_protocol::Offset;
+    use quorate_protocol::{ByteSize, Offset};
 
     use super::*;
 

@@ -1,21 +1,13 @@
 //! The specification of a partition on one broker, and the name of its directory.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::AckLevel;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::StorageMode;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    AckLevel, BrokerId, ByteSize, GroupId, GroupTag, PartitionId, ReplicaId, StorageMode, TopicId,
+    TopicName, TopicSettings,
+};
 
 use crate::replication::Durability;
 

@@ -5,25 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Message;
-use quorate_protocol::PeerHello;
-use quorate_protocol::PeerPurpose;
+use quorate_protocol::{BrokerId, ErrorCode, Message, PeerHello, PeerPurpose};
 use tokio_util::sync::CancellationToken;
 
 use crate::peers::fault::Fault;
-use crate::peers::greeting;
 use crate::peers::hub::Hub;
-use crate::peers::peer::Admitted;
-use crate::peers::peer::Peer;
-use crate::peers::process_history::ProcessIdentity;
-use crate::peers::process_history::Rejection;
-use crate::peers::serve;
-use crate::peers::starts;
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
-use crate::transport::PeerConnection;
+use crate::peers::peer::{Admitted, Peer};
+use crate::peers::process_history::{ProcessIdentity, Rejection};
+use crate::peers::{greeting, serve, starts};
+use crate::transport::{FrameReceiver, FrameSender, PeerConnection};
 
 /// How long to wait until a rejected broker has received the reason.
 const REJECT_TIME_MAX: Duration = Duration::from_secs(1);

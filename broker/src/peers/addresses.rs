@@ -12,9 +12,7 @@ use tokio::time::timeout;
 use crate::peers::connection::Disconnect;
 use crate::peers::hub::Hub;
 use crate::peers::settings::Member;
-use crate::transport::DialError;
-use crate::transport::PeerConnection;
-use crate::transport::Traffic;
+use crate::transport::{DialError, PeerConnection, Traffic};
 
 /// How long the recorded address is dialled alone.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -77,8 +75,7 @@ fn disconnect(errors: [DialError; 2]) -> Disconnect {
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
-    use std::future::ready;
+    use std::future::{pending, ready};
 
     use super::*;
 

@@ -3,12 +3,9 @@
 use quorate_protocol::ErrorCode;
 
 use crate::peers::process_history::Rejection;
-use crate::transport::ConnectionLost;
-use crate::transport::DialError;
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
-use crate::transport::PeerConnection;
-use crate::transport::ReceiveError;
+use crate::transport::{
+    ConnectionLost, DialError, FrameReceiver, FrameSender, PeerConnection, ReceiveError,
+};
 
 /// A connection on which both brokers have identified themselves.
 #[derive(Debug)]

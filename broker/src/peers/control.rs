@@ -5,30 +5,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::Message;
-use quorate_protocol::Op;
-use quorate_protocol::PeerClock;
-use quorate_protocol::PeerClockReply;
-use quorate_protocol::Reply;
-use quorate_protocol::Request;
+use quorate_protocol::{
+    Blob, Body, ErrorCode, Kind, Message, Op, PeerClock, PeerClockReply, Reply, Request,
+};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::peers::connection::DialledConnection;
-use crate::peers::connection::Disconnect;
+use crate::peers::connection::{DialledConnection, Disconnect};
 use crate::peers::hub::Hub;
 use crate::peers::interface::PeerError;
-use crate::peers::peer::ControlFrame;
-use crate::peers::peer::Peer;
+use crate::peers::peer::{ControlFrame, Peer};
 use crate::peers::samples::Sample;
 use crate::peers::states::Reach;
-use crate::transport::FrameSender;
-use crate::transport::ReceivedFrame;
-use crate::transport::SendError;
+use crate::transport::{FrameSender, ReceivedFrame, SendError};
 
 /// Unanswered probes that are kept; the oldest is dropped first.
 const PROBES_MAX: usize = 16;

@@ -3,32 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Flags;
-use quorate_protocol::HelloReject;
-use quorate_protocol::Kind;
-use quorate_protocol::Message;
-use quorate_protocol::PeerHelloAck;
-use quorate_protocol::PeerPurpose;
-use quorate_protocol::PeerStarts;
+use quorate_protocol::{
+    ErrorCode, Flags, HelloReject, Kind, Message, PeerHelloAck, PeerPurpose, PeerStarts,
+};
 
-use crate::peers::addresses;
-use crate::peers::connection::DialledConnection;
-use crate::peers::connection::Disconnect;
-use crate::peers::control;
+use crate::peers::connection::{DialledConnection, Disconnect};
 use crate::peers::fault::Fault;
-use crate::peers::greeting;
 use crate::peers::hub::Hub;
-use crate::peers::lanes;
 use crate::peers::peer::Peer;
 use crate::peers::process_history::Rejection;
 use crate::peers::retry::Retry;
-use crate::peers::starts;
-use crate::transport::CertificateChanges;
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
-use crate::transport::PeerConnection;
-use crate::transport::Traffic;
+use crate::peers::{addresses, control, greeting, lanes, starts};
+use crate::transport::{CertificateChanges, FrameReceiver, FrameSender, PeerConnection, Traffic};
 
 /// An attempt that began less than this ago is not restarted when the peer connects.
 const RESTART_AFTER: Duration = Duration::from_millis(100);

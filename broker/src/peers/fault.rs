@@ -1,11 +1,8 @@
 //! Why this broker closes an incoming peer connection, and the error code that it sends.
 
-use quorate_protocol::DecodeError;
-use quorate_protocol::ErrorCode;
+use quorate_protocol::{DecodeError, ErrorCode};
 
-use crate::transport::ConnectionLost;
-use crate::transport::ReceiveError;
-use crate::transport::SendError;
+use crate::transport::{ConnectionLost, ReceiveError, SendError};
 
 /// Why a connection cannot continue.
 #[derive(Debug)]

@@ -3,23 +3,13 @@
 
 use std::ops::RangeInclusive;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::HelloReject;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Kind;
-use quorate_protocol::PROTOCOL_VERSION;
-use quorate_protocol::PeerHello;
-use quorate_protocol::PeerHelloAck;
-use quorate_protocol::PeerPurpose;
-use quorate_protocol::PeerStarts;
-use quorate_protocol::STARTS_FEATURE;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Bounded, BrokerId, ErrorCode, HelloReject, HybridTime, Kind, PROTOCOL_VERSION, PeerHello,
+    PeerHelloAck, PeerPurpose, PeerStarts, STARTS_FEATURE, Text,
+};
 use quorate_storage::StartHistory;
 
-use crate::peers::process_history::ProcessIdentity;
-use crate::peers::process_history::Rejection;
+use crate::peers::process_history::{ProcessIdentity, Rejection};
 use crate::peers::settings::Config;
 
 /// Optional protocol features that this build supports.

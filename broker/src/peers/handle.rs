@@ -6,36 +6,19 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Blob;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Message;
-use quorate_protocol::Op;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::Request;
+use quorate_protocol::{Blob, BrokerId, ErrorCode, Message, Op, PeerMessage, Request};
 use tokio::sync::watch;
 use tokio::time::Interval;
 
-use crate::peers::accept;
-use crate::peers::dial;
 use crate::peers::hub::Hub;
-use crate::peers::interface::Channel;
-use crate::peers::interface::Lane;
-use crate::peers::interface::MessageReceiver;
-use crate::peers::interface::PeerError;
-use crate::peers::interface::RequestHandler;
-use crate::peers::interface::SnapshotServer;
-use crate::peers::monitor;
-use crate::peers::peer::ControlFrame;
-use crate::peers::peer::Peer;
-use crate::peers::settings::Config;
-use crate::peers::settings::Environment;
-use crate::peers::settings::Member;
-use crate::peers::snapshots;
+use crate::peers::interface::{
+    Channel, Lane, MessageReceiver, PeerError, RequestHandler, SnapshotServer,
+};
+use crate::peers::peer::{ControlFrame, Peer};
+use crate::peers::settings::{Config, Environment, Member};
 use crate::peers::states::PeerStates;
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
-use crate::transport::PeerEndpoint;
+use crate::peers::{accept, dial, monitor, snapshots};
+use crate::transport::{FrameReceiver, FrameSender, PeerEndpoint};
 
 /// The other brokers of the cluster. Clones share the same state.
 #[derive(Clone, Debug)]

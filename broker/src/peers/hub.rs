@@ -3,35 +3,22 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU16;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use parking_lot::RwLock;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use tokio::sync::Notify;
-use tokio::sync::watch;
+use parking_lot::{Mutex, RwLock};
+use quorate_protocol::{BrokerId, ErrorCode};
+use tokio::sync::{Notify, watch};
 use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::ticker;
 use crate::peers::greeting::Levels;
-use crate::peers::interface::Channel;
-use crate::peers::interface::Lane;
-use crate::peers::interface::MessageReceiver;
-use crate::peers::interface::RequestHandler;
-use crate::peers::interface::SnapshotServer;
+use crate::peers::interface::{Channel, Lane, MessageReceiver, RequestHandler, SnapshotServer};
 use crate::peers::peer::Peer;
-use crate::peers::settings::Config;
-use crate::peers::settings::Environment;
-use crate::peers::settings::Member;
-use crate::peers::states::PeerStates;
-use crate::peers::states::Reach;
-use crate::transport::PeerEndpoint;
-use crate::transport::Sampler;
+use crate::peers::settings::{Config, Environment, Member};
+use crate::peers::states::{PeerStates, Reach};
+use crate::transport::{PeerEndpoint, Sampler};
 
 /// The state that all tasks of this module share.
 pub(crate) struct Hub {

@@ -5,14 +5,10 @@ use std::future::Future;
 use std::pin::Pin;
 
 use bytes::Bytes;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
-use quorate_protocol::PeerMessage;
+use quorate_protocol::{BrokerId, ErrorCode, Op, PeerMessage};
 use thiserror::Error;
 
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
+use crate::transport::{FrameReceiver, FrameSender};
 
 /// A future behind a trait.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -2,24 +2,15 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Envelope;
-use quorate_protocol::LaneOpen;
-use quorate_protocol::Message;
+use quorate_protocol::{Envelope, LaneOpen, Message};
 use tokio_util::sync::CancellationToken;
 
 use crate::peers::fault::Fault;
 use crate::peers::hub::Hub;
-use crate::peers::interface::Channel;
-use crate::peers::interface::Lane;
-use crate::peers::interface::MessageReceiver;
-use crate::peers::peer::Peer;
-use crate::peers::peer::Queued;
+use crate::peers::interface::{Channel, Lane, MessageReceiver};
+use crate::peers::peer::{Peer, Queued};
 use crate::peers::queue::Queue;
-use crate::transport::ConnectionLost;
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
-use crate::transport::PeerConnection;
-use crate::transport::SendError;
+use crate::transport::{ConnectionLost, FrameReceiver, FrameSender, PeerConnection, SendError};
 
 /// Queued messages are combined into one envelope up to this size.
 const ENVELOPE_BYTES: usize = 1024 * 1024;

@@ -29,17 +29,8 @@ mod starts;
 mod states;
 
 pub use crate::peers::handle::Peers;
-pub use crate::peers::interface::BoxFuture;
-pub use crate::peers::interface::Channel;
-pub use crate::peers::interface::Lane;
-pub use crate::peers::interface::MessageReceiver;
-pub use crate::peers::interface::PeerError;
-pub use crate::peers::interface::RequestHandler;
-pub use crate::peers::interface::SnapshotServer;
-pub use crate::peers::settings::Config;
-pub use crate::peers::settings::Environment;
-pub use crate::peers::settings::Member;
-pub use crate::peers::settings::Timings;
-pub use crate::peers::states::PeerState;
-pub use crate::peers::states::PeerStates;
-pub use crate::peers::states::Reach;
+pub use crate::peers::interface::{
+    BoxFuture, Channel, Lane, MessageReceiver, PeerError, RequestHandler, SnapshotServer,
+};
+pub use crate::peers::settings::{Config, Environment, Member, Timings};
+pub use crate::peers::states::{PeerState, PeerStates, Reach};

@@ -1,24 +1,16 @@
 //! The state of one other broker: queued messages, open requests, connections, health.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
-use quorate_protocol::Envelope;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::PeerMessage;
-use tokio::sync::Notify;
-use tokio::sync::oneshot;
+use quorate_protocol::{BrokerId, Envelope, ErrorCode, PeerMessage};
+use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::peers::interface::Channel;
-use crate::peers::interface::Lane;
-use crate::peers::interface::PeerError;
+use crate::peers::interface::{Channel, Lane, PeerError};
 use crate::peers::process_history::ProcessHistory;
 use crate::peers::queue::Queue;
 use crate::peers::settings::Member;

@@ -7,11 +7,8 @@
 
 use std::collections::VecDeque;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::StorageId;
-use quorate_storage::KnownStart;
-use quorate_storage::StartHistory;
+use quorate_protocol::{BrokerId, ErrorCode, StorageId};
+use quorate_storage::{KnownStart, StartHistory};
 use thiserror::Error;
 
 use crate::peers::settings::Member;

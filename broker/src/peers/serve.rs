@@ -6,36 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::LaneOpen;
-use quorate_protocol::Message;
-use quorate_protocol::Op;
-use quorate_protocol::PeerClock;
-use quorate_protocol::PeerClockReply;
-use quorate_protocol::Ping;
-use quorate_protocol::Pong;
-use quorate_protocol::Reply;
-use quorate_protocol::Request;
-use quorate_protocol::Text;
-use tokio::sync::Semaphore;
-use tokio::sync::mpsc;
+use quorate_protocol::{
+    Blob, Body, BrokerId, ErrorCode, Kind, LaneOpen, Message, Op, PeerClock, PeerClockReply, Ping,
+    Pong, Reply, Request, Text,
+};
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::peers::fault::Fault;
 use crate::peers::hub::Hub;
-use crate::peers::interface::Channel;
-use crate::peers::interface::PeerError;
+use crate::peers::interface::{Channel, PeerError};
 use crate::peers::lanes;
 use crate::peers::peer::Peer;
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
-use crate::transport::PeerConnection;
-use crate::transport::ReceivedFrame;
-use crate::transport::SendError;
+use crate::transport::{FrameReceiver, FrameSender, PeerConnection, ReceivedFrame, SendError};
 
 /// Requests of one peer that are served at the same time.
 const REQUESTS_MAX: usize = 64;

@@ -6,12 +6,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::HybridTime;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::StorageId;
-use quorate_storage::KnownStarts;
-use quorate_storage::StartHistory;
+use quorate_protocol::{BrokerId, HybridTime, ReplicaId, StorageId};
+use quorate_storage::{KnownStarts, StartHistory};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 

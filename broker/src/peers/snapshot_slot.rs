@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 use quorate_protocol::ErrorCode;
 
 use crate::peers::connection::DialledConnection;
-use crate::transport::PeerConnection;
-use crate::transport::WeakPeerConnection;
+use crate::transport::{PeerConnection, WeakPeerConnection};
 
 /// At most one connection for snapshots.
 #[derive(Debug, Default)]

@@ -2,19 +2,14 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::LaneOpen;
-use quorate_protocol::Message;
-use quorate_protocol::PeerPurpose;
+use quorate_protocol::{ErrorCode, LaneOpen, Message, PeerPurpose};
 
 use crate::peers::connection::Disconnect;
 use crate::peers::dial;
 use crate::peers::hub::Hub;
-use crate::peers::interface::Channel;
-use crate::peers::interface::PeerError;
+use crate::peers::interface::{Channel, PeerError};
 use crate::peers::peer::Peer;
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
+use crate::transport::{FrameReceiver, FrameSender};
 
 /// Opens a stream for one transfer, and connects first if there is no connection for snapshots.
 pub(crate) async fn open(

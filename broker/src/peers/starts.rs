@@ -2,12 +2,8 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::Message;
-use quorate_protocol::PeerStarts;
-use quorate_storage::IoPool;
-use quorate_storage::KnownStart;
-use quorate_storage::KnownStarts;
+use quorate_protocol::{BrokerId, Message, PeerStarts};
+use quorate_storage::{IoPool, KnownStart, KnownStarts};
 use tokio::sync::oneshot;
 
 use crate::peers::fault::Fault;

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
+use quorate_protocol::{BrokerId, ErrorCode};
 
 use crate::peers::process_history::Rejection;
-use crate::peers::samples::Sample;
-use crate::peers::samples::Samples;
+use crate::peers::samples::{Sample, Samples};
 use crate::peers::settings::Timings;
 
 /// The peers' states at one moment.

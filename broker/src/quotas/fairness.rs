@@ -2,11 +2,8 @@
 //! the heavy ones are paced.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::Weak;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,11 +11,9 @@ use tokio::sync::watch;
 
 use crate::auth::PrincipalKey;
 use crate::metrics::Counter;
-use crate::quotas::base_latency::BaseLatency;
-use crate::quotas::base_latency::KnownBase;
+use crate::quotas::base_latency::{BaseLatency, KnownBase};
 use crate::quotas::contention::IdentityLoad;
-use crate::quotas::pacer::Pacer;
-use crate::quotas::pacer::QueueNumber;
+use crate::quotas::pacer::{Pacer, QueueNumber};
 
 /// Burst size, as time at the full rate. A burst would fill the queues that the pacing keeps short.
 const BURST: Duration = Duration::from_millis(5);

@@ -15,12 +15,7 @@ mod throttle;
 mod usage;
 
 pub(crate) use crate::quotas::fairness::Fairness;
-pub use crate::quotas::table::Direction;
-pub use crate::quotas::table::Quota;
-pub use crate::quotas::table::QuotaTable;
 pub(crate) use crate::quotas::table::RATE_MIN;
-pub use crate::quotas::throttle::Delay;
-pub use crate::quotas::throttle::Throttle;
-pub use crate::quotas::usage::CountedConnection;
-pub use crate::quotas::usage::QuotaRefusal;
-pub use crate::quotas::usage::Quotas;
+pub use crate::quotas::table::{Direction, Quota, QuotaTable};
+pub use crate::quotas::throttle::{Delay, Throttle};
+pub use crate::quotas::usage::{CountedConnection, QuotaRefusal, Quotas};

@@ -1,7 +1,6 @@
 //! The quotas of a cluster, and which of them applies to a principal.
 
-use quorate_protocol::QuotaText;
-use quorate_protocol::Text;
+use quorate_protocol::{QuotaText, Text};
 
 /// The lowest rate of a quota, in bytes per second. A batch of 1 MiB waits 17 minutes at it.
 pub(crate) const RATE_MIN: u64 = 1_024;

@@ -4,16 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::Text;
-use quorate_protocol::Throttled;
+use quorate_protocol::{Text, Throttled};
 
 use crate::auth::Principal;
 use crate::quotas::fairness::StreamShare;
 use crate::quotas::pacer::QueueNumber;
 use crate::quotas::table::Direction;
-use crate::quotas::usage::QuotaTraffic;
-use crate::quotas::usage::Quotas;
-use crate::quotas::usage::limited_name;
+use crate::quotas::usage::{QuotaTraffic, Quotas, limited_name};
 
 /// A stream that waits asks again after this time at the latest, and so follows a change of the quotas.
 const DELAY_MAX: Duration = Duration::from_millis(250);

@@ -2,27 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::QuotaInfo;
-use quorate_protocol::QuotaList;
-use quorate_protocol::quantity::counted;
-use quorate_protocol::quantity::rounded_size;
+use quorate_protocol::quantity::{counted, rounded_size};
+use quorate_protocol::{Bounded, ErrorCode, QuotaInfo, QuotaList};
 
-use crate::auth::Principal;
-use crate::auth::Role;
+use crate::auth::{Principal, Role};
 use crate::clock::Clock;
-use crate::metrics::Counter;
-use crate::metrics::Metrics;
+use crate::metrics::{Counter, Metrics};
 use crate::quotas::pacer::Pacer;
 use crate::quotas::rate_meter::RateMeter;
-use crate::quotas::table::Direction;
-use crate::quotas::table::QuotaTable;
+use crate::quotas::table::{Direction, QuotaTable};
 
 /// Burst size, as time at the full rate.
 const BURST: Duration = Duration::from_millis(250);

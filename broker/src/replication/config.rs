@@ -3,13 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::ReplicaId;
-use quorate_storage::LogConfig;
-use quorate_storage::LogIdentity;
+use quorate_protocol::{BrokerId, ByteSize, GroupId, GroupTag, ReplicaId};
+use quorate_storage::{LogConfig, LogIdentity};
 
 /// One Raft group as this broker holds it.
 #[derive(Clone, Debug)]

@@ -6,24 +6,13 @@
 //! counts depend on this.
 
 use protobuf::Message as _;
-use quorate_protocol::LogIndex;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerEntry;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
+use quorate_protocol::{LogIndex, PeerBody, PeerEntry, PeerMessage, ReplicaId, Term};
+use quorate_storage::{Entry, EntryKind};
 use raft::eraftpb;
-use raft::eraftpb::ConfChangeTransition;
-use raft::eraftpb::ConfChangeType;
-use raft::eraftpb::EntryType;
-use raft::eraftpb::MessageType;
+use raft::eraftpb::{ConfChangeTransition, ConfChangeType, EntryType, MessageType};
 
 use crate::replication::membership;
-use crate::replication::membership::Change;
-use crate::replication::membership::Membership;
-use crate::replication::membership::MembershipError;
+use crate::replication::membership::{Change, Membership, MembershipError};
 
 /// The context that the engine gives to a vote request after a transfer of the leadership.
 const TRANSFER: &[u8] = b"CampaignTransfer";

@@ -3,25 +3,16 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_protocol::GroupId;
-use quorate_protocol::Offset;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{GroupId, Offset, ReplicaId};
 use quorate_storage::LogReader;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::Semaphore;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 use crate::replication::inbox::Inbox;
 use crate::replication::machine::StateMachine;
 use crate::replication::membership::Change;
-use crate::replication::shard::input::GroupRequest;
-use crate::replication::shard::input::Input;
-use crate::replication::status::GroupStatus;
-use crate::replication::status::Inspection;
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
-use crate::replication::ticket::Ticket;
+use crate::replication::shard::input::{GroupRequest, Input};
+use crate::replication::status::{GroupStatus, Inspection};
+use crate::replication::ticket::{GroupError, Responder, Ticket};
 
 /// The memory that uncommitted proposals may take, of one group and of all groups together.
 #[derive(Clone, Debug)]

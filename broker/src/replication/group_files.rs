@@ -2,28 +2,20 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use quorate_protocol::GroupId;
-use quorate_protocol::LogIndex;
-use quorate_storage::Checkpoint;
-use quorate_storage::CheckpointStore;
-use quorate_storage::LogReader;
-use quorate_storage::LogWriter;
-use quorate_storage::TrimError;
-use quorate_storage::WriteError;
-use quorate_storage::mark_flushed;
-use quorate_storage::mark_unflushed;
+use quorate_protocol::{GroupId, LogIndex};
+use quorate_storage::{
+    Checkpoint, CheckpointStore, LogReader, LogWriter, TrimError, WriteError, mark_flushed,
+    mark_unflushed,
+};
 use tokio::sync::oneshot;
 
-use crate::replication::config::Durability;
-use crate::replication::config::GroupSpec;
+use crate::replication::config::{Durability, GroupSpec};
 use crate::replication::poison::Poison;
 use crate::replication::recovered::ReplicaFiles;
-use crate::replication::shard::action::CheckpointJob;
-use crate::replication::shard::action::WriteJob;
+use crate::replication::shard::action::{CheckpointJob, WriteJob};
 
 /// Why I/O on a group's files stopped.
 pub(super) enum IoFailure {

@@ -2,10 +2,7 @@
 
 use parking_lot::Mutex;
 use quorate_protocol::ReplicaId;
-use quorate_storage::HardState;
-use quorate_storage::HardStates;
-use quorate_storage::StateLog;
-use quorate_storage::WriteError;
+use quorate_storage::{HardState, HardStates, StateLog, WriteError};
 
 /// The state log of a shard. Concurrent writers share its flushes.
 #[derive(Debug)]

@@ -7,48 +7,30 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::panic::AssertUnwindSafe;
-use std::panic::catch_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::GroupId;
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_storage::HardState;
-use quorate_storage::HardStates;
-use quorate_storage::IoPool;
-use quorate_storage::LogWriter;
-use quorate_storage::ReadError;
-use quorate_storage::StateLog;
-use quorate_storage::Storage;
-use quorate_storage::WriteError;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use quorate_protocol::{GroupId, LogIndex, ReplicaId};
+use quorate_storage::{
+    HardState, HardStates, IoPool, LogWriter, ReadError, StateLog, Storage, WriteError,
+};
+use tokio::sync::{oneshot, watch};
 
 use crate::metrics::Metrics;
-use crate::replication::config::Durability;
-use crate::replication::config::GroupSpec;
+use crate::replication::config::{Durability, GroupSpec};
 use crate::replication::flush_timer::FlushTimer;
-use crate::replication::group_files::GroupFiles;
-use crate::replication::group_files::IoFailure;
-use crate::replication::group_files::IoStep;
-use crate::replication::group_files::checkpoint_of;
-use crate::replication::group_files::flush;
+use crate::replication::group_files::{GroupFiles, IoFailure, IoStep, checkpoint_of, flush};
 use crate::replication::hard_states::HardStateLog;
 use crate::replication::inbox::Inbox;
 use crate::replication::machine::StateMachine;
 use crate::replication::poison::Poison;
 use crate::replication::recovered::ReplicaFiles;
-use crate::replication::shard::action::CheckpointJob;
-use crate::replication::shard::action::FetchJob;
-use crate::replication::shard::action::WriteJob;
+use crate::replication::shard::action::{CheckpointJob, FetchJob, WriteJob};
 use crate::replication::shard::halt::Halt;
-use crate::replication::shard::input::Completion;
-use crate::replication::shard::input::Input;
+use crate::replication::shard::input::{Completion, Input};
 
 /// How long a log has no writes before its durable mark is brought up to date. After a crash, opening such a log flushes nothing.
 const IDLE: Duration = Duration::from_secs(10);

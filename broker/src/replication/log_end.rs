@@ -2,11 +2,8 @@
 //!
 //! Only data entries have offsets, so an entry's index is usually higher than its offset.
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
+use quorate_protocol::{HybridTime, LogIndex, Offset};
+use quorate_storage::{Entry, EntryKind};
 
 /// The end of a log, which its next entry must continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

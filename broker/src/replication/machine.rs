@@ -3,14 +3,9 @@
 //! Replication orders and stores entries; only the state machine knows what is in them.
 
 use bytes::Bytes;
-use quorate_protocol::GroupId;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
+use quorate_protocol::{
+    GroupId, HybridTime, LogIndex, Offset, RecordBatch, ReplicaId, Stamp, Term,
+};
 use quorate_storage::Entry;
 
 /// The state machine of one Raft group. One task makes all calls, never two at a time.

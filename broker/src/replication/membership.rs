@@ -2,8 +2,7 @@
 //! entries.
 
 use bytes::Bytes;
-use quorate_protocol::ControlRecord;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{ControlRecord, ReplicaId};
 use quorate_storage::Entry;
 
 /// The members (replicas) of a Raft group.

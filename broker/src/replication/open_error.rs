@@ -1,12 +1,9 @@
 //! Errors of opening a replica of a Raft group.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_protocol::GroupId;
-use quorate_protocol::ReplicaId;
-use quorate_storage::LogConfig;
-use quorate_storage::LogIdentity;
+use quorate_protocol::{GroupId, ReplicaId};
+use quorate_storage::{LogConfig, LogIdentity};
 
 /// Why a group's replica was not opened. Its files stay as they are.
 #[derive(Debug, thiserror::Error)]

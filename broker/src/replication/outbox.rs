@@ -5,15 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{BrokerId, GroupId, PeerBody, PeerMessage, ReplicaId};
 
-use crate::peers::Channel;
-use crate::peers::Lane;
-use crate::peers::Peers;
+use crate::peers::{Channel, Lane, Peers};
 use crate::replication::routes::Routes;
 
 /// Sends messages to other brokers. Each lane to a broker keeps its order.

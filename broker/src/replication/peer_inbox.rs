@@ -3,23 +3,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{BrokerId, GroupId, PeerMessage, ReplicaId};
 use tokio::sync::Notify;
 
-use crate::peers::BoxFuture;
-use crate::peers::MessageReceiver;
+use crate::peers::{BoxFuture, MessageReceiver};
 use crate::replication::inbox::Inbox;
 use crate::replication::machine::StateMachine;
 use crate::replication::routes::Routes;
-use crate::replication::shard::input::Input;
-use crate::replication::shard::input::PeerEvent;
+use crate::replication::shard::input::{Input, PeerEvent};
 
 /// Limit on the bytes of messages that wait for the shard.
 const WAITING_BYTES_MAX: usize = 32 << 20;

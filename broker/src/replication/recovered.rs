@@ -1,13 +1,7 @@
 //! The state of a replica after recovery from disk.
 
-use quorate_protocol::GroupId;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_storage::CheckpointStore;
-use quorate_storage::HardState;
-use quorate_storage::LogIdentity;
-use quorate_storage::LogReader;
-use quorate_storage::LogWriter;
+use quorate_protocol::{GroupId, LogIndex, Offset};
+use quorate_storage::{CheckpointStore, HardState, LogIdentity, LogReader, LogWriter};
 
 use crate::replication::log_end::LogEnd;
 use crate::replication::membership::Membership;

@@ -3,26 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
-use quorate_storage::Checkpoint;
-use quorate_storage::HardState;
-use quorate_storage::OpenedLog;
-use quorate_storage::Storage;
-use quorate_storage::create_log;
-use quorate_storage::log_exists;
-use quorate_storage::open_committed_log;
+use quorate_protocol::{HybridTime, LogIndex, Offset, ReplicaId, Term};
+use quorate_storage::{
+    Checkpoint, HardState, OpenedLog, Storage, create_log, log_exists, open_committed_log,
+};
 
 use crate::replication::config::GroupSpec;
 use crate::replication::machine::StateMachine;
 use crate::replication::membership::Membership;
-use crate::replication::open_error::Context;
-use crate::replication::open_error::OpenError;
-use crate::replication::recovered::Recovered;
-use crate::replication::recovered::ReplicaFiles;
+use crate::replication::open_error::{Context, OpenError};
+use crate::replication::recovered::{Recovered, ReplicaFiles};
 use crate::replication::replay::Replay;
 
 /// The hard state of a replica that has never voted nor seen a term.

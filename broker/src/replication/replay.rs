@@ -5,29 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::ControlRecord;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
-use quorate_storage::Checkpoint;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
-use quorate_storage::HardState;
-use quorate_storage::Recovery;
-use quorate_storage::SegmentRoller;
-use quorate_storage::frame_len;
+use quorate_protocol::{ControlRecord, LogIndex, Offset, ReplicaId, Term};
+use quorate_storage::{
+    Checkpoint, Entry, EntryKind, HardState, Recovery, SegmentRoller, frame_len,
+};
 
 use crate::replication::log_end::LogEnd;
 use crate::replication::machine::StateMachine;
 use crate::replication::membership::Membership;
-use crate::replication::open_error::Context;
-use crate::replication::open_error::OpenError;
-use crate::replication::recovered::Recovered;
-use crate::replication::recovered::ReplicaFiles;
-use crate::replication::store::Point;
-use crate::replication::store::RecoveredLog;
-use crate::replication::store::Store;
+use crate::replication::open_error::{Context, OpenError};
+use crate::replication::recovered::{Recovered, ReplicaFiles};
+use crate::replication::store::{Point, RecoveredLog, Store};
 use crate::replication::term_runs::TermRuns;
 
 /// The last entry that this one allows retention to remove.

@@ -4,10 +4,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{BrokerId, GroupId, PeerMessage, ReplicaId};
 
 /// Limit on the replicas per group that are only known from their messages.
 const LEARNED_MAX: usize = 16;
@@ -101,9 +98,7 @@ impl Holders {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::GroupTag;
-    use quorate_protocol::PeerBody;
-    use quorate_protocol::Term;
+    use quorate_protocol::{GroupTag, PeerBody, Term};
 
     use super::*;
 

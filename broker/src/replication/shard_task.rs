@@ -8,10 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_protocol::GroupId;
-use quorate_protocol::HybridTime;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use quorate_protocol::{GroupId, HybridTime};
+use tokio::sync::{oneshot, watch};
 use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
 
@@ -20,12 +18,10 @@ use crate::replication::io_scheduler::IoScheduler;
 use crate::replication::machine::StateMachine;
 use crate::replication::outbox::Outbox;
 use crate::replication::peer_inbox::PeerInbox;
-use crate::replication::shard::INPUTS_MAX;
-use crate::replication::shard::Shard;
 use crate::replication::shard::action::Action;
 use crate::replication::shard::halt::Halt;
-use crate::replication::shard::input::Input;
-use crate::replication::shard::input::PeerEvent;
+use crate::replication::shard::input::{Input, PeerEvent};
+use crate::replication::shard::{INPUTS_MAX, Shard};
 use crate::replication::snapshot::transfers::SnapshotTransfers;
 
 /// Ticks between attempts to write to a full disk.

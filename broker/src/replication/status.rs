@@ -1,8 +1,6 @@
 //! The status that a replica publishes continuously, and the details that it reports on request.
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, ReplicaId, Term};
 
 use crate::replication::machine::RaftRole;
 use crate::replication::membership::Membership;

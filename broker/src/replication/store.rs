@@ -5,25 +5,14 @@
 //! it gets them without their content: index, term and kind.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
-use quorate_storage::Entry;
-use quorate_storage::HardState;
-use quorate_storage::SegmentRoller;
-use raft::Error;
-use raft::GetEntriesContext;
-use raft::RaftState;
-use raft::Result;
-use raft::StorageError;
-use raft::eraftpb;
+use quorate_protocol::{LogIndex, Offset, Term};
+use quorate_storage::{Entry, HardState, SegmentRoller};
+use raft::{Error, GetEntriesContext, RaftState, Result, StorageError, eraftpb};
 
 use crate::replication::engine;
-use crate::replication::log_end::Discontinuity;
-use crate::replication::log_end::LogEnd;
+use crate::replication::log_end::{Discontinuity, LogEnd};
 use crate::replication::membership::Membership;
 use crate::replication::tail::Tail;
 use crate::replication::term_runs::TermRuns;

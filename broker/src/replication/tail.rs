@@ -5,15 +5,10 @@
 
 use std::collections::VecDeque;
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
-use quorate_storage::SegmentRoller;
-use quorate_storage::frame_len;
+use quorate_protocol::{LogIndex, Offset};
+use quorate_storage::{Entry, EntryKind, SegmentRoller, frame_len};
 
-use crate::replication::log_end::Discontinuity;
-use crate::replication::log_end::LogEnd;
+use crate::replication::log_end::{Discontinuity, LogEnd};
 
 /// One entry of the tail.
 #[derive(Debug)]

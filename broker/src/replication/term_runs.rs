@@ -1,7 +1,6 @@
 //! The term of every index of a log, run-length encoded, so that no lookup reads the disk.
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, Term};
 
 /// Runs of equal terms over `[first, last]`, where `first` is the retention point.
 #[derive(Clone, Debug)]

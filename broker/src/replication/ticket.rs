@@ -2,13 +2,10 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::oneshot;
+use quorate_protocol::{ReplicaId, Term};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// Why a request to a Raft group failed, or has an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

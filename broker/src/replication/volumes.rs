@@ -6,17 +6,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_storage::LogIdentity;
-use quorate_storage::Storage;
-use quorate_storage::create_log;
-use quorate_storage::log_exists;
-use quorate_storage::log_identity;
-use quorate_storage::may_have_lost_writes;
+use quorate_storage::{
+    LogIdentity, Storage, create_log, log_exists, log_identity, may_have_lost_writes,
+};
 
-use crate::replication::config::Durability;
-use crate::replication::config::GroupSpec;
-use crate::replication::open_error::Context;
-use crate::replication::open_error::OpenError;
+use crate::replication::config::{Durability, GroupSpec};
+use crate::replication::open_error::{Context, OpenError};
 use crate::replication::recovery::first_checkpoint;
 
 /// The two volumes for logs.

@@ -4,25 +4,14 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Message;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamType;
+use quorate_protocol::{ErrorCode, Message, StreamOpen, StreamType};
 
-use crate::session::connection::Session;
-use crate::session::connection::SessionEnd;
-use crate::session::connection::printable;
-use crate::session::consume::group;
-use crate::session::consume::newest;
-use crate::session::consume::read;
-use crate::session::consume::subscribe;
-use crate::session::control::Control;
-use crate::session::control::admin;
+use crate::session::connection::{Session, SessionEnd, printable};
+use crate::session::consume::{group, newest, read, subscribe};
+use crate::session::control::{Control, admin};
 use crate::session::produce;
 use crate::session::service::Service;
-use crate::session::stream::Refusal;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
+use crate::session::stream::{Refusal, Stream, StreamError};
 use crate::transport::ConnectionLost;
 
 /// Priorities of streams: the transport sends frames of a higher priority first.

@@ -17,7 +17,5 @@ mod requests;
 mod service;
 mod stream;
 
-pub use crate::session::service::Service;
-pub use crate::session::service::ServiceParts;
-pub use crate::session::service::diagnostics::DebugFuture;
-pub use crate::session::service::diagnostics::Diagnostics;
+pub use crate::session::service::diagnostics::{DebugFuture, Diagnostics};
+pub use crate::session::service::{Service, ServiceParts};

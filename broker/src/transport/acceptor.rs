@@ -2,14 +2,11 @@
 
 use std::sync::Arc;
 
-use quinn::Endpoint;
-use quinn::Incoming;
+use quinn::{Endpoint, Incoming};
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
-use crate::transport::admission::Admission;
-use crate::transport::admission::HandshakeGuard;
-use crate::transport::admission::HandshakeLimiter;
+use crate::transport::admission::{Admission, HandshakeGuard, HandshakeLimiter};
 use crate::transport::endpoint::AcceptConfigs;
 use crate::transport::handshake::Handshaker;
 use crate::transport::shared_connection::AuthenticatedConnection;

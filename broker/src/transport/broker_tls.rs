@@ -5,8 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::crypto::rustls::QuicClientConfig;
-use quinn::crypto::rustls::QuicServerConfig;
+use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rustls::pki_types::UnixTime;
 use tokio::sync::watch;
 
@@ -16,9 +15,7 @@ use crate::config::TlsMaterial;
 use crate::transport::open_connections::OpenConnections;
 use crate::transport::plane::Plane;
 use crate::transport::tls;
-use crate::transport::tls::BrokerIdentity;
-use crate::transport::tls::Crypto;
-use crate::transport::tls::TlsConfigError;
+use crate::transport::tls::{BrokerIdentity, Crypto, TlsConfigError};
 use crate::transport::verifier::ClientVerifier;
 
 /// The certificates that both ports use.

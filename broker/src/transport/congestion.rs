@@ -7,16 +7,11 @@
 
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use quinn::Endpoint;
-use quinn::VarInt;
-use quinn::congestion::Controller;
-use quinn::congestion::ControllerFactory;
-use quinn::congestion::ControllerMetrics;
-use quinn::congestion::CubicConfig;
+use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics, CubicConfig};
+use quinn::{Endpoint, VarInt};
 use quinn_proto::RttEstimator;
 
 /// Closes a connection, and notifies the other side even if the congestion window is full.

@@ -6,24 +6,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::VarInt;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Limits;
+use quorate_protocol::{ErrorCode, Limits};
 
-use crate::auth::Credential;
-use crate::auth::Principal;
+use crate::auth::{Credential, Principal};
 use crate::clock::Clock;
-use crate::transport::admission::STREAMS_PER_SECOND;
-use crate::transport::admission::StreamAdmission;
-use crate::transport::admission::StreamRate;
+use crate::transport::admission::{STREAMS_PER_SECOND, StreamAdmission, StreamRate};
 use crate::transport::connection_lost::ConnectionLost;
-use crate::transport::quic::CLIENT;
-use crate::transport::quic::receive_window;
+use crate::transport::quic::{CLIENT, receive_window};
 use crate::transport::receiver::FrameReceiver;
 use crate::transport::sender::FrameSender;
 use crate::transport::settings::Timings;
-use crate::transport::shared_connection::AuthenticatedConnection;
-use crate::transport::shared_connection::ConnectionStats;
-use crate::transport::shared_connection::SharedConnection;
+use crate::transport::shared_connection::{
+    AuthenticatedConnection, ConnectionStats, SharedConnection,
+};
 use crate::transport::tls::certificate_chain;
 
 /// A client whose certificate was verified and names a principal that may connect.

@@ -1,7 +1,6 @@
 //! Why a connection was lost, and the codes and texts that QUIC carries when one is closed.
 
-use quinn::ConnectionError;
-use quinn::VarInt;
+use quinn::{ConnectionError, VarInt};
 use quorate_protocol::ErrorCode;
 use thiserror::Error;
 

@@ -1,10 +1,7 @@
 //! Reads from the kernel how many packets it dropped because a UDP socket's buffer was full.
 
 use std::fs;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Where the kernel lists the UDP sockets of this network namespace.
 const SOCKETS: [&str; 2] = ["/proc/self/net/udp", "/proc/self/net/udp6"];

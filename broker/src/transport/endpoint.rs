@@ -5,26 +5,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::Endpoint;
-use quinn::ServerConfig;
+use quinn::{Endpoint, ServerConfig};
 use quorate_net::CappedSocket;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
-use crate::metrics::Metrics;
-use crate::metrics::float;
-use crate::transport::broker_tls::BrokerTls;
-use crate::transport::broker_tls::TlsSet;
+use crate::metrics::{Metrics, float};
+use crate::transport::broker_tls::{BrokerTls, TlsSet};
 use crate::transport::congestion::EndpointClosing;
 use crate::transport::plane::Plane;
-use crate::transport::quic;
 use crate::transport::quic::Path;
 use crate::transport::runtime::TrackedRuntime;
 use crate::transport::socket::Socket;
-use crate::transport::stateless_reset;
 use crate::transport::tls::TlsConfigError;
+use crate::transport::{quic, stateless_reset};
 
 /// What an endpoint gets from its owner.
 #[derive(Debug)]

@@ -6,14 +6,8 @@
 
 use std::collections::VecDeque;
 
-use bytes::Buf;
-use bytes::Bytes;
-use bytes::BytesMut;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::FrameError;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
+use bytes::{Buf, Bytes, BytesMut};
+use quorate_protocol::{FRAME_HEADER_LEN, FrameError, FrameHeader, Kind, Limits};
 use thiserror::Error;
 
 /// The capacity that a buffer may have regardless of how many bytes have arrived.
@@ -251,8 +245,7 @@ fn grow(body: &mut BytesMut, len: usize, waiting: usize, proven: usize) {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use quorate_protocol::ErrorCode;
-    use quorate_protocol::Flags;
+    use quorate_protocol::{ErrorCode, Flags};
 
     use super::*;
 

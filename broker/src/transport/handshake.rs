@@ -3,17 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quinn::Incoming;
-use quinn::ServerConfig;
+use quinn::{Incoming, ServerConfig};
 
-use crate::auth::Certificate;
-use crate::auth::Principal;
-use crate::auth::TrustDomain;
+use crate::auth::{Certificate, Principal, TrustDomain};
 use crate::clock::Clock;
 use crate::transport::admission::ConnectionLimiter;
 use crate::transport::broker_tls::BrokerTls;
-use crate::transport::connection_lost::close_reason;
-use crate::transport::connection_lost::to_varint;
+use crate::transport::connection_lost::{close_reason, to_varint};
 use crate::transport::handshake_error::HandshakeError;
 use crate::transport::metrics::PlaneMetrics;
 use crate::transport::plane::Plane;

@@ -4,9 +4,7 @@ use quinn::ConnectionError;
 use quorate_protocol::ErrorCode;
 use thiserror::Error;
 
-use crate::auth::CertificateError;
-use crate::auth::IdentityError;
-use crate::auth::Principal;
+use crate::auth::{CertificateError, IdentityError, Principal};
 use crate::transport::admission::ConnectionLimitReached;
 use crate::transport::connection_lost::ConnectionLost;
 use crate::transport::plane::Plane;

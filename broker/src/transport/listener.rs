@@ -5,30 +5,22 @@ use std::sync::Arc;
 
 use quinn::Endpoint;
 use quorate_protocol::ErrorCode;
-use tokio::sync::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 use crate::clock::Clock;
 use crate::config::LimitsConfig;
-use crate::transport::acceptor::ACCEPTED_MAX;
-use crate::transport::acceptor::Acceptor;
-use crate::transport::admission::ConnectionLimiter;
-use crate::transport::admission::HandshakeLimiter;
+use crate::transport::acceptor::{ACCEPTED_MAX, Acceptor};
+use crate::transport::admission::{ConnectionLimiter, HandshakeLimiter};
 use crate::transport::broker_tls::BrokerTls;
 use crate::transport::congestion::EndpointClosing;
 use crate::transport::connection::Connection;
-use crate::transport::connection_lost::close_reason;
-use crate::transport::connection_lost::to_varint;
-use crate::transport::endpoint::BindError;
-use crate::transport::endpoint::EndpointParts;
-use crate::transport::endpoint::EndpointSpec;
-use crate::transport::endpoint::bind;
+use crate::transport::connection_lost::{close_reason, to_varint};
+use crate::transport::endpoint::{BindError, EndpointParts, EndpointSpec, bind};
 use crate::transport::handshake::Handshaker;
 use crate::transport::metrics::PlaneMetrics;
 use crate::transport::plane::Plane;
 use crate::transport::refusal_log::RefusalLog;
-use crate::transport::settings::Limits;
-use crate::transport::settings::Timings;
+use crate::transport::settings::{Limits, Timings};
 use crate::transport::shared_connection::AuthenticatedConnection;
 
 /// The settings of the client plane's listener.

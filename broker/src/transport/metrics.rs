@@ -1,13 +1,9 @@
 //! Metrics of one plane's connections and handshakes.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::metrics::Counter;
-use crate::metrics::Gauge;
-use crate::metrics::GaugeGuard;
-use crate::metrics::Metrics;
+use crate::metrics::{Counter, Gauge, GaugeGuard, Metrics};
 use crate::transport::admission::IgnoreReason;
 use crate::transport::handshake_error::HandshakeError;
 use crate::transport::plane::Plane;

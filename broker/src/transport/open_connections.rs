@@ -2,8 +2,7 @@
 //! trusted.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use quorate_protocol::ErrorCode;

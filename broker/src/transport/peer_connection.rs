@@ -1,8 +1,7 @@
 //! One authenticated connection to another broker of the cluster.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use quinn::VarInt;
 use quorate_protocol::ErrorCode;
@@ -10,14 +9,13 @@ use quorate_protocol::ErrorCode;
 use crate::clock::Clock;
 use crate::transport::connection_lost::ConnectionLost;
 use crate::transport::quic;
-use crate::transport::quic::PEER_STREAMS;
-use crate::transport::quic::receive_window;
+use crate::transport::quic::{PEER_STREAMS, receive_window};
 use crate::transport::receiver::FrameReceiver;
 use crate::transport::sender::FrameSender;
 use crate::transport::settings::Timings;
-use crate::transport::shared_connection::AuthenticatedConnection;
-use crate::transport::shared_connection::ConnectionStats;
-use crate::transport::shared_connection::SharedConnection;
+use crate::transport::shared_connection::{
+    AuthenticatedConnection, ConnectionStats, SharedConnection,
+};
 
 /// A connection to a broker of this cluster, whose certificate was verified.
 ///

@@ -5,43 +5,30 @@
 //! that was dialled.
 
 use std::fmt;
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::Endpoint;
 use quorate_protocol::ErrorCode;
 use thiserror::Error;
-use tokio::sync::Mutex;
-use tokio::sync::mpsc;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, mpsc, watch};
 
 use crate::clock::Clock;
-use crate::transport::acceptor::ACCEPTED_MAX;
-use crate::transport::acceptor::Acceptor;
-use crate::transport::admission::ConnectionLimiter;
-use crate::transport::admission::HandshakeLimiter;
-use crate::transport::broker_tls::BrokerTls;
-use crate::transport::broker_tls::TlsSet;
+use crate::transport::acceptor::{ACCEPTED_MAX, Acceptor};
+use crate::transport::admission::{ConnectionLimiter, HandshakeLimiter};
+use crate::transport::broker_tls::{BrokerTls, TlsSet};
 use crate::transport::congestion::EndpointClosing;
-use crate::transport::connection_lost::ConnectionLost;
-use crate::transport::connection_lost::close_reason;
-use crate::transport::connection_lost::to_varint;
-use crate::transport::endpoint::BindError;
-use crate::transport::endpoint::EndpointParts;
-use crate::transport::endpoint::EndpointSpec;
-use crate::transport::endpoint::bind;
-use crate::transport::handshake::Handshaker;
-use crate::transport::handshake::identity_of;
+use crate::transport::connection_lost::{ConnectionLost, close_reason, to_varint};
+use crate::transport::endpoint::{BindError, EndpointParts, EndpointSpec, bind};
+use crate::transport::handshake::{Handshaker, identity_of};
 use crate::transport::metrics::PlaneMetrics;
 use crate::transport::peer_connection::PeerConnection;
 use crate::transport::plane::Plane;
 use crate::transport::quic;
 use crate::transport::quic::Path;
 use crate::transport::refusal_log::RefusalLog;
-use crate::transport::settings::Limits;
-use crate::transport::settings::Timings;
+use crate::transport::settings::{Limits, Timings};
 use crate::transport::shared_connection::AuthenticatedConnection;
 
 /// The server name in the TLS handshake. It identifies no broker: the URI in the certificate does.

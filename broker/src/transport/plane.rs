@@ -1,9 +1,6 @@
 //! The two planes, client and peer: which principals may connect to each, and their ALPN protocols.
 
-use crate::auth::Permission;
-use crate::auth::Principal;
-use crate::auth::Role;
-use crate::auth::permits;
+use crate::auth::{Permission, Principal, Role, permits};
 
 /// What an endpoint is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

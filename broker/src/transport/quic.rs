@@ -6,21 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::ClientConfig;
-use quinn::EndpointConfig;
-use quinn::IdleTimeout;
-use quinn::MtuDiscoveryConfig;
-use quinn::ServerConfig;
-use quinn::TransportConfig;
-use quinn::ValidationTokenConfig;
-use quinn::VarInt;
 use quinn::congestion::CubicConfig;
-use quinn::crypto::rustls::QuicClientConfig;
-use quinn::crypto::rustls::QuicServerConfig;
+use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::{
+    ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig,
+    ValidationTokenConfig, VarInt,
+};
 
 use crate::clock::Clock;
-use crate::transport::congestion::CloseableFactory;
-use crate::transport::congestion::EndpointClosing;
+use crate::transport::congestion::{CloseableFactory, EndpointClosing};
 use crate::transport::plane::Plane;
 use crate::transport::runtime::WallTime;
 

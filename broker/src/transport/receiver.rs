@@ -3,27 +3,18 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
-use std::task::ready;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quinn::ReadError;
-use quinn::RecvStream;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FrameError;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
+use quinn::{ReadError, RecvStream};
+use quorate_protocol::{ErrorCode, FrameError, Kind, Limits};
 use thiserror::Error;
 
-use crate::transport::connection_lost::ConnectionLost;
-use crate::transport::connection_lost::code_from;
-use crate::transport::connection_lost::to_varint;
-use crate::transport::frame_assembler::FrameAssembler;
-use crate::transport::frame_assembler::FrameAssemblyError;
-use crate::transport::frame_assembler::PartialFrame;
-use crate::transport::frame_assembler::ReceivedFrame;
+use crate::transport::connection_lost::{ConnectionLost, code_from, to_varint};
+use crate::transport::frame_assembler::{
+    FrameAssembler, FrameAssemblyError, PartialFrame, ReceivedFrame,
+};
 use crate::transport::frame_deadline::FrameDeadline;
 use crate::transport::shared_connection::SharedConnection;
 

@@ -5,15 +5,9 @@ use std::io;
 use std::net::UdpSocket;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
-use quinn::AsyncTimer;
-use quinn::AsyncUdpSocket;
-use quinn::Runtime;
-use quinn::TimeSource;
-use quinn::TokioRuntime;
+use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TimeSource, TokioRuntime};
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
 use tokio_util::sync::CancellationToken;

@@ -5,18 +5,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use bytes::Bytes;
-use bytes::BytesMut;
-use quinn::SendStream;
-use quinn::StoppedError;
-use quinn::WriteError;
-use quinn::Written;
+use bytes::{Bytes, BytesMut};
+use quinn::{SendStream, StoppedError, WriteError, Written};
 use quorate_protocol::ErrorCode;
 use thiserror::Error;
 
-use crate::transport::connection_lost::ConnectionLost;
-use crate::transport::connection_lost::code_from;
-use crate::transport::connection_lost::to_varint;
+use crate::transport::connection_lost::{ConnectionLost, code_from, to_varint};
 use crate::transport::shared_connection::SharedConnection;
 
 /// Pieces below this size are copied together, because quinn's work grows with their number.

@@ -3,19 +3,16 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use quorate_protocol::ErrorCode;
 
-use crate::auth::Certificate;
-use crate::auth::Principal;
+use crate::auth::{Certificate, Principal};
 use crate::clock::Clock;
 use crate::transport::admission::ConnectionSlot;
 use crate::transport::congestion;
-use crate::transport::connection_lost::close_reason;
-use crate::transport::connection_lost::to_varint;
+use crate::transport::connection_lost::{close_reason, to_varint};
 use crate::transport::metrics::ConnectionMetrics;
 use crate::transport::open_connections::OpenConnections;
 use crate::transport::settings::Timings;

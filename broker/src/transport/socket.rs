@@ -1,12 +1,10 @@
 //! The UDP socket under quinn: where it comes from, and its kernel buffers.
 
 use std::io;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-use quinn::AsyncUdpSocket;
-use quinn::Runtime;
+use quinn::{AsyncUdpSocket, Runtime};
 
 /// The size of the kernel's buffers that a socket asks for.
 const BUFFER_BYTES: usize = 8 * 1024 * 1024;

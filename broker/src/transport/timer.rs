@@ -1,10 +1,8 @@
 //! The timer of one QUIC connection.
 
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
-use std::time::Duration;
-use std::time::Instant;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use quinn::AsyncTimer;
 use tokio::time::Sleep;
@@ -46,12 +44,10 @@ impl AsyncTimer for ConnectionTimer {
 mod tests {
     use std::future::poll_fn;
     use std::sync::Arc;
-    use std::sync::atomic::AtomicU32;
-    use std::sync::atomic::Ordering;
+    use std::sync::atomic::{AtomicU32, Ordering};
     use std::task::Waker;
 
-    use quinn::Runtime;
-    use quinn::TokioRuntime;
+    use quinn::{Runtime, TokioRuntime};
 
     use super::*;
 

@@ -7,38 +7,25 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::crypto::rustls::QuicClientConfig;
-use quinn::crypto::rustls::QuicServerConfig;
-use quorate_net::ChainVerifier;
-use quorate_net::Purpose;
+use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quorate_net::{ChainVerifier, Purpose};
 use quorate_pem::PemError;
-use rustls::CipherSuite;
-use rustls::ClientConfig;
-use rustls::NamedGroup;
-use rustls::ServerConfig;
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::TrustAnchor;
-use rustls::pki_types::UnixTime;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
+use rustls::{CipherSuite, ClientConfig, NamedGroup, ServerConfig};
 use thiserror::Error;
 
-use crate::auth::Certificate;
-use crate::auth::Principal;
-use crate::auth::Role;
-use crate::auth::TrustDomain;
+use crate::auth::{Certificate, Principal, Role, TrustDomain};
 use crate::clock::Clock;
 use crate::config::TlsMaterial;
 use crate::transport::plane::Plane;
 use crate::transport::runtime::WallTime;
-use crate::transport::verifier::BrokerAuthority;
-use crate::transport::verifier::BrokerVerifier;
-use crate::transport::verifier::ClientVerifier;
-use crate::transport::verifier::certificate_error;
+use crate::transport::verifier::{
+    BrokerAuthority, BrokerVerifier, ClientVerifier, certificate_error,
+};
 
 /// The longest certificate chain in bytes: it must fit the handshake buffer of the other side.
 const CHAIN_BYTES_MAX: usize = 8 * 1024;

@@ -4,27 +4,13 @@
 //! The principal in the certificate is checked after the handshake, when the close can carry a
 //! text.
 
-use quorate_net::ChainVerifier;
-use quorate_net::Purpose;
-use quorate_net::refuse_tls12;
-use rustls::CertificateError;
-use rustls::DigitallySignedStruct;
-use rustls::DistinguishedName;
-use rustls::Error;
-use rustls::SignatureScheme;
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::client::danger::ServerCertVerified;
-use rustls::client::danger::ServerCertVerifier;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::ServerName;
-use rustls::pki_types::UnixTime;
-use rustls::server::danger::ClientCertVerified;
-use rustls::server::danger::ClientCertVerifier;
+use quorate_net::{ChainVerifier, Purpose, refuse_tls12};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use crate::auth::Certificate;
-use crate::auth::Principal;
-use crate::auth::Role;
-use crate::auth::TrustDomain;
+use crate::auth::{Certificate, Principal, Role, TrustDomain};
 
 /// The verifier of the accepting side: every connection needs a certificate of the right CA.
 #[derive(Debug)]

@@ -2,24 +2,16 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn_proto::Endpoint;
-use quinn_proto::EndpointConfig;
-use quorate_broker::transport::Limits;
-use quorate_broker::transport::Timings;
+use quinn_proto::{Endpoint, EndpointConfig};
+use quorate_broker::transport::{Limits, Timings};
 use quorate_protocol::ErrorCode;
 use tokio::net::UdpSocket;
 
-use crate::memory::alone;
-use crate::memory::resident;
-use crate::world::Refusal;
-use crate::world::Setup;
-use crate::world::World;
-use crate::world::dial_from;
-use crate::world::within;
+use crate::memory::{alone, resident};
+use crate::world::{Refusal, Setup, World, dial_from, within};
 
 /// The first packets of handshakes that are then abandoned.
 fn initials(world: &World, count: usize) -> Vec<Vec<u8>> {

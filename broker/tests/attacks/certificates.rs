@@ -3,28 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_broker::auth::Principal;
-use quorate_broker::auth::Role;
-use quorate_broker::auth::TrustDomain;
-use quorate_broker::clock::Clock;
-use quorate_broker::clock::SystemClock;
+use quorate_broker::auth::{Principal, Role, TrustDomain};
+use quorate_broker::clock::{Clock, SystemClock};
 use quorate_broker::config::TlsFiles;
 use quorate_protocol::ErrorCode;
 use rcgen::ExtendedKeyUsagePurpose;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_util::task::TaskTracker;
 
-use crate::authority::Authority;
-use crate::authority::Leaf;
-use crate::world::Refusal;
-use crate::world::Setup;
-use crate::world::World;
-use crate::world::broker_certificate;
-use crate::world::dial_from;
-use crate::world::listen;
-use crate::world::material;
+use crate::authority::{Authority, Leaf};
+use crate::world::{Refusal, Setup, World, broker_certificate, dial_from, listen, material};
 
 const CERTIFICATE_REQUIRED: Refusal = Refusal::Alert(116);
 const UNKNOWN_CA: Refusal = Refusal::Alert(48);

@@ -2,21 +2,12 @@
 
 use std::time::Duration;
 
-use quorate_broker::transport::ConnectionLost;
-use quorate_broker::transport::FrameReceiver;
-use quorate_broker::transport::FrameSender;
-use quorate_broker::transport::ReceiveError;
-use quorate_broker::transport::Timings;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Flags;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
+use quorate_broker::transport::{
+    ConnectionLost, FrameReceiver, FrameSender, ReceiveError, Timings,
+};
+use quorate_protocol::{ErrorCode, Flags, FrameHeader, Kind, Limits};
 
-use crate::world::Client;
-use crate::world::Setup;
-use crate::world::World;
-use crate::world::within;
+use crate::world::{Client, Setup, World, within};
 
 const OPEN: Limits = Limits {
     batch_bytes_max: 1 << 20,

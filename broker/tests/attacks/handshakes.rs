@@ -1,25 +1,21 @@
 //! TLS and QUIC features that must be off, and application protocols that do not match.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::Endpoint;
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls::NamedGroup;
-use rustls::client::ClientSessionMemoryCache;
-use rustls::client::ClientSessionStore;
-use rustls::client::Resumption;
-use rustls::client::Tls12ClientSessionValue;
-use rustls::client::Tls13ClientSessionValue;
+use rustls::client::{
+    ClientSessionMemoryCache, ClientSessionStore, Resumption, Tls12ClientSessionValue,
+    Tls13ClientSessionValue,
+};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::ServerName;
 
-use crate::world::Refusal;
-use crate::world::World;
-use crate::world::within;
+use crate::world::{Refusal, World, within};
 
 const NO_APPLICATION_PROTOCOL: Refusal = Refusal::Alert(120);
 const HANDSHAKE_FAILURE: Refusal = Refusal::Alert(40);

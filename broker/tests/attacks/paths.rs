@@ -3,15 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::Flags;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
+use quorate_protocol::{Flags, FrameHeader, Kind, Limits};
 use tokio::net::UdpSocket;
 
-use crate::world::World;
-use crate::world::dial_from;
-use crate::world::within;
+use crate::world::{World, dial_from, within};
 
 /// UDP payload of a path with an MTU of 1280.
 const PAYLOAD_MAX: usize = 1_280 - 48;

@@ -3,22 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_broker::transport::Connection;
-use quorate_broker::transport::ConnectionLost;
-use quorate_broker::transport::Listener;
-use quorate_broker::transport::SendError;
-use quorate_broker::transport::Timings;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Flags;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
+use quorate_broker::transport::{Connection, ConnectionLost, Listener, SendError, Timings};
+use quorate_protocol::{ErrorCode, Flags, FrameHeader, Kind, Limits};
 
-use crate::world::Refusal;
-use crate::world::Setup;
-use crate::world::World;
-use crate::world::dial_from;
-use crate::world::within;
+use crate::world::{Refusal, Setup, World, dial_from, within};
 
 fn impatient() -> Setup {
     Setup {

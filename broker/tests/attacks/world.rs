@@ -1,38 +1,26 @@
 //! A listener on loopback, and plain QUIC clients that connect to it.
 
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::ConnectionError;
-use quinn::Endpoint;
 use quinn::crypto::rustls::QuicClientConfig;
+use quinn::{ConnectionError, Endpoint};
 use quorate_broker::auth::TrustDomain;
-use quorate_broker::clock::Clock;
-use quorate_broker::clock::SystemClock;
+use quorate_broker::clock::{Clock, SystemClock};
 use quorate_broker::config::TlsMaterial;
-use quorate_broker::transport::BindError;
-use quorate_broker::transport::BrokerTls;
-use quorate_broker::transport::Connection;
-use quorate_broker::transport::Crypto;
-use quorate_broker::transport::EndpointParts;
-use quorate_broker::transport::Limits;
-use quorate_broker::transport::Listener;
-use quorate_broker::transport::ListenerConfig;
-use quorate_broker::transport::Timings;
+use quorate_broker::transport::{
+    BindError, BrokerTls, Connection, Crypto, EndpointParts, Limits, Listener, ListenerConfig,
+    Timings,
+};
 use quorate_protocol::ErrorCode;
 use rcgen::ExtendedKeyUsagePurpose;
-use rustls::ClientConfig;
-use rustls::RootCertStore;
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::aws_lc_rs;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::{ClientConfig, RootCertStore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::authority::Authority;
-use crate::authority::Identity;
-use crate::authority::Leaf;
+use crate::authority::{Authority, Identity, Leaf};
 
 /// The longest wait of a test. No step of a passing test takes that long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(40);

@@ -3,17 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate_broker::Broker;
-use quorate_broker::InitMode;
+use quorate::{Client, Error, ErrorCode};
+use quorate_broker::{Broker, InitMode};
 use quorate_certs::Role;
 
 use crate::renewal::issue;
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 const TILL: &str = "team-a/till";
 const CRM: &str = "team-b/crm";

@@ -1,38 +1,14 @@
 //! Creating, finding and deleting topics, and the updates that other connections get.
 
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::CreateTopic;
-use quorate_protocol::DeleteTopic;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::ListTopics;
-use quorate_protocol::MetadataReply;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::Op;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Ping;
-use quorate_protocol::Pong;
-use quorate_protocol::ProduceParams;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::Reply;
-use quorate_protocol::Request;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamReject;
-use quorate_protocol::StreamType;
-use quorate_protocol::Text;
-use quorate_protocol::TopicCreated;
-use quorate_protocol::TopicDeleted;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicList;
-use quorate_protocol::TopicSettings;
-use quorate_protocol::TopologyUpdate;
+use quorate_protocol::{
+    Blob, Body, Bounded, CreateTopic, DeleteTopic, ErrorCode, ListTopics, MetadataReply,
+    MetadataRequest, Op, PartitionId, Ping, Pong, ProduceParams, ProducerEpoch, ProducerId, Reply,
+    Request, StreamAccept, StreamOpen, StreamReject, StreamType, Text, TopicCreated, TopicDeleted,
+    TopicId, TopicList, TopicSettings, TopologyUpdate,
+};
 
 use crate::client::create;
-use crate::world::Site;
-use crate::world::broker_and_client;
+use crate::world::{Site, broker_and_client};
 
 fn everything() -> MetadataRequest {
     MetadataRequest {

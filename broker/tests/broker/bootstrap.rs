@@ -3,18 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate_broker::InitMode;
-use quorate_broker::membership_file;
-use quorate_protocol::ClusterChangeKind;
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
+use quorate_broker::{InitMode, membership_file};
+use quorate_protocol::{ClusterChangeKind, ClusterChanged, ErrorCode, Op};
 
-use crate::brokers::BrokerRun;
-use crate::brokers::Brokers;
-use crate::brokers::status_when;
-use crate::cluster::change;
-use crate::cluster::is_whole;
+use crate::brokers::{BrokerRun, Brokers, status_when};
+use crate::cluster::{change, is_whole};
 use crate::world::within;
 
 const ALL: [u16; 3] = [1, 2, 3];

@@ -4,37 +4,23 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
-use quorate_broker::Monitor;
 use quorate_broker::clock::Clock;
 use quorate_broker::config::Config;
-use quorate_certs::Authority;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
-use quorate_certs::IssueRequest;
-use quorate_certs::Role;
-use quorate_protocol::ClusterStatus;
-use quorate_protocol::ClusterStatusRequest;
-use quorate_protocol::Op;
+use quorate_broker::{Broker, Environment, InitMode, Monitor};
+use quorate_certs::{Authority, BrokerRequest, InitRequest, Initialised, IssueRequest, Role};
+use quorate_protocol::{ClusterStatus, ClusterStatusRequest, Op};
 use quorate_storage::DiskStorage;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use crate::client::Client;
-use crate::world::runtime;
-use crate::world::tls_of;
-use crate::world::within;
+use crate::world::{runtime, tls_of, within};
 
 /// Time between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -3,18 +3,12 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate_protocol::BrokerState;
-use quorate_protocol::ClusterStatus;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{BrokerState, ClusterStatus, ErrorCode, TopicSettings};
 
-use crate::brokers::BrokerRun;
-use crate::brokers::Brokers;
-use crate::brokers::status_when;
+use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::clocks::Shifted;
 use crate::monitor;
-use crate::world::Site;
-use crate::world::broker_and_client;
+use crate::world::{Site, broker_and_client};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 

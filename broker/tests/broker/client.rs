@@ -4,55 +4,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quinn::Endpoint;
-use quinn::RecvStream;
-use quinn::SendStream;
 use quinn::crypto::rustls::QuicClientConfig;
-use quorate_protocol::AckLevel;
-use quorate_protocol::Acks;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::CreateTopic;
-use quorate_protocol::Credit;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Hello;
-use quorate_protocol::HelloAck;
-use quorate_protocol::InitProducer;
-use quorate_protocol::InstanceId;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
-use quorate_protocol::Message;
-use quorate_protocol::MessageId;
-use quorate_protocol::MetadataReply;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::Op;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ProduceParams;
-use quorate_protocol::ProducerGranted;
-use quorate_protocol::PublishHeader;
-use quorate_protocol::ReadParams;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::Reply;
-use quorate_protocol::Request;
-use quorate_protocol::Sequence;
-use quorate_protocol::SlowPolicy;
-use quorate_protocol::Start;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamReject;
-use quorate_protocol::StreamType;
-use quorate_protocol::SubscribeParams;
-use quorate_protocol::Text;
-use quorate_protocol::TopicCreated;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicSettings;
-use quorate_protocol::Until;
-use quorate_protocol::records;
+use quinn::{Endpoint, RecvStream, SendStream};
+use quorate_protocol::{
+    AckLevel, Acks, BatchBuilder, BatchIdentity, Body, Bounded, CreateTopic, Credit, ErrorCode,
+    FRAME_HEADER_LEN, FrameHeader, Hello, HelloAck, InitProducer, InstanceId, Kind, Limits,
+    Message, MessageId, MetadataReply, MetadataRequest, Op, PartitionId, ProduceParams,
+    ProducerGranted, PublishHeader, ReadParams, RecordBatch, RecordDraft, Reply, Request, Sequence,
+    SlowPolicy, Start, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams, Text,
+    TopicCreated, TopicId, TopicSettings, Until, records,
+};
 
 use crate::world::within;
 

@@ -1,30 +1,17 @@
 //! Brokers on machines with a wrong clock.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, SystemTime};
 
-use quorate::BrokerId;
-use quorate::Client;
-use quorate::MessageId;
-use quorate::PartitionId;
-use quorate::Receipt;
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
+use quorate::{BrokerId, Client, MessageId, PartitionId, Receipt};
 use quorate_broker::clock::Clock;
-use quorate_protocol::Alarm;
-use quorate_protocol::ClusterStatus;
+use quorate_broker::{Broker, Environment, InitMode};
+use quorate_protocol::{Alarm, ClusterStatus};
 
-use crate::brokers::BrokerRun;
-use crate::brokers::Brokers;
-use crate::brokers::status_when;
+use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::sdk::connect;
-use crate::world::PATIENCE;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{PATIENCE, Site, within};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 

@@ -3,30 +3,14 @@
 use std::fs;
 
 use quorate_broker::InitMode;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerState;
-use quorate_protocol::ClusterChange;
-use quorate_protocol::ClusterChangeKind;
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::ClusterStatus;
-use quorate_protocol::DescribeTopic;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::InitProducer;
-use quorate_protocol::ListTopics;
-use quorate_protocol::Op;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ProducerGranted;
-use quorate_protocol::Text;
-use quorate_protocol::TopicDescription;
-use quorate_protocol::TopicList;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    Bounded, BrokerId, BrokerState, ClusterChange, ClusterChangeKind, ClusterChanged,
+    ClusterStatus, DescribeTopic, ErrorCode, InitProducer, ListTopics, Op, PartitionId,
+    ProducerGranted, Text, TopicDescription, TopicList, TopicSettings,
+};
 
-use crate::brokers::BrokerRun;
-use crate::brokers::Brokers;
-use crate::brokers::status_when;
-use crate::client::Client;
-use crate::client::create;
+use crate::brokers::{BrokerRun, Brokers, status_when};
+use crate::client::{Client, create};
 
 /// Whether all brokers are up and all partitions have a leader and all replicas. A full disk of the
 /// machine does no harm.

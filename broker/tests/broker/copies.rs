@@ -6,9 +6,7 @@ use std::path::Path;
 use quorate_broker::InitMode;
 use quorate_protocol::ClusterStatus;
 
-use crate::brokers::BrokerRun;
-use crate::brokers::Brokers;
-use crate::brokers::status_when;
+use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::data_dir::copy;
 
 /// Starts a broker on a copy of its directory, as `--accept-copy` does. Returns the error if it

@@ -3,15 +3,9 @@
 use std::env;
 use std::process::Command;
 
-use quorate_protocol::AckLevel;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Nack;
-use quorate_protocol::PUBLISH_HEADER_LEN;
-use quorate_protocol::PublishHeader;
-use quorate_protocol::Start;
+use quorate_protocol::{AckLevel, ErrorCode, Nack, PUBLISH_HEADER_LEN, PublishHeader, Start};
 
-use crate::world::Site;
-use crate::world::broker_and_client;
+use crate::world::{Site, broker_and_client};
 
 #[tokio::test]
 async fn publishing_beyond_credit_resets_only_the_stream() {

@@ -2,23 +2,14 @@
 //! broker: the table in `docs/internals/storage.md`, row by row.
 
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_broker::InitMode;
-use quorate_protocol::Credit;
-use quorate_protocol::Kind;
-use quorate_protocol::SlowPolicy;
-use quorate_protocol::Start;
-use quorate_protocol::StreamType;
-use quorate_protocol::SubscribeParams;
-use quorate_protocol::TopicId;
+use quorate_protocol::{Credit, Kind, SlowPolicy, Start, StreamType, SubscribeParams, TopicId};
 
 use crate::client::Client;
-use crate::world::Site;
-use crate::world::runtime;
-use crate::world::within;
+use crate::world::{Site, runtime, within};
 
 /// Records that fill three segments.
 const FILLING: usize = 52;
@@ -35,9 +26,7 @@ enum StartResult {
     Refused,
 }
 
-use StartResult::Closed;
-use StartResult::Refused;
-use StartResult::Served;
+use StartResult::{Closed, Refused, Served};
 
 impl StartResult {
     /// The result as the document writes it.

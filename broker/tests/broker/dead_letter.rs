@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Group;
-use quorate::Record;
-use quorate::Start;
+use quorate::{Client, Group, Record, Start};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 async fn start(site: &Site, topics: &[&str], jobs: &[&str]) -> (Broker, Client) {
     let broker = site.start().await;

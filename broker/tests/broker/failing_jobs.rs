@@ -3,18 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Commit;
-use quorate::Group;
-use quorate::GroupPartition;
-use quorate::GroupRecord;
-use quorate::JoinGroup;
-use quorate::Message;
+use quorate::{Client, Commit, Group, GroupPartition, GroupRecord, JoinGroup, Message};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 const ORDERS: [&str; 3] = ["partition", "none", "key"];
 

@@ -2,39 +2,19 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::Exit;
-use quorate_broker::InitMode;
 use quorate_broker::clock::Clock;
-use quorate_protocol::AckLevel;
-use quorate_protocol::Acks;
-use quorate_protocol::End;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GoAway;
-use quorate_protocol::GoAwayReason;
-use quorate_protocol::Kind;
-use quorate_protocol::Nack;
-use quorate_protocol::Offset;
-use quorate_protocol::Op;
-use quorate_protocol::PublishHeader;
-use quorate_protocol::Rewind;
-use quorate_protocol::Sequence;
-use quorate_protocol::Start;
-use quorate_protocol::TopicSettings;
-use quorate_storage::Crash;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
+use quorate_broker::{Broker, Environment, Exit, InitMode};
+use quorate_protocol::{
+    AckLevel, Acks, End, ErrorCode, GoAway, GoAwayReason, Kind, Nack, Offset, Op, PublishHeader,
+    Rewind, Sequence, Start, TopicSettings,
+};
+use quorate_storage::{Crash, SimulatedStorage, Storage};
 
-use crate::client::Producer;
-use crate::client::create;
-use crate::world::Site;
-use crate::world::runtime;
-use crate::world::within;
+use crate::client::{Producer, create};
+use crate::world::{Site, runtime, within};
 
 /// The environment of the machine, with a disk in memory.
 fn in_memory(storage: &Arc<SimulatedStorage>) -> Environment {

@@ -1,34 +1,13 @@
 //! SUBSCRIBE streams with a filter: what is sent, and what the subscriber learns about the rest.
 
-use quorate_protocol::AckLevel;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::Blob;
-use quorate_protocol::Credit;
-use quorate_protocol::CreditGrant;
-use quorate_protocol::DescribeTopic;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Gap;
-use quorate_protocol::GapReason;
-use quorate_protocol::Kind;
-use quorate_protocol::Offset;
-use quorate_protocol::Op;
-use quorate_protocol::Progress;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::RecordFilter;
-use quorate_protocol::Sequence;
-use quorate_protocol::Start;
-use quorate_protocol::Text;
-use quorate_protocol::TopicDescription;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    AckLevel, BatchBuilder, BatchIdentity, Blob, Credit, CreditGrant, DescribeTopic, ErrorCode,
+    Gap, GapReason, Kind, Offset, Op, Progress, RecordDraft, RecordFilter, Sequence, Start, Text,
+    TopicDescription, TopicId, TopicSettings,
+};
 
-use crate::client::Client;
-use crate::client::Producer;
-use crate::client::Subscriber;
-use crate::client::values;
-use crate::world::Site;
-use crate::world::broker_and_client;
+use crate::client::{Client, Producer, Subscriber, values};
+use crate::world::{Site, broker_and_client};
 
 const KIB: usize = 1 << 10;
 

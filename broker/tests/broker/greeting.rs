@@ -1,21 +1,11 @@
 //! The exchange of Hello and HelloAck, and its refusals.
 
-use quorate_protocol::Blob;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Hello;
-use quorate_protocol::HelloAck;
-use quorate_protocol::HelloReject;
-use quorate_protocol::Message;
-use quorate_protocol::Op;
-use quorate_protocol::Ping;
-use quorate_protocol::Request;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Blob, ErrorCode, Hello, HelloAck, HelloReject, Message, Op, Ping, Request, Text,
+};
 
-use crate::client::Dialled;
-use crate::client::dial;
-use crate::client::hello;
-use crate::world::Site;
-use crate::world::within;
+use crate::client::{Dialled, dial, hello};
+use crate::world::{Site, within};
 
 async fn refused(client: &Dialled, frame: &[u8]) -> HelloReject {
     let mut pipe = client.open().await;

@@ -2,24 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::ErrorCode;
-use quorate::Message;
-use quorate::Outcome;
-use quorate::Record;
-use quorate::RecordAddress;
-use quorate::Start;
+use quorate::{Client, ErrorCode, Message, Outcome, Record, RecordAddress, Start};
 use quorate_broker::InitMode;
 
 use crate::brokers::Brokers;
-use crate::failing_jobs::member;
-use crate::failing_jobs::next;
-use crate::failing_jobs::position;
-use crate::failing_jobs::publish;
-use crate::failing_jobs::start;
+use crate::failing_jobs::{member, next, position, publish, start};
 use crate::monitor::until;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 fn address(text: &str) -> RecordAddress {
     text.parse().unwrap()

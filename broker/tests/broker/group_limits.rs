@@ -2,17 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::ErrorCode;
-use quorate::Message;
-use quorate::Start;
+use quorate::{ErrorCode, Message, Start};
 
-use crate::failing_jobs::member;
-use crate::failing_jobs::next;
-use crate::failing_jobs::position;
-use crate::failing_jobs::publish;
-use crate::failing_jobs::start;
-use crate::world::Site;
-use crate::world::within;
+use crate::failing_jobs::{member, next, position, publish, start};
+use crate::world::{Site, within};
 
 #[tokio::test]
 async fn redrive_of_scattered_records_repeats_no_other() {

@@ -2,18 +2,11 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::ErrorCode;
-use quorate::Group;
-use quorate::GroupRecord;
-use quorate::JoinGroup;
-use quorate_broker::Broker;
-use quorate_broker::InitMode;
+use quorate::{Client, ErrorCode, Group, GroupRecord, JoinGroup};
+use quorate_broker::{Broker, InitMode};
 
-use crate::sdk::connect;
-use crate::sdk::free_port;
-use crate::world::Site;
-use crate::world::within;
+use crate::sdk::{connect, free_port};
+use crate::world::{Site, within};
 
 /// Each topic gets `jobs` records.
 async fn start(site: &Site, topics: &[&str], jobs: usize) -> (Broker, Client) {

@@ -1,21 +1,13 @@
 //! Consumer groups with the Rust client and a complete broker.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Commit;
-use quorate::ErrorCode;
-use quorate::Group;
-use quorate::GroupRecord;
-use quorate::Message;
-use quorate::Start;
+use quorate::{Client, Commit, ErrorCode, Group, GroupRecord, Message, Start};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 async fn start(site: &Site, partitions: u32) -> (Broker, Client) {
     let broker = site.start().await;

@@ -2,15 +2,12 @@
 
 use std::path::Path;
 
-use quorate::Client;
-use quorate::ErrorCode;
+use quorate::{Client, ErrorCode};
 use quorate_broker::Broker;
-use quorate_certs::ClientFiles;
-use quorate_certs::SigningRequest;
+use quorate_certs::{ClientFiles, SigningRequest};
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 fn site() -> Site {
     let site = Site::new();

@@ -1,18 +1,12 @@
 //! Collects the log of a broker for a test.
 
-use std::fmt::Debug;
-use std::fmt::Write;
+use std::fmt::{Debug, Write};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tracing::Dispatch;
-use tracing::Event;
-use tracing::Metadata;
-use tracing::Subscriber;
-use tracing::field::Field;
-use tracing::field::Visit;
-use tracing::span;
+use tracing::field::{Field, Visit};
 use tracing::subscriber::DefaultGuard;
+use tracing::{Dispatch, Event, Metadata, Subscriber, span};
 
 /// The messages that this thread logs until the journal is dropped.
 pub(crate) struct Journal {

@@ -6,14 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::Client;
-use quorate::Group;
-use quorate::Message;
+use quorate::{Client, Group, Message};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 const KEYS: u64 = 10;
 

@@ -1,13 +1,10 @@
 //! In a compacted topic, a key has one partition, whatever the producer asks for.
 
-use quorate::ErrorCode;
-use quorate::Message;
-use quorate::Partitioner;
+use quorate::{ErrorCode, Message, Partitioner};
 use quorate_protocol::partition_of_key;
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 #[tokio::test]
 async fn get_finds_every_acknowledged_value() {

@@ -3,24 +3,14 @@
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use quorate::Client;
-use quorate::Delivery;
-use quorate::End;
-use quorate::Start;
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
-use quorate_storage::Crash;
-use quorate_storage::SimulatedStorage;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot;
+use quorate::{Client, Delivery, End, Start};
+use quorate_broker::{Broker, Environment, InitMode};
+use quorate_storage::{Crash, SimulatedStorage};
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
-use crate::sdk::connect;
-use crate::sdk::free_port;
-use crate::world::Site;
-use crate::world::runtime;
-use crate::world::within;
+use crate::sdk::{connect, free_port};
+use crate::world::{Site, runtime, within};
 
 const MESSAGES: usize = 3000;
 const MESSAGES_PER_LIFE: usize = 400;

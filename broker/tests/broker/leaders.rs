@@ -1,28 +1,13 @@
 //! Three brokers and the leader of a partition: each broker knows it, and notifies clients of a new
 //! one.
 
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorClass;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GoAway;
-use quorate_protocol::GoAwayReason;
-use quorate_protocol::InitProducer;
-use quorate_protocol::MetadataReply;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::Nack;
-use quorate_protocol::Op;
-use quorate_protocol::PartitionInfo;
-use quorate_protocol::ProduceParams;
-use quorate_protocol::ProducerGranted;
-use quorate_protocol::StreamReject;
-use quorate_protocol::StreamType;
-use quorate_protocol::Text;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopologyUpdate;
+use quorate_protocol::{
+    Bounded, BrokerId, ErrorClass, ErrorCode, GoAway, GoAwayReason, InitProducer, MetadataReply,
+    MetadataRequest, Nack, Op, PartitionInfo, ProduceParams, ProducerGranted, StreamReject,
+    StreamType, Text, TopicId, TopologyUpdate,
+};
 
-use crate::brokers::BrokerRun;
-use crate::brokers::Brokers;
+use crate::brokers::{BrokerRun, Brokers};
 use crate::client::Client;
 use crate::world::within;
 

@@ -3,22 +3,12 @@
 use std::collections::BTreeMap;
 
 use quorate_broker::InitMode;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerState;
-use quorate_protocol::ClusterChange;
-use quorate_protocol::ClusterChangeKind;
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::ClusterStatus;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Body, Bounded, BrokerId, BrokerState, ClusterChange, ClusterChangeKind, ClusterChanged,
+    ClusterStatus, ErrorCode, Op, PartitionId, Text,
+};
 
-use crate::brokers::BrokerRun;
-use crate::brokers::Brokers;
-use crate::brokers::status_when;
+use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::client::Client;
 use crate::world::within;
 

@@ -2,20 +2,12 @@
 
 use std::time::Duration;
 
-use quorate_broker::InitMode;
-use quorate_broker::StartError;
-use quorate_protocol::End;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GoAway;
-use quorate_protocol::GoAwayReason;
-use quorate_protocol::Nack;
-use quorate_protocol::Start;
+use quorate_broker::{InitMode, StartError};
+use quorate_protocol::{End, ErrorCode, GoAway, GoAwayReason, Nack, Start};
 use tokio_util::task::TaskTracker;
 
 use crate::journal::Journal;
-use crate::world::Site;
-use crate::world::broker_and_client;
-use crate::world::within;
+use crate::world::{Site, broker_and_client, within};
 
 #[tokio::test]
 async fn drain_acks_sent_batches_and_notifies_all_clients() {

@@ -3,18 +3,12 @@
 use std::time::Duration;
 
 use quorate_broker::Monitor;
-use quorate_protocol::AckLevel;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
-use quorate_protocol::Start;
-use quorate_protocol::Until;
+use quorate_protocol::{AckLevel, ErrorCode, Op, Start, Until};
 
 use crate::brokers::Brokers;
 use crate::client::create;
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::broker_and_client;
-use crate::world::within;
+use crate::world::{Site, broker_and_client, within};
 
 /// The value of a metric, whose name includes its labels; 0 if it is not exported.
 pub(crate) fn value(monitor: &Monitor, name: &str) -> f64 {

@@ -3,16 +3,10 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quorate::Commit;
-use quorate::PartitionChange;
-use quorate::Start;
+use quorate::{Commit, PartitionChange, Start};
 
-use crate::failing_jobs::member;
-use crate::failing_jobs::next;
-use crate::failing_jobs::position;
-use crate::failing_jobs::start;
-use crate::world::Site;
-use crate::world::within;
+use crate::failing_jobs::{member, next, position, start};
+use crate::world::{Site, within};
 
 #[tokio::test]
 async fn partition_waits_for_its_notices() {

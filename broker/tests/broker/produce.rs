@@ -1,21 +1,11 @@
 //! PRODUCE streams: acks, duplicates, failures and Rewind.
 
-use quorate_protocol::AckLevel;
-use quorate_protocol::Acks;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Nack;
-use quorate_protocol::Offset;
-use quorate_protocol::ProduceParams;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::PublishHeader;
-use quorate_protocol::Rewind;
-use quorate_protocol::Sequence;
-use quorate_protocol::StreamType;
-use quorate_protocol::Term;
+use quorate_protocol::{
+    AckLevel, Acks, ErrorCode, Nack, Offset, ProduceParams, ProducerEpoch, ProducerId,
+    PublishHeader, Rewind, Sequence, StreamType, Term,
+};
 
-use crate::world::Site;
-use crate::world::broker_and_client;
+use crate::world::{Site, broker_and_client};
 
 #[tokio::test]
 async fn batches_are_acked_in_order_with_their_offsets() {

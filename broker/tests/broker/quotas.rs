@@ -5,25 +5,14 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::ClientBuilder;
-use quorate::End;
-use quorate::ErrorCode;
-use quorate::Event;
-use quorate::Events;
-use quorate::Message;
-use quorate::QuotaLimit;
-use quorate::Start;
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
+use quorate::{Client, ClientBuilder, End, ErrorCode, Event, Events, Message, QuotaLimit, Start};
+use quorate_broker::{Broker, Environment, InitMode};
 use quorate_certs::Role;
 
 use crate::brokers::Brokers;
 use crate::renewal::issue;
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const KIB: u64 = 1_024;

@@ -1,21 +1,12 @@
 //! READ streams: ranges and limits.
 
-use quorate_protocol::Credit;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::Offset;
-use quorate_protocol::ReadEnd;
-use quorate_protocol::ReadParams;
-use quorate_protocol::Start;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamType;
-use quorate_protocol::TopicId;
-use quorate_protocol::Until;
+use quorate_protocol::{
+    Credit, ErrorCode, Kind, Offset, ReadEnd, ReadParams, Start, StreamAccept, StreamType, TopicId,
+    Until,
+};
 
-use crate::client::Client;
-use crate::client::values;
-use crate::world::Site;
-use crate::world::broker_and_client;
+use crate::client::{Client, values};
+use crate::world::{Site, broker_and_client};
 
 async fn numbered(client: &mut Client, count: u64) -> TopicId {
     let topic = client.create_topic("orders").await;

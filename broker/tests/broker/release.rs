@@ -2,13 +2,9 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate::Client;
-use quorate::Group;
-use quorate::Message;
-use quorate::Start;
+use quorate::{Client, Group, Message, Start};
 
 use crate::brokers::Brokers;
 use crate::world::within;

@@ -1,24 +1,16 @@
 //! Brokers with `authority.dir`: they renew their own certificates and those of clients.
 
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate::Client;
-use quorate::ErrorCode;
-use quorate::Event;
+use quorate::{Client, ErrorCode, Event};
 use quorate_broker::InitMode;
-use quorate_certs::Authority;
-use quorate_certs::IssueRequest;
-use quorate_certs::Role;
+use quorate_certs::{Authority, IssueRequest, Role};
 
 use crate::brokers::status_when;
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 

@@ -1,24 +1,15 @@
 //! Records after a kill, a restart or damage.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_broker::InitMode;
-use quorate_protocol::AckLevel;
-use quorate_protocol::Credit;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::ProducerGranted;
-use quorate_protocol::SlowPolicy;
-use quorate_protocol::Start;
-use quorate_protocol::StreamType;
-use quorate_protocol::SubscribeParams;
+use quorate_protocol::{
+    AckLevel, Credit, ErrorCode, ProducerGranted, SlowPolicy, Start, StreamType, SubscribeParams,
+};
 
 use crate::journal::Journal;
-use crate::world::Site;
-use crate::world::broker_and_client;
-use crate::world::runtime;
-use crate::world::within;
+use crate::world::{Site, broker_and_client, runtime, within};
 
 /// Publishes to a broker and kills it.
 fn publish_and_kill(site: &Site, values: &[&str]) -> ProducerGranted {

@@ -5,21 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::Client;
-use quorate::ErrorCode;
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
-use quorate_broker::audit::AuditEvent;
-use quorate_broker::audit::AuditLog;
-use quorate_certs::Role;
-use quorate_certs::SigningRequest;
+use quorate::{Client, ErrorCode};
+use quorate_broker::audit::{AuditEvent, AuditLog};
+use quorate_broker::{Broker, Environment, InitMode};
+use quorate_certs::{Role, SigningRequest};
 
 use crate::brokers::Brokers;
 use crate::renewal::issue;
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const HOUR: Duration = Duration::from_secs(3_600);

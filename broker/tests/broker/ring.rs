@@ -1,14 +1,9 @@
 //! Topics with `storage = memory` and a limited number of records.
 
-use quorate::Client;
-use quorate::End;
-use quorate::ErrorKind;
-use quorate::Start;
-use quorate::Storage;
+use quorate::{Client, End, ErrorKind, Start, Storage};
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 async fn values(client: &Client, from: Start) -> Vec<String> {
     let subscribed = client.subscribe("news").from(from).until(End::Tail);

@@ -3,17 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::End;
-use quorate::ErrorKind;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::Outcome;
-use quorate::Start;
+use quorate::{Client, End, ErrorKind, Message, MessageId, Outcome, Start};
 use quorate_broker::InitMode;
 
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 pub(crate) async fn connect(site: &Site, address: SocketAddr) -> Client {
     let (ca, cert, key) = site.admin_files();

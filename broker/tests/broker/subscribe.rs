@@ -1,29 +1,14 @@
 //! SUBSCRIBE streams: start positions, credit, slow subscribers, gaps and the end.
 
 use quorate_broker::Environment;
-use quorate_protocol::Credit;
-use quorate_protocol::CreditGrant;
-use quorate_protocol::DeleteTopic;
-use quorate_protocol::DescribeTopic;
-use quorate_protocol::End;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Gap;
-use quorate_protocol::GapReason;
-use quorate_protocol::Kind;
-use quorate_protocol::Offset;
-use quorate_protocol::Op;
-use quorate_protocol::Progress;
-use quorate_protocol::SlowPolicy;
-use quorate_protocol::Start;
-use quorate_protocol::StreamType;
-use quorate_protocol::SubscribeParams;
-use quorate_protocol::Text;
-use quorate_protocol::TopicDeleted;
-use quorate_protocol::TopicDescription;
+use quorate_protocol::{
+    Credit, CreditGrant, DeleteTopic, DescribeTopic, End, ErrorCode, Gap, GapReason, Kind, Offset,
+    Op, Progress, SlowPolicy, Start, StreamType, SubscribeParams, Text, TopicDeleted,
+    TopicDescription,
+};
 
 use crate::client::Client;
-use crate::world::Site;
-use crate::world::broker_and_client;
+use crate::world::{Site, broker_and_client};
 
 const MIB: u64 = 1 << 20;
 

@@ -1,17 +1,12 @@
 //! Two teams on one cluster: a consumer group setting grants no permission, and each team manages
 //! its own groups.
 
-use quorate::Client;
-use quorate::ErrorCode;
-use quorate::Event;
-use quorate::Group;
-use quorate::Start;
+use quorate::{Client, ErrorCode, Event, Group, Start};
 use quorate_broker::InitMode;
 use quorate_certs::Role;
 
 use crate::access::assert_denied;
-use crate::brokers::BrokerRun;
-use crate::brokers::Brokers;
+use crate::brokers::{BrokerRun, Brokers};
 use crate::release::eventually;
 use crate::world::within;
 

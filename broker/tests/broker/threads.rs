@@ -2,19 +2,14 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Wake;
+use std::task::{Context, Poll, Wake};
 use std::thread::Thread;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Start;
-use quorate::Storage;
+use quorate::{Client, Start, Storage};
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 struct Unpark(Thread);
 

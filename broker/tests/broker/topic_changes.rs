@@ -2,16 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate::BrokerId;
-use quorate::Message;
-use quorate::Position;
-use quorate::Start;
-use quorate_protocol::BrokerState;
-use quorate_protocol::ClusterStatus;
+use quorate::{BrokerId, Message, Position, Start};
+use quorate_protocol::{BrokerState, ClusterStatus};
 
-use crate::brokers::BrokerRun;
-use crate::brokers::Brokers;
-use crate::brokers::status_when;
+use crate::brokers::{BrokerRun, Brokers, status_when};
 use crate::world::within;
 
 /// Whether all brokers are up, and each partition has this many replicas, all in sync.

@@ -2,16 +2,11 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::End;
-use quorate::ErrorCode;
-use quorate::Start;
-use quorate::TopicsSubscription;
+use quorate::{Client, End, ErrorCode, Start, TopicsSubscription};
 
 use crate::access;
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 /// Longer than a test may last: a record that waits for it makes the test fail.
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -4,17 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::Message;
-use quorate::Start;
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
-use quorate_broker::metrics::Span;
-use quorate_broker::metrics::SpanSink;
+use quorate::{Message, Start};
+use quorate_broker::metrics::{Span, SpanSink};
+use quorate_broker::{Broker, Environment, InitMode};
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 const TRACE: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;
 const PARENT: u64 = 0x00f0_67aa_0ba9_02b7;

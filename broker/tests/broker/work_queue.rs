@@ -3,15 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Group;
-use quorate::GroupRecord;
-use quorate::Message;
+use quorate::{Client, Group, GroupRecord, Message};
 use quorate_broker::Broker;
 
 use crate::sdk::connect;
-use crate::world::Site;
-use crate::world::within;
+use crate::world::{Site, within};
 
 async fn start(site: &Site, jobs: u64) -> (Broker, Client) {
     let broker = site.start().await;

@@ -4,25 +4,16 @@ use std::future::IntoFuture;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
-use quorate_broker::StartError;
 use quorate_broker::config::Config;
-use quorate_certs::Authority;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
-use quorate_certs::IssueRequest;
-use quorate_certs::Issued;
-use quorate_certs::Role;
+use quorate_broker::{Broker, Environment, InitMode, StartError};
+use quorate_certs::{
+    Authority, BrokerRequest, InitRequest, Initialised, IssueRequest, Issued, Role,
+};
 use quorate_storage::DiskStorage;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::TempDir;
 
 use crate::client::Client;

@@ -2,16 +2,12 @@
 //!
 //! An edit preserves comments, and entries that this version does not know.
 
-use std::fs;
-use std::io;
 use std::io::Write;
-use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use toml::Table;
-use toml::Value;
+use toml::{Table, Value};
 
 use crate::client::known_cluster;
 use crate::client::known_cluster::ClusterCache;

@@ -1,16 +1,12 @@
 //! Caches a cluster's id and broker addresses for later commands and programs, so that they do not
 //! depend on a single seed broker and reject another cluster of the same name.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use quorate::Cluster;
-use quorate::KnownCluster;
-use toml::Table;
-use toml::Value;
+use quorate::{Cluster, KnownCluster};
+use toml::{Table, Value};
 
 /// The file in a directory that `quorate join` wrote.
 const FILE_IN_DIRECTORY: &str = "cluster.toml";

@@ -2,17 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::ClientBuilder;
-use quorate::ErrorCode;
+use quorate::{Client, ClientBuilder, ErrorCode};
 
 use crate::client::known_cluster::ClusterCache;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::process::signals::Stop;
 
 /// The sections of client settings.

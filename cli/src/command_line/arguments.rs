@@ -1,34 +1,12 @@
 //! The command line: global options and the list of commands.
 
-use clap::ArgAction;
-use clap::Args;
-use clap::Parser;
-use clap::Subcommand;
+use clap::{ArgAction, Args, Parser, Subcommand};
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
-use crate::commands::acl;
-use crate::commands::audit;
-use crate::commands::cert;
-use crate::commands::cluster;
-use crate::commands::completions;
-use crate::commands::ctx;
-use crate::commands::debug;
-use crate::commands::dev;
-use crate::commands::doctor;
-use crate::commands::explain;
-use crate::commands::gateway;
-use crate::commands::get;
-use crate::commands::group;
-use crate::commands::join;
-use crate::commands::manifests;
-use crate::commands::manual;
-use crate::commands::publish;
-use crate::commands::quota;
-use crate::commands::read;
-use crate::commands::sub;
-use crate::commands::topic;
-use crate::commands::work;
+use crate::client::settings::{PrivateKey, Target};
+use crate::commands::{
+    acl, audit, cert, cluster, completions, ctx, debug, dev, doctor, explain, gateway, get, group,
+    join, manifests, manual, publish, quota, read, sub, topic, work,
+};
 use crate::input::values;
 use crate::server::serve;
 #[cfg(feature = "tools")]

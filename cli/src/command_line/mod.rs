@@ -5,14 +5,9 @@ pub(crate) mod arguments;
 
 use std::ffi::OsString;
 
-use clap::Arg;
-use clap::ArgMatches;
-use clap::Command;
-use clap::CommandFactory;
-use clap::FromArgMatches;
+use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
-use crate::command_line::arguments::CommandLine;
-use crate::command_line::arguments::Common;
+use crate::command_line::arguments::{CommandLine, Common};
 
 /// The ids of these options, which are the names of their fields in [`Common`].
 const SET: &str = "set";

@@ -1,12 +1,9 @@
 //! `quorate completions SHELL`: prints a completion script.
 
-use clap::Arg;
-use clap::ArgGroup;
-use clap::Command;
+use clap::{Arg, ArgGroup, Command};
 use clap_complete::Shell;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 
 const NAME: &str = "quorate";

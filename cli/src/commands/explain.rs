@@ -4,8 +4,7 @@ use quorate::ErrorCode;
 use quorate_json::outcome_name;
 use serde::Serialize;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 
 /// Arguments of `explain`.

@@ -1,9 +1,7 @@
 //! `quorate get`: prints the newest record of a key.
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::quota_notes::noting_quotas;

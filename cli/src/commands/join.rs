@@ -1,36 +1,22 @@
 //! `quorate join TOKEN`: gets an application's first certificate and creates a context for it, or
 //! sets up a new broker on this machine.
 
-use std::fs;
-use std::io;
 use std::io::Read;
-use std::path::Path;
-use std::path::PathBuf;
-use std::path::absolute;
+use std::path::{Path, PathBuf, absolute};
+use std::{fs, io};
 
-use quorate::Client;
-use quorate::Cluster;
-use quorate::JoinedBroker;
-use quorate::JoinedCluster;
-use quorate_certs::AuthorityFiles;
-use quorate_certs::ClientFiles;
-use quorate_certs::JoinToken;
-use quorate_certs::SigningRequest;
+use quorate::{Client, Cluster, JoinedBroker, JoinedCluster};
+use quorate_certs::{AuthorityFiles, ClientFiles, JoinToken, SigningRequest};
 use serde::Serialize;
 
-use crate::client::contexts;
 use crate::client::contexts::Contexts;
 use crate::client::known_cluster::ClusterCache;
-use crate::client::settings;
 use crate::client::settings::Settings;
-use crate::failure::Exit;
-use crate::failure::Failure;
-use crate::host::admin_context;
+use crate::client::{contexts, settings};
+use crate::failure::{Exit, Failure};
 use crate::host::admin_context::AdminContext;
-use crate::host::new_broker;
-use crate::host::new_broker::KnownBroker;
-use crate::host::new_broker::Machine;
-use crate::host::new_broker::NewBroker;
+use crate::host::new_broker::{KnownBroker, Machine, NewBroker};
+use crate::host::{admin_context, new_broker};
 use crate::input::windows_text;
 use crate::invocation::Invocation;
 use crate::logging;

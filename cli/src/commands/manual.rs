@@ -2,13 +2,10 @@
 
 use std::path::PathBuf;
 
-use clap::Arg;
-use clap::Args;
-use clap::Command;
+use clap::{Arg, Args, Command};
 
 use crate::commands::completions::visible;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 
 const INTRODUCTION: &str = "# Commands

@@ -2,16 +2,11 @@
 
 use std::str::FromStr;
 
-use quorate::Admin;
-use quorate::Quota;
-use quorate::QuotaReport;
-use quorate_json::QuotaListView;
-use quorate_json::QuotaView;
+use quorate::{Admin, Quota, QuotaReport};
+use quorate_json::{QuotaListView, QuotaView};
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Target};
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;

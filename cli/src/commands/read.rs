@@ -3,18 +3,14 @@
 use quorate::Page;
 use quorate_json::PageView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::output::Output;
 use crate::output::quota_notes::noting_quotas;
-use crate::output::record_line;
 use crate::output::record_line::Details;
+use crate::output::{Output, record_line};
 use crate::process::runtime;
 
 /// Arguments of `read`.

@@ -3,30 +3,22 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Group;
-use quorate::Record;
+use quorate::{Client, Group, Record};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::client::settings;
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::output::Output;
-use crate::output::encoding;
 use crate::output::quota_notes::noting_quotas;
-use crate::output::record_line;
 use crate::output::record_line::Details;
-use crate::process::clock;
+use crate::output::{Output, encoding, record_line};
 use crate::process::clock::Instant;
-use crate::process::runtime;
 use crate::process::signals::Stop;
+use crate::process::{clock, runtime};
 
 /// The most records per call.
 const BATCH_RECORDS_MAX: usize = 1024;

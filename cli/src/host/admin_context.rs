@@ -2,18 +2,12 @@
 //!
 //! Root can already read the CA keys on that host, so neither user gains any privilege.
 
-use std::env;
-use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, fs};
 
-use quorate_certs::Authority;
-use quorate_certs::ClientFiles;
-use quorate_certs::IssueRequest;
-use quorate_certs::Role;
-use rustix::process::Gid;
-use rustix::process::Uid;
+use quorate_certs::{Authority, ClientFiles, IssueRequest, Role};
+use rustix::process::{Gid, Uid};
 
 use crate::client::contexts::Contexts;
 use crate::client::settings;

@@ -4,25 +4,17 @@
 //! any certificate, so a short-lived one in memory grants no additional privilege.
 
 use std::env;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::ClientBuilder;
-use quorate_certs::Authority;
-use quorate_certs::Role;
-use quorate_certs::SigningRequest;
+use quorate::{Client, ClientBuilder};
+use quorate_certs::{Authority, Role, SigningRequest};
 
-use crate::client::settings::NO_SERVERS_HELP;
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{NO_SERVERS_HELP, PrivateKey, Settings, Target};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::process::clock;
-use crate::server::config::DEFAULT_FILE;
-use crate::server::config::read_config;
+use crate::server::config::{DEFAULT_FILE, read_config};
 
 /// The audit log names the user `admin/local`.
 const NAME: &str = "local";

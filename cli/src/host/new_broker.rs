@@ -1,13 +1,10 @@
 //! Writes the configuration of a new broker on this machine, and hands it to the installed service.
 
-use std::fs;
-use std::io;
 use std::io::Write;
 use std::net::Ipv6Addr;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
-use std::path::PathBuf;
-use std::path::absolute;
+use std::path::{Path, PathBuf, absolute};
+use std::{fs, io};
 
 use quorate_broker::InitMode;
 use serde::Serialize;

@@ -1,12 +1,9 @@
 //! The systemd service of the Debian package. It runs the broker whose configuration is in `/etc/quorate`.
 
-use std::fs;
-use std::io;
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::Path;
-use std::process::Command;
-use std::process::Output;
+use std::process::{Command, Output};
+use std::{fs, io};
 
 use crate::failure::Failure;
 

@@ -3,8 +3,7 @@
 
 use std::num::NonZeroU64;
 use std::str::FromStr;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorate::Start;
 use quorate_protocol::quantity;

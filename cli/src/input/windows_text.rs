@@ -1,8 +1,7 @@
 //! Text as Windows programs write it: with a byte-order mark, in UTF-16, or with a carriage return before each newline.
 
-use std::fmt;
-use std::fs;
 use std::path::Path;
+use std::{fmt, fs};
 
 use crate::failure::Failure;
 

@@ -4,12 +4,9 @@
 //! the ephemeral range. Other local clusters skip them because the same number is bound with the
 //! other protocol.
 
-use std::hash::BuildHasher;
-use std::hash::RandomState;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::Ipv4Addr;
-use std::net::TcpListener;
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 

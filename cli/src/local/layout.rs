@@ -1,30 +1,18 @@
 //! The directory of a local cluster: certificates, configuration and data.
 
-use std::env;
-use std::fs;
-use std::fs::File;
-use std::fs::TryLockError;
-use std::io;
-use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::fs::{File, TryLockError};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use std::{env, fs, io};
 
 use quorate::Client;
-use quorate_certs::Authority;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::IssueRequest;
-use quorate_certs::Role;
-use toml::Table;
-use toml::Value;
+use quorate_certs::{Authority, BrokerRequest, InitRequest, IssueRequest, Role};
+use toml::{Table, Value};
 
 use crate::failure::Failure;
 use crate::local::ports;
-use crate::local::ports::ClusterOptions;
-use crate::local::ports::ClusterPorts;
+use crate::local::ports::{ClusterOptions, ClusterPorts};
 use crate::process::clock;
 
 /// The name of every development cluster.

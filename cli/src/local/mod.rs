@@ -5,14 +5,10 @@ pub(crate) mod free_ports;
 mod layout;
 pub(crate) mod ports;
 
-pub(crate) use crate::local::broker::BrokerProcess;
-pub(crate) use crate::local::broker::signal;
-pub(crate) use crate::local::layout::ADMIN;
-pub(crate) use crate::local::layout::CLUSTER;
-pub(crate) use crate::local::layout::Layout;
+pub(crate) use crate::local::broker::{BrokerProcess, signal};
 #[cfg(feature = "tools")]
 pub(crate) use crate::local::layout::Renewal;
-pub(crate) use crate::local::layout::name;
+pub(crate) use crate::local::layout::{ADMIN, CLUSTER, Layout, name};
 pub(crate) use crate::local::ports::ClusterOptions;
 
 use rustix::process::Signal;

@@ -2,16 +2,13 @@
 //!
 //! Both are stored with the data, because brokers look for each other at their original addresses.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
-use crate::local::free_ports::FreePorts;
-use crate::local::free_ports::PortUse;
+use crate::local::free_ports::{FreePorts, PortUse};
 use crate::output::encoding::counted;
 
 /// The file beside the data.

@@ -4,23 +4,17 @@
 mod queue;
 mod recent;
 
-use std::io;
 use std::io::IsTerminal;
 use std::sync::OnceLock;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use quorate_broker::config::LogFormat;
-use quorate_broker::config::LogLevel;
-use quorate_broker::config::LoggingConfig;
-use tracing_subscriber::Registry;
+use quorate_broker::config::{LogFormat, LogLevel, LoggingConfig};
 use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::fmt;
-use tracing_subscriber::fmt::writer::BoxMakeWriter;
-use tracing_subscriber::fmt::writer::MakeWriterExt;
+use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Registry, fmt, reload};
 
 use crate::logging::queue::LogQueue;
 use crate::logging::recent::RecentLog;

@@ -4,13 +4,11 @@
 //! The queue is bounded. Lines that do not fit or cannot be written are dropped, and their count is
 //! logged.
 
-use std::io;
 use std::io::Write;
-use std::mem;
 use std::time::Duration;
+use std::{io, mem};
 
-use parking_lot::Condvar;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 /// The capacity of the queue.
 const WAITING_BYTES_MAX: usize = 4 << 20;
@@ -162,8 +160,7 @@ impl<W: Write> LogOutput<W> {
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
-    use std::io::BufRead;
-    use std::io::BufReader;
+    use std::io::{BufRead, BufReader};
     use std::thread;
 
     use super::*;

@@ -6,22 +6,15 @@ pub(crate) mod quota_notes;
 pub(crate) mod record_line;
 
 use std::cell::RefCell;
-use std::fmt;
-use std::io;
-use std::io::BufWriter;
-use std::io::IsTerminal;
-use std::io::StdoutLock;
-use std::io::Write;
+use std::io::{BufWriter, IsTerminal, StdoutLock, Write};
 use std::os::fd::AsFd;
 use std::process::Stdio;
+use std::{fmt, io};
 
 use comfy_table::Table;
-use indicatif::ProgressBar;
-use indicatif::ProgressDrawTarget;
-use indicatif::ProgressStyle;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
-use tokio::io::Interest;
-use tokio::io::Ready;
+use tokio::io::{Interest, Ready};
 use tokio::net::unix::pipe;
 
 use crate::failure::Failure;

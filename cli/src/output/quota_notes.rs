@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::Client;
-use quorate::Event;
+use quorate::{Client, Event};
 
 use crate::output::Output;
 

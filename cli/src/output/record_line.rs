@@ -1,13 +1,11 @@
 //! Prints a record for `sub` and `read`.
 
 use quorate::Record;
-use quorate_json::RecordView;
-use quorate_json::timestamp;
+use quorate_json::{RecordView, timestamp};
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::output::Output;
-use crate::output::encoding;
+use crate::output::{Output, encoding};
 
 /// What to print beside each record.
 #[derive(Debug, Clone, Copy, Default)]

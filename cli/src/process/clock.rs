@@ -1,7 +1,6 @@
 //! The clocks that commands read.
 
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// An instant of the monotonic clock.
 pub(crate) type Instant = tokio::time::Instant;

@@ -1,12 +1,9 @@
 //! Signals: Ctrl-C and SIGTERM stop a command, SIGHUP makes a broker reload its configuration.
 
 use rustix::process::Pid;
-use tokio::signal::unix::Signal;
-use tokio::signal::unix::SignalKind;
-use tokio::signal::unix::signal;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 
 /// Receives the signals that arrive after its creation.
 #[derive(Debug)]

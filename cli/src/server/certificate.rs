@@ -1,22 +1,19 @@
 //! Checks a broker's certificate files before it starts, and repairs those that it has issued itself.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use quorate_broker::auth::CertificateAuthority;
 use quorate_broker::config::Config;
-use quorate_broker::host_without_certificate;
-use quorate_broker::prepare_certificate;
+use quorate_broker::{host_without_certificate, prepare_certificate};
 use quorate_certs::CertificateReport;
 
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::process::clock;
-use crate::server::failures::IDENTITY_HELP;
-use crate::server::failures::start_failed;
+use crate::server::failures::{IDENTITY_HELP, start_failed};
 
 /// Bits of a file's mode.
 const GROUP_WRITE: u32 = 0o020;

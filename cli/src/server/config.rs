@@ -3,12 +3,9 @@
 use std::env;
 use std::path::Path;
 
-use quorate_broker::config::Config;
-use quorate_broker::config::ConfigError;
-use quorate_broker::config::is_setting;
+use quorate_broker::config::{Config, ConfigError, is_setting};
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 
 /// The configuration file of the Debian package and the container image.

@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_broker::Broker;
-use quorate_broker::Monitor;
 use quorate_broker::config::Config;
-use quorate_broker::session::DebugFuture;
-use quorate_broker::session::Diagnostics;
+use quorate_broker::session::{DebugFuture, Diagnostics};
+use quorate_broker::{Broker, Monitor};
 use quorate_protocol::DebugPart;
 use serde_json::json;
 use tokio::sync::Mutex;

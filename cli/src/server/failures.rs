@@ -4,8 +4,7 @@ use quorate_broker::StartError;
 use quorate_broker::metadata::MetadataStartError;
 use quorate_broker::transport::BindError;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 
 pub(super) const IDENTITY_HELP: &str =
     "check the files in [tls]; `quorate cert show FILE` shows their content";

@@ -1,9 +1,8 @@
 //! A marker file that allows one start on an empty data directory, for a service whose arguments
 //! are fixed. An unmounted disk has no marker, so the broker refuses to start on it.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use quorate_broker::InitMode;
 

@@ -1,13 +1,11 @@
 //! Checks the machine of a broker: its configuration, certificates, names, disk and UDP sockets.
 
-use std::fs;
 use std::fs::File;
-use std::io;
 use std::io::Write;
-use std::net::SocketAddr;
-use std::net::ToSocketAddrs;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use quorate_broker::config::Config;
 use quorate_broker::transport::dropped_packets;
@@ -15,10 +13,8 @@ use quorate_broker::transport::dropped_packets;
 use crate::invocation::Invocation;
 use crate::output::check::Check;
 use crate::process::clock;
-use crate::server::certificate::check_files;
-use crate::server::certificate::uncovered_host;
-use crate::server::config::DEFAULT_FILE;
-use crate::server::config::read_config;
+use crate::server::certificate::{check_files, uncovered_host};
+use crate::server::config::{DEFAULT_FILE, read_config};
 
 /// Brokers ask for socket buffers of this size.
 const BUFFER_BYTES: u64 = 8 << 20;

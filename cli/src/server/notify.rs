@@ -1,16 +1,12 @@
 //! Reports a broker's state to systemd, for a service of `Type=notify`.
 
 use std::convert::Infallible;
-use std::env;
 use std::ffi::OsStr;
-use std::fmt;
-use std::future;
-use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::SocketAddr;
-use std::os::unix::net::UnixDatagram;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
+use std::{env, fmt, future, io};
 
 /// How long systemd waits for a broker that is not ready. The other brokers may be down, and
 /// booting the machine must not wait for them.

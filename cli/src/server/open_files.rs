@@ -1,7 +1,6 @@
 //! The limit of open files of this process.
 
-use rustix::process::Resource;
-use rustix::process::Rlimit;
+use rustix::process::{Resource, Rlimit};
 
 /// Raises the soft limit to the hard limit, and logs both. Each partition has up to three open
 /// files, and the default soft limit of services and shells, often 1,024, exists for programs that

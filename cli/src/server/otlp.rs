@@ -4,18 +4,14 @@
 //! spans are dropped and counted.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use std::{io, mem};
 
-use quorate_broker::metrics::Span;
-use quorate_broker::metrics::SpanSink;
+use quorate_broker::metrics::{Span, SpanSink};
 use serde::Serialize;
-use tokio::io::AsyncReadExt;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

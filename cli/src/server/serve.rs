@@ -3,45 +3,30 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate_broker::Broker;
-use quorate_broker::InitMode;
 use quorate_broker::audit::AuditLog;
-use quorate_broker::config::Config;
-use quorate_broker::config::ConfigSource;
+use quorate_broker::config::{Config, ConfigSource};
+use quorate_broker::{Broker, InitMode};
 use serde::Serialize;
 use tokio::sync::Notify;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::process::clock;
-use crate::process::runtime;
-use crate::process::signals::Hangup;
-use crate::process::signals::Stop;
-use crate::process::signals::stop_with_parent;
+use crate::process::signals::{Hangup, Stop, stop_with_parent};
+use crate::process::{clock, runtime};
 use crate::server::audit_log::AuditFile;
-use crate::server::certificate::certificate_is_pending;
-use crate::server::certificate::check_files;
-use crate::server::certificate::prepare_files;
-use crate::server::certificate::uncovered_host;
-use crate::server::config::load;
-use crate::server::config::read_config;
-use crate::server::diagnostics;
-use crate::server::failures::broker_failed;
-use crate::server::failures::start_failed;
-use crate::server::first_start;
-use crate::server::gateway;
+use crate::server::certificate::{
+    certificate_is_pending, check_files, prepare_files, uncovered_host,
+};
+use crate::server::config::{load, read_config};
+use crate::server::failures::{broker_failed, start_failed};
 use crate::server::gateway::BrokerGateway;
 use crate::server::notify::SystemdNotifier;
-use crate::server::open_files;
-use crate::server::start_check;
-use crate::server::traces;
+use crate::server::{diagnostics, first_start, gateway, open_files, start_check, traces};
 
 /// The gateway may take the shutdown timeout divided by this; as much is reserved for closing the
 /// logs.

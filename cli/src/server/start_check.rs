@@ -5,12 +5,9 @@
 //! version, which is the one that will start.
 
 use std::env;
-use std::net::SocketAddr;
-use std::net::TcpListener;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
-use std::process::Output;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
 use quorate_broker::config::Config;
 use rustix::fs::Access;

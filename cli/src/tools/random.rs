@@ -1,7 +1,6 @@
 //! Seeded, reproducible pseudo-random numbers.
 
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use crate::process::clock;
 

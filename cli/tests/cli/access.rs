@@ -7,8 +7,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use rustix::process::Signal;
 
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{Home, JsonProcess};
 
 fn cluster(home: &Home) -> JsonProcess {
     let mut dev = JsonProcess::start(&mut home.command(&[

@@ -1,24 +1,20 @@
 //! Walks the table of operations and all HTTP routes: allowed or denied, an operation has the same answer, the same lines in the audit
 //! log and the same metric over every protocol.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use quorate::Client;
-use quorate::Storage;
+use quorate::{Client, Storage};
 use quorate_protocol::*;
 use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::broker::home;
 use crate::https::HttpsCaller;
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::read;
+use crate::process::{Home, JsonProcess, read};
 
 /// One way to do something.
 #[derive(Clone, Copy, Debug)]

@@ -3,9 +3,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::assert_keys;
+use crate::process::{CommandOutput, Home, assert_keys};
 
 #[test]
 fn help_and_version_go_to_standard_output() {

@@ -2,9 +2,7 @@
 
 use serde_json::Value;
 
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{CommandOutput, Home, JsonProcess};
 
 const SHORT: [&str; 6] = ["--duration", "300ms", "--warmup", "10ms", "--size", "64B"];
 

@@ -1,15 +1,11 @@
 //! `serve`: configuration errors, and a single broker.
 
-use std::io::BufRead;
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::assert_keys;
-use crate::process::kill;
+use crate::process::{Home, JsonProcess, assert_keys, kill};
 
 /// A home directory with certificates and a configuration; the listeners use free ports.
 pub(crate) fn home() -> Home {

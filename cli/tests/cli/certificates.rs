@@ -4,9 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use serde_json::Value;
 
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::assert_keys;
+use crate::process::{Home, JsonProcess, assert_keys};
 
 const ISSUED: [&str; 9] = [
     "identity",

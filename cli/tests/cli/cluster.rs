@@ -4,10 +4,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::broker;
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::assert_keys;
-use crate::process::kill;
+use crate::process::{Home, JsonProcess, assert_keys, kill};
 
 const DEV: [&str; 6] = ["dev", "--nodes", "3", "--base-port", "0", "--json"];
 

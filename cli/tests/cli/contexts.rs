@@ -1,9 +1,6 @@
 //! `ctx`: lists, adds, selects, shows and removes contexts.
 
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::assert_keys;
-use crate::process::read;
+use crate::process::{Home, JsonProcess, assert_keys, read};
 
 fn home() -> Home {
     let home = Home::new();

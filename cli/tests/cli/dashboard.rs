@@ -5,9 +5,7 @@ use std::io::Write;
 use rustix::process::Signal;
 
 use crate::browser::Browser;
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::kill;
+use crate::process::{Home, JsonProcess, kill};
 
 /// Opens a browser; returns `None` and prints a note if there is none on this machine.
 fn window(test: &str, home: &Home) -> Option<Browser> {

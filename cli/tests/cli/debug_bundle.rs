@@ -4,12 +4,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use rustix::process::Signal;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::machines::BrokerMachine;
-use crate::process::Home;
-use crate::process::read;
+use crate::process::{Home, read};
 
 const FILES: [&str; 6] = [
     "health.json",

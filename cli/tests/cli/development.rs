@@ -1,19 +1,12 @@
 //! `dev`: start, restart of brokers, and cleanup.
 
-use std::io::BufRead;
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::assert_keys;
-use crate::process::kill;
-use crate::process::read;
-use crate::process::wait_until_gone;
+use crate::process::{CommandOutput, Home, JsonProcess, assert_keys, kill, read, wait_until_gone};
 
 const DEV: [&str; 6] = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
 

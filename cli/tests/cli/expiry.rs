@@ -4,8 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use crate::messages::cluster;
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{Home, JsonProcess};
 
 #[test]
 fn subscription_and_group_skip_an_expired_message() {

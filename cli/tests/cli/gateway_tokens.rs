@@ -3,12 +3,10 @@
 use std::net::TcpListener;
 
 use rustix::process::Signal;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::machines::BrokerMachine;
-use crate::process::Home;
-use crate::process::read;
+use crate::process::{Home, read};
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap()

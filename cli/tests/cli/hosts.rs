@@ -1,8 +1,7 @@
 //! Hosts that `cluster create` and `join` have set up: lost disks, new addresses, removed brokers and expired administrators.
 
 use std::fs;
-use std::io::BufRead;
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
@@ -10,9 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::ports::free_port;
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::read;
+use crate::process::{Home, JsonProcess, read};
 
 const SERVE: [&str; 4] = ["serve", "--json", "--config", "etc/quorate.toml"];
 

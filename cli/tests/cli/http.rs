@@ -1,20 +1,14 @@
 //! Runs the examples of docs/guides/http.md, and compares HTTP responses with the output of commands.
 
 use std::fmt::Write as _;
-use std::io::BufRead;
-use std::io::BufReader;
-use std::io::Write as _;
-use std::path::Path;
-use std::path::PathBuf;
-use std::process::Command;
-use std::process::Stdio;
+use std::io::{BufRead, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
 use crate::broker;
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{CommandOutput, Home, JsonProcess};
 
 /// Separates the outputs of the script's commands.
 const END: &str = "--- end of output ---";

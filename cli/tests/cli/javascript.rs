@@ -1,12 +1,9 @@
 //! Runs the example of docs/guides/javascript.md with Node against a real gateway.
 
-use std::io::BufRead;
-use std::io::BufReader;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{Home, JsonProcess};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../gateway/examples/jobs.mjs");
 /// Ends the example, which runs for ever, if it prints fewer lines than the test waits for.

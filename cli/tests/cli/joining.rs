@@ -3,8 +3,7 @@
 use std::process::Stdio;
 
 use crate::ports::free_port;
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{Home, JsonProcess};
 
 fn cluster(home: &Home) -> JsonProcess {
     let arguments = ["dev", "--nodes", "1", "--base-port", "0", "--json"];

@@ -1,23 +1,16 @@
 //! `serve` within the limits of its machine: open files, a log that cannot be written, the time for a shutdown.
 
 use std::fs::File;
-use std::io;
-use std::process::Command;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::broker::administrator;
-use crate::broker::home;
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::kill;
-use crate::process::read;
+use crate::broker::{administrator, home};
+use crate::process::{CommandOutput, Home, JsonProcess, kill, read};
 
 const SERVE: [&str; 4] = ["serve", "--config", "quorate.toml", "--json"];
 /// Less than the shortest default of what stops brokers.

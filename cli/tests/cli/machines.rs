@@ -4,8 +4,7 @@ use serde_json::Value;
 
 use crate::https::HttpsCaller;
 use crate::ports::free_port;
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{Home, JsonProcess};
 
 pub(crate) struct BrokerMachine {
     pub(crate) broker: JsonProcess,

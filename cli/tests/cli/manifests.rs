@@ -4,9 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::ports::free_port;
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{CommandOutput, Home, JsonProcess};
 
 /// The file in the printed ConfigMap, with these directories instead of those of a pod.
 fn configuration(manifests: &str, authority: &Path, volume: &Path) -> String {

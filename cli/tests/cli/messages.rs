@@ -3,11 +3,7 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::assert_keys;
-use crate::process::kill;
+use crate::process::{CommandOutput, Home, JsonProcess, assert_keys, kill};
 
 const RECEIPT: [&str; 7] = [
     "topic",

@@ -1,12 +1,10 @@
 //! `sub` with patterns, `--ordered-within` and `--show-clock`, with a real broker.
 
-use std::io::BufRead;
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use crate::messages::cluster;
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{Home, JsonProcess};
 
 #[test]
 fn pattern_prints_a_topic_that_is_created_later() {

@@ -1,9 +1,7 @@
 //! Ports for brokers that a test configures itself.
 
-use std::net::TcpListener;
-use std::net::UdpSocket;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
+use std::net::{TcpListener, UdpSocket};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Neither the kernel nor `quorate dev` chooses these, so they stay free until the broker binds them.
 const FIRST: u32 = 30_000;

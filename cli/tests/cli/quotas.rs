@@ -2,8 +2,7 @@
 
 use serde_json::json;
 
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{Home, JsonProcess};
 
 const DEV: [&str; 6] = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
 const TEAM: &str = "client/team-a/*";

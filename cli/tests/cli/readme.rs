@@ -3,14 +3,11 @@
 //! The cluster runs in its own network namespace, so that its ports are free.
 
 use std::ffi::OsString;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_tests::could_not_run;
 
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::read;
+use crate::process::{CommandOutput, Home, read};
 
 /// The program of README.md, word for word.
 #[expect(clippy::print_stdout, reason = "it shows what it does")]

@@ -5,9 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use quorate_tests::revealed;
 
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::read;
+use crate::process::{CommandOutput, Home, read};
 
 /// A CA, the key of an administrator, and unusable variants of that key.
 struct UnusableKeys {

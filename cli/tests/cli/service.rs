@@ -8,8 +8,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{Home, JsonProcess};
 
 const PATIENCE: Duration = Duration::from_secs(40);
 

@@ -1,13 +1,9 @@
 //! Commands that print while they run end when the reader of their output has gone, also if nothing more is printed.
 
-use std::io::BufRead;
-use std::io::BufReader;
-use std::io::Write;
-use std::process::Command;
-use std::process::Stdio;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
 
-use crate::process::Home;
-use crate::process::wait_until_gone;
+use crate::process::{Home, wait_until_gone};
 
 const DEV: [&str; 6] = ["dev", "--nodes", "1", "--base-port", "0", "--json"];
 

@@ -1,8 +1,6 @@
 //! `topic create|list|describe|delete` with a real broker.
 
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::assert_keys;
+use crate::process::{Home, JsonProcess, assert_keys};
 
 const LISTED: [&str; 9] = [
     "name",

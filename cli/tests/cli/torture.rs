@@ -4,9 +4,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::process::CommandOutput;
-use crate::process::Home;
-use crate::process::assert_keys;
+use crate::process::{CommandOutput, Home, assert_keys};
 
 fn torture(home: &Home, more: &[&str]) -> (CommandOutput, Value) {
     let common = ["torture", "--rate", "300", "--json"];

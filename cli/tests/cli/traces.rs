@@ -1,11 +1,7 @@
 //! The trace of a message, from the publishing command to the collector.
 
-use std::io::BufRead;
-use std::io::BufReader;
-use std::io::Read;
-use std::io::Write;
-use std::net::TcpListener;
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -13,8 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::broker;
-use crate::process::Home;
-use crate::process::JsonProcess;
+use crate::process::{Home, JsonProcess};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const PARENT: &str = "00f067aa0ba902b7";

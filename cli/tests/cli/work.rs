@@ -1,18 +1,12 @@
 //! `quorate work` and the commands for its group, with a real broker.
 
-use std::io::BufRead;
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 
-use rustix::process::Pid;
-use rustix::process::Signal;
-use rustix::process::kill_process_group;
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::json;
 
-use crate::process::Home;
-use crate::process::JsonProcess;
-use crate::process::kill;
-use crate::process::wait_until_gone;
+use crate::process::{Home, JsonProcess, kill, wait_until_gone};
 
 /// Refuses one message for good, and fails once with another.
 const SCRIPT: &str = r#"

@@ -1,18 +1,12 @@
 //! A broker with real certificates, and the environment for C programs that connect to it.
 
 use std::path::Path;
-use std::process::Command;
-use std::process::Stdio;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::process::{Command, Stdio};
+use std::time::{Duration, SystemTime};
 
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
 use quorate_broker::config::Config;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
+use quorate_broker::{Broker, Environment, InitMode};
+use quorate_certs::{BrokerRequest, InitRequest, Initialised};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 

@@ -1,12 +1,10 @@
 //! The C and C++ compilers that are installed on this machine.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::support;
-use crate::support::require;
-use crate::support::run;
+use crate::support::{require, run};
 
 pub(crate) const C_STANDARDS: [&str; 3] = ["c99", "c11", "c17"];
 pub(crate) const CPP_STANDARDS: [&str; 4] = ["c++11", "c++14", "c++17", "c++20"];

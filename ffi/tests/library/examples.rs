@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use crate::broker::TestBroker;
-use crate::compilers::Language;
-use crate::compilers::compiler;
+use crate::compilers::{Language, compiler};
 use crate::support;
 use crate::support::run;
 

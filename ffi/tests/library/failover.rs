@@ -1,12 +1,8 @@
 //! A C program publishes while the leader is killed, and accounts for every message.
 
-use std::process::Command;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
-use quorate_tests::Brokers;
-use quorate_tests::ClusterPlan;
-use quorate_tests::eventually;
-use quorate_tests::within;
+use quorate_tests::{Brokers, ClusterPlan, eventually, within};
 
 use crate::examples::example;
 use crate::support;

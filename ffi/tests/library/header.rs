@@ -1,13 +1,9 @@
 //! Checks that the committed header matches the source, is documented, and compiles without
 //! warnings.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use crate::compilers::C_STANDARDS;
-use crate::compilers::CPP_STANDARDS;
-use crate::compilers::Language;
-use crate::compilers::compilers;
+use crate::compilers::{C_STANDARDS, CPP_STANDARDS, Language, compilers};
 use crate::support;
 
 /// The source files, in the order of the header.

@@ -2,8 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -11,8 +10,7 @@ use tempfile::TempDir;
 
 use crate::broker::TestBroker;
 use crate::support;
-use crate::support::require;
-use crate::support::run;
+use crate::support::{require, run};
 
 /// The command that installs the library.
 fn install(prefix: &Path) -> Command {

@@ -1,17 +1,13 @@
 //! Runs C programs that use and misuse every function, also under AddressSanitizer and Valgrind.
 
-use std::io::BufRead;
-use std::io::BufReader;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
-use std::process::Command;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
 use crate::broker::TestBroker;
-use crate::compilers::Language;
-use crate::compilers::compiler;
+use crate::compilers::{Language, compiler};
 use crate::support;
 use crate::support::run;
 

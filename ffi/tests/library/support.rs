@@ -1,8 +1,7 @@
 //! Paths and commands for the tests: the source tree, the built library, temporary directories.
 
 use std::io::Write;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 

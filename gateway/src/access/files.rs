@@ -1,18 +1,11 @@
 //! Reads and writes small secret files. Their permissions follow the rule for private keys.
 
-use std::fs::DirBuilder;
-use std::fs::File;
-use std::fs::Metadata;
-use std::fs::Permissions;
+use std::fs::{DirBuilder, File, Metadata, Permissions};
 use std::io;
-use std::io::Read;
-use std::io::Write;
-use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::fs::fchown;
-use std::os::unix::fs::lchown;
+use std::io::{Read, Write};
+use std::os::unix::fs::{
+    DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown,
+};
 use std::path::Path;
 
 /// A larger file cannot be a token file or a login link.

@@ -11,8 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::access::files;
-use crate::access::tokens::hash;
-use crate::access::tokens::hex;
+use crate::access::tokens::{hash, hex};
 use crate::clock::unix_time;
 
 /// Creates a token for a principal such as `client/alice` and appends it to a token file. Every

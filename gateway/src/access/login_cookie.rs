@@ -9,15 +9,12 @@
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
-use axum::http::HeaderMap;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use crate::access::tokens::hash;
-use crate::access::tokens::hex;
-use crate::host::Caller;
-use crate::host::Host;
+use crate::access::tokens::{hash, hex};
+use crate::host::{Caller, Host};
 
 /// The cookie's name without the part that depends on the key; version 0.1.0 used it as it is. With
 /// the prefix `__Host-` browsers send the cookie over HTTPS only, and only to this host.

@@ -9,8 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::access::files;
-use crate::access::tokens::hash;
-use crate::access::tokens::hex;
+use crate::access::tokens::{hash, hex};
 
 /// The directory that holds the links.
 #[derive(Debug)]

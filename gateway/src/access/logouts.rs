@@ -4,12 +4,10 @@
 //! time in seconds. A logout therefore survives a restart, and applies at every gateway that shares
 //! the directory.
 
-use std::fs;
 use std::fs::File;
-use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use tokio::sync::watch;
 

@@ -3,11 +3,9 @@
 //!
 //! The file is read again when it changes, so tokens can be added and removed without a restart.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aws_lc_rs::digest;
@@ -15,11 +13,8 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::watch;
 
-use crate::access::files::FileVersion;
-use crate::access::files::read_secret;
-use crate::access::files::read_shared;
-use crate::host::Caller;
-use crate::host::Host;
+use crate::access::files::{FileVersion, read_secret, read_shared};
+use crate::host::{Caller, Host};
 
 /// How often the file is checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

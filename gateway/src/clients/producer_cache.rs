@@ -8,23 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate::AckLevel;
-use quorate::Delivery;
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate::Message;
-use quorate::Outcome;
-use quorate::Producer;
-use quorate::Receipt;
-use quorate_protocol::Access;
-use quorate_protocol::Permission;
+use quorate::{AckLevel, Delivery, Error, ErrorCode, Message, Outcome, Producer, Receipt};
+use quorate_protocol::{Access, Permission};
 
 use crate::clients::caller_clients::CallerClients;
-use crate::clients::producer_owners::ProducerChoice;
-use crate::clients::producer_owners::ProducerOwners;
+use crate::clients::producer_owners::{ProducerChoice, ProducerOwners};
 use crate::clock::GatewayClock;
-use crate::host::Caller;
-use crate::host::Host;
+use crate::host::{Caller, Host};
 
 /// Largest number of topics with open producers, counted for each principal; beyond it, the least
 /// recently used ones are closed.

@@ -13,15 +13,8 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use parking_lot::Mutex;
-use quorate::ErrorCode;
-use quorate::Group;
-use quorate::GroupRecord;
-use quorate::InheritedSetting;
-use quorate::LoanReceipt;
-use quorate::Record;
-use tokio::sync::Mutex as AsyncMutex;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::Semaphore;
+use quorate::{ErrorCode, Group, GroupRecord, InheritedSetting, LoanReceipt, Record};
+use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::caller_clients::CallerClients;

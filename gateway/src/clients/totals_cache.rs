@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Error;
+use quorate::{Client, Error};
 use tokio::sync::Mutex;
 
 use crate::clock::GatewayClock;

@@ -3,20 +3,16 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::MethodFilter;
-use quorate_json::HistoryView;
-use quorate_json::QuotaListView;
-use quorate_json::RuleView;
+use quorate_json::{HistoryView, QuotaListView, RuleView};
 use quorate_protocol::rpc;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 #[derive(Serialize)]
 struct RulesResponse<'a> {

@@ -6,25 +6,18 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::MethodFilter;
-use quorate::Admin;
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate::GroupDescription;
-use quorate_json::GroupView;
-use quorate_json::GroupsView;
-use quorate_protocol::Permission;
-use quorate_protocol::rpc;
+use quorate::{Admin, Error, ErrorCode, GroupDescription};
+use quorate_json::{GroupView, GroupsView};
+use quorate_protocol::{Permission, rpc};
 use serde::Serialize;
 
 use crate::app::App;
 use crate::dashboard::snapshot::Snapshots;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 /// The maximum number of groups that one response describes, and of partitions in them. Each
 /// description takes a request to every broker, which reads a record of each partition.

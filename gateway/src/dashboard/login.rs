@@ -2,26 +2,18 @@
 //! login.
 
 use axum::extract::State;
-use axum::http::HeaderMap;
-use axum::http::HeaderValue;
-use axum::http::Method;
-use axum::http::StatusCode;
-use axum::http::header;
-use axum::response::IntoResponse;
-use axum::response::Redirect;
-use axum::response::Response;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::MethodFilter;
 use quorate::ErrorCode;
 use serde::Deserialize;
 
-use crate::access::hash;
-use crate::access::hex;
+use crate::access::{hash, hex};
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::parameters::QueryParameters;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 /// Headers with which browsers mark a prefetch or a preview.
 const PURPOSES: [&str; 4] = ["sec-purpose", "purpose", "x-purpose", "x-moz"];

@@ -6,22 +6,18 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::MethodFilter;
 use quorate::Error;
-use quorate_json::ClusterView;
-use quorate_json::TopicView;
+use quorate_json::{ClusterView, TopicView};
 use quorate_protocol::Permission;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::dashboard::snapshot::Snapshot;
-use crate::host::BrokerCounters;
-use crate::host::Caller;
+use crate::host::{BrokerCounters, Caller};
 use crate::problem::Problem;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 /// With more partitions than this, they are counted but not listed: listing takes one request per
 /// 64 partitions.

@@ -3,15 +3,12 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate::Record;
-use quorate_json::HeadersView;
-use quorate_json::RecordView;
-use quorate_json::timestamp;
+use quorate_json::{HeadersView, RecordView, timestamp};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::request::json::CONTENT_TYPE;
-use crate::request::json::JSON;
+use crate::request::json::{CONTENT_TYPE, JSON};
 
 /// The format of encoded records. A topic has a separate feed for each format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

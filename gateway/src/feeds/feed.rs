@@ -6,13 +6,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use parking_lot::MutexGuard;
-use quorate::Error;
-use quorate::TopicId;
+use parking_lot::{Mutex, MutexGuard};
+use quorate::{Error, TopicId};
 use tokio::sync::Notify;
-use tokio::time::MissedTickBehavior;
-use tokio::time::interval;
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::feeds::notifier::Notifier;
 use crate::feeds::ring::EventRing;
@@ -172,8 +169,7 @@ impl Drop for FeedListener {
 
 #[cfg(test)]
 mod tests {
-    use std::task::Context;
-    use std::task::Waker;
+    use std::task::{Context, Waker};
 
     use super::*;
 

@@ -5,30 +5,19 @@
 //! missing.
 
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate::Gap;
-use quorate::GapReason;
-use quorate::Record;
-use quorate::Start;
-use quorate::TopicId;
+use quorate::{Error, ErrorCode, Gap, GapReason, Record, Start, TopicId};
 
 use crate::feeds::event_format::EventFormat;
 use crate::feeds::event_id::LastEventId;
-use crate::feeds::feed::FeedEnd;
-use crate::feeds::feed::FeedListener;
-use crate::feeds::history::HistoryReader;
-use crate::feeds::history::HistorySubscription;
-use crate::feeds::history::resuming;
+use crate::feeds::feed::{FeedEnd, FeedListener};
+use crate::feeds::history::{HistoryReader, HistorySubscription, resuming};
 use crate::feeds::notifier::Notifier;
 use crate::feeds::ordered_reader::OrderedReader;
 use crate::feeds::positions::Positions;
-use crate::feeds::ring::QueueLimit;
-use crate::feeds::ring::RingContent;
+use crate::feeds::ring::{QueueLimit, RingContent};
 use crate::feeds::topic_feeds::TopicFeeds;
 use crate::problem::Problem;
 

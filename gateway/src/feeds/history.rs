@@ -6,18 +6,10 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
-use std::task::ready;
+use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
-use quorate::Error;
-use quorate::OnTruncated;
-use quorate::Position;
-use quorate::Record;
-use quorate::Start;
-use quorate::Subscribe;
-use quorate::Subscription;
+use quorate::{Error, OnTruncated, Position, Record, Start, Subscribe, Subscription};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::feeds::feed::TopicFeed;

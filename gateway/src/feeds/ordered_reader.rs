@@ -5,15 +5,11 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_core::Stream;
-use quorate::Error;
-use quorate::Record;
-use quorate::Subscribe;
-use quorate::Subscription;
+use quorate::{Error, Record, Subscribe, Subscription};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::feeds::positions::Positions;

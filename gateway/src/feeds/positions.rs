@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use quorate::Offset;
-use quorate::PartitionId;
+use quorate::{Offset, PartitionId};
 
 /// The position in a partition that is not followed: all records are before it.
 const NOT_FOLLOWED: u64 = u64::MAX;

@@ -6,31 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::Client;
-use quorate::Error;
-use quorate::OnTruncated;
-use quorate::PartitionId;
-use quorate::Position;
-use quorate::Record;
-use quorate::Start;
-use quorate::Subscription;
-use tokio::sync::OnceCell;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::Semaphore;
+use quorate::{Client, Error, OnTruncated, PartitionId, Position, Record, Start, Subscription};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::GatewayClock;
 use crate::config::Limits;
 use crate::feeds::event_format::EventFormat;
-use crate::feeds::feed::FeedEnd;
-use crate::feeds::feed::FeedListener;
-use crate::feeds::feed::TopicFeed;
+use crate::feeds::feed::{FeedEnd, FeedListener, TopicFeed};
 use crate::feeds::notifier::Notifier;
 use crate::feeds::positions::Positions;
-use crate::feeds::ring::EventRing;
-use crate::feeds::ring::QueueLimit;
-use crate::feeds::ring::RingContent;
+use crate::feeds::ring::{EventRing, QueueLimit, RingContent};
 use crate::problem::Problem;
 
 /// How many records are taken from a subscription at a time.

@@ -1,7 +1,6 @@
 //! The host names that a certificate is valid for.
 
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::ServerName;
+use rustls_pki_types::{CertificateDer, ServerName};
 use webpki::EndEntityCert;
 
 /// Checks host names against the gateway's own certificate, as clients do.

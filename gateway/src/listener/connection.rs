@@ -1,29 +1,23 @@
 //! Serves one connection: TLS handshake, client certificate, then HTTP requests one after another.
 
 use std::io;
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::Service;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
-use hyper_util::rt::TokioTimer;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::host::Caller;
-use crate::host::Host;
-use crate::listener::lingering_close::LingeringStream;
-use crate::listener::lingering_close::RequestBody;
-use crate::listener::lingering_close::UnreadInput;
+use crate::host::{Caller, Host};
+use crate::listener::lingering_close::{LingeringStream, RequestBody, UnreadInput};
 use crate::listener::plain_http;
 use crate::listener::tls::GatewayTls;
 use crate::listener::write_timeout::WriteTimeout;

@@ -10,9 +10,7 @@ mod verifier;
 mod write_timeout;
 
 pub(crate) use crate::listener::acceptor::Acceptor;
-pub(crate) use crate::listener::connection::ConnectionHandler;
-pub(crate) use crate::listener::connection::ConnectionInfo;
+pub(crate) use crate::listener::connection::{ConnectionHandler, ConnectionInfo};
 pub(crate) use crate::listener::tls::GatewayTls;
 
-pub use crate::listener::tls::GatewayCertificate;
-pub use crate::listener::tls::TlsConfigError;
+pub use crate::listener::tls::{GatewayCertificate, TlsConfigError};

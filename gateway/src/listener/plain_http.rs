@@ -5,8 +5,7 @@ use std::io;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use crate::listener::lingering_close::LingeringStream;
-use crate::listener::lingering_close::UnreadInput;
+use crate::listener::lingering_close::{LingeringStream, UnreadInput};
 
 /// The body has the format of errors outside `/v1`.
 const RESPONSE: &str = "HTTP/1.1 400 Bad Request\r\n\

@@ -9,11 +9,10 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use quorate_pem::PemError;
-use rustls::RootCertStore;
-use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
+use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::CertificateDer;
 use thiserror::Error;
 use tokio_rustls::TlsAcceptor;

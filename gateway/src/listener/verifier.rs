@@ -2,21 +2,12 @@
 //!
 //! A caller needs no certificate, but the connection is refused if it presents an invalid one.
 
-use quorate_net::ChainVerifier;
-use quorate_net::Purpose;
-use quorate_net::certificate_error;
-use quorate_net::refuse_tls12;
-use rustls::DigitallySignedStruct;
-use rustls::DistinguishedName;
-use rustls::Error;
-use rustls::RootCertStore;
-use rustls::SignatureScheme;
+use quorate_net::{ChainVerifier, Purpose, certificate_error, refuse_tls12};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::server::danger::ClientCertVerified;
-use rustls::server::danger::ClientCertVerifier;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::UnixTime;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls_pki_types::{CertificateDer, UnixTime};
 
 /// Accepts callers without a certificate, and certificates of one CA.
 #[derive(Debug)]

@@ -5,15 +5,13 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::http::HeaderMap;
 use axum::response::Response;
 use bytes::Bytes;
-use quorate::ErrorCode;
-use quorate::Start;
+use quorate::{ErrorCode, Start};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
@@ -21,10 +19,7 @@ use crate::app::App;
 use crate::feeds::event_format::EventFormat;
 use crate::feeds::event_id::EventId;
 use crate::feeds::feed::FeedEnd;
-use crate::feeds::follower::EventWriter;
-use crate::feeds::follower::FollowStart;
-use crate::feeds::follower::Follower;
-use crate::feeds::follower::MissingRange;
+use crate::feeds::follower::{EventWriter, FollowStart, Follower, MissingRange};
 use crate::feeds::notifier::Notifier;
 use crate::feeds::ordered_reader::order_wait;
 use crate::feeds::positions::Positions;
@@ -32,13 +27,10 @@ use crate::host::Caller;
 use crate::live::reply_writer::GapContent;
 use crate::problem::Problem;
 use crate::request::read_range::ReadRange;
-use crate::response::sse::LAST_EVENT_ID;
-use crate::response::sse::STALL_TIMEOUT;
-use crate::response::sse::SseChunks;
-use crate::response::sse::event_stream;
-use crate::response::sse::send_failure;
-use crate::response::sse::write_failure;
-use crate::response::sse::write_sse_event;
+use crate::response::sse::{
+    LAST_EVENT_ID, STALL_TIMEOUT, SseChunks, event_stream, send_failure, write_failure,
+    write_sse_event,
+};
 
 /// How many bytes are written at a time, in addition to one event.
 const OUTPUT_BYTES_MAX: usize = 32 << 10;

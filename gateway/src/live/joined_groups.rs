@@ -3,17 +3,12 @@
 //!
 //! Memory is bounded: a group sends no further record while the client has too many unsettled ones.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use futures_core::Stream;
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate::Group;
-use quorate::GroupRecord;
+use quorate::{Error, ErrorCode, Group, GroupRecord};
 
 use crate::feeds::event_format::EventFormat;
 use crate::live::frame;

@@ -16,8 +16,7 @@ mod socket_timer;
 mod subscribers;
 mod upgrade;
 
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 pub(crate) use crate::live::event_stream::events;
 

@@ -6,22 +6,15 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use futures_core::Stream;
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate::Start;
-use quorate::TopicsSubscription;
+use quorate::{Error, ErrorCode, Start, TopicsSubscription};
 
 use crate::feeds::event_format::EventFormat;
-use crate::feeds::follower::EventWriter;
-use crate::feeds::follower::MissingRange;
+use crate::feeds::follower::{EventWriter, MissingRange};
 use crate::feeds::positions::Positions;
-use crate::live::reply_writer::ReplyWriter;
-use crate::live::reply_writer::SocketEventWriter;
-use crate::live::reply_writer::SubscriptionName;
+use crate::live::reply_writer::{ReplyWriter, SocketEventWriter, SubscriptionName};
 use crate::problem::Problem;
 
 /// The maximum number of patterns that one WebSocket may follow.

@@ -4,38 +4,23 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
-use quorate::Client;
-use quorate::Error;
-use quorate::Group;
-use quorate::MessageId;
-use quorate::Receipt;
-use quorate_protocol::Access;
-use quorate_protocol::Permission;
+use quorate::{Client, Error, Group, MessageId, Receipt};
+use quorate_protocol::{Access, Permission};
 
 use crate::app::App;
 use crate::clients::producer_cache::is_outdated;
 use crate::feeds::event_format::EventFormat;
-use crate::feeds::follower::FollowStart;
-use crate::feeds::follower::Follower;
+use crate::feeds::follower::{FollowStart, Follower};
 use crate::feeds::notifier::Notifier;
 use crate::host::Caller;
 use crate::live::joined_groups::StoredAck;
 use crate::live::message_id;
-use crate::live::pattern_subscribers::PatternSubscriber;
-use crate::live::pattern_subscribers::is_pattern;
-use crate::live::reply_writer::ReplyWriter;
-use crate::live::reply_writer::SocketEventWriter;
-use crate::live::reply_writer::SubscriptionName;
-use crate::live::request::Join;
-use crate::live::request::Publish;
-use crate::live::request::Request;
-use crate::live::request::RequestId;
-use crate::live::request::Subscribe;
-use crate::live::subscribers::Subscriber;
-use crate::live::subscribers::Subscribers;
+use crate::live::pattern_subscribers::{PatternSubscriber, is_pattern};
+use crate::live::reply_writer::{ReplyWriter, SocketEventWriter, SubscriptionName};
+use crate::live::request::{Join, Publish, Request, RequestId, Subscribe};
+use crate::live::subscribers::{Subscriber, Subscribers};
 use crate::problem::Problem;
 
 /// How many requests may wait for brokers to store something. At the limit, no further request is

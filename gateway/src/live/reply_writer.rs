@@ -2,21 +2,14 @@
 
 use std::time::UNIX_EPOCH;
 
-use quorate::Gap;
-use quorate::GapReason;
-use quorate::Group;
-use quorate::MessageId;
-use quorate::Receipt;
-use quorate_json::InheritedView;
-use quorate_json::timestamp;
+use quorate::{Gap, GapReason, Group, MessageId, Receipt};
+use quorate_json::{InheritedView, timestamp};
 use serde::Serialize;
-use serde_json::Map;
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 
 use crate::clock::GatewayClock;
-use crate::feeds::follower::EventWriter;
-use crate::feeds::follower::MissingRange;
+use crate::feeds::follower::{EventWriter, MissingRange};
 use crate::feeds::positions::Positions;
 use crate::live::frame;
 use crate::live::frame::Opcode;

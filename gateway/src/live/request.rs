@@ -2,28 +2,18 @@
 
 use std::time::Duration;
 
-use quorate::AckLevel;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::Start;
+use quorate::{AckLevel, Message, MessageId, Start};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::feeds::ordered_reader::order_wait;
 use crate::live::pattern_subscribers::is_pattern;
-use crate::request::json::BYTE_ORDER_MARK;
-use crate::request::json::CONTENT_TYPE;
-use crate::request::json::JSON;
-use crate::request::json::compact;
-use crate::request::json::is_shallow;
-use crate::request::json::null_as_default;
-use crate::request::json::present;
-use crate::request::json::time_to_live;
-use crate::request::message::RecordHeaders;
-use crate::request::message::with_ttl;
-use crate::request::settlement::Nack;
-use crate::request::settlement::Reject;
-use crate::request::settlement::Settle;
+use crate::request::json::{
+    BYTE_ORDER_MARK, CONTENT_TYPE, JSON, compact, is_shallow, null_as_default, present,
+    time_to_live,
+};
+use crate::request::message::{RecordHeaders, with_ttl};
+use crate::request::settlement::{Nack, Reject, Settle};
 
 /// The longest client id and request id, in bytes.
 const NAME_BYTES_MAX: usize = 256;

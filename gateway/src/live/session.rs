@@ -6,35 +6,26 @@
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
-use std::task::ready;
+use std::task::{Context, Poll, ready};
 
 use quorate::QuotaLimit;
-use tokio::io::AsyncRead;
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::app::App;
 use crate::feeds::notifier::Notifier;
-use crate::host::AccessChange;
-use crate::host::Caller;
-use crate::live::close_reason;
+use crate::host::{AccessChange, Caller};
 use crate::live::close_reason::CloseReason;
-use crate::live::frame;
 use crate::live::frame::Opcode;
 use crate::live::message_assembler::ClientMessage;
 use crate::live::pending_requests::PendingRequests;
 use crate::live::reply_writer::ReplyWriter;
-use crate::live::request;
-use crate::live::request::Request;
-use crate::live::request::RequestId;
-use crate::live::socket_stream::SocketInput;
-use crate::live::socket_stream::SocketStream;
-use crate::live::socket_timer::SocketTimer;
-use crate::live::socket_timer::TimerEvent;
+use crate::live::request::{Request, RequestId};
+use crate::live::socket_stream::{SocketInput, SocketStream};
+use crate::live::socket_timer::{SocketTimer, TimerEvent};
 use crate::live::subscribers::Subscribers;
+use crate::live::{close_reason, frame, request};
 use crate::problem::Problem;
 use crate::routes::quota::StreamPace;
 

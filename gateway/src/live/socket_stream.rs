@@ -4,22 +4,16 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
-use std::task::ready;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::AsyncRead;
-use tokio::io::AsyncReadExt;
-use tokio::io::AsyncWrite;
-use tokio::io::ReadBuf;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 
 use crate::live::close_reason::CloseReason;
 use crate::live::frame;
 use crate::live::frame::Opcode;
-use crate::live::message_assembler::ClientMessage;
-use crate::live::message_assembler::MessageAssembler;
+use crate::live::message_assembler::{ClientMessage, MessageAssembler};
 
 /// How many bytes are read at a time, into a buffer on the stack.
 const READ_BYTES: usize = 4096;

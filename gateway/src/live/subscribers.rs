@@ -1,8 +1,7 @@
 //! The subscriptions and consumer groups of one WebSocket, and the policies for slow subscribers.
 
 use std::ops::ControlFlow;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use quorate::ErrorCode;
 
@@ -11,11 +10,8 @@ use crate::feeds::feed::FeedEnd;
 use crate::feeds::follower::Follower;
 use crate::feeds::ring::QueueLimit;
 use crate::live::joined_groups::JoinedGroups;
-use crate::live::pattern_subscribers::PatternSubscribers;
-use crate::live::pattern_subscribers::is_pattern;
-use crate::live::reply_writer::ReplyWriter;
-use crate::live::reply_writer::SocketEventWriter;
-use crate::live::reply_writer::SubscriptionName;
+use crate::live::pattern_subscribers::{PatternSubscribers, is_pattern};
+use crate::live::reply_writer::{ReplyWriter, SocketEventWriter, SubscriptionName};
 use crate::live::request::SlowPolicy;
 use crate::problem::Problem;
 

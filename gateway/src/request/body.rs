@@ -5,22 +5,16 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::body::HttpBody;
-use axum::extract::FromRequest;
-use axum::extract::Request;
-use axum::http::HeaderMap;
-use axum::http::header;
-use bytes::Bytes;
-use bytes::BytesMut;
+use axum::body::{Body, HttpBody};
+use axum::extract::{FromRequest, Request};
+use axum::http::{HeaderMap, header};
+use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::problem::Problem;
-use crate::request::json::BYTE_ORDER_MARK;
-use crate::request::json::is_shallow;
+use crate::request::json::{BYTE_ORDER_MARK, is_shallow};
 
 /// The largest body of a request that publishes no records.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 10;

@@ -1,7 +1,6 @@
 //! Parses request headers.
 
-use axum::http::HeaderMap;
-use axum::http::HeaderName;
+use axum::http::{HeaderMap, HeaderName};
 
 /// The items of a header that holds a comma-separated list.
 pub(crate) fn list_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {

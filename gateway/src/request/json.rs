@@ -1,8 +1,7 @@
 //! Details of JSON text: nesting, white space, byte-order marks and null fields.
 
-use serde::Deserialize;
-use serde::Deserializer;
 use serde::de::Error;
+use serde::{Deserialize, Deserializer};
 use serde_json::Number;
 
 /// The record header that names the type of the value, and its value for JSON.

@@ -4,30 +4,19 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::time::Duration;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use quorate::Message;
-use quorate::MessageId;
-use serde::Deserialize;
-use serde::Deserializer;
-use serde::de::Error;
-use serde::de::MapAccess;
-use serde::de::SeqAccess;
-use serde::de::Visitor;
+use quorate::{Message, MessageId};
+use serde::de::{Error, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::clock::unix_time;
 use crate::problem::Problem;
-use crate::request::json::CONTENT_TYPE;
-use crate::request::json::JSON;
-use crate::request::json::compact;
-use crate::request::json::null_as_default;
-use crate::request::json::present;
-use crate::request::json::time_to_live;
+use crate::request::json::{CONTENT_TYPE, JSON, compact, null_as_default, present, time_to_live};
 
 /// The most messages of one request.
 const MESSAGES_MAX: usize = 10_000;

@@ -1,8 +1,6 @@
 //! Extracts parameters from the path and the query string.
 
-use axum::extract::FromRequestParts;
-use axum::extract::Path;
-use axum::extract::Query;
+use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::request::Parts;
 use serde::de::DeserializeOwned;
 

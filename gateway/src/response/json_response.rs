@@ -3,9 +3,7 @@
 use std::marker::PhantomData;
 
 use axum::Json;
-use axum::response::IntoResponse;
-use axum::response::IntoResponseParts;
-use axum::response::Response;
+use axum::response::{IntoResponse, IntoResponseParts, Response};
 use serde::Serialize;
 
 /// A response with a `T` that is already serialized. Unlike with [`Json`], the `T` may borrow from

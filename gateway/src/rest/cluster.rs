@@ -8,8 +8,7 @@ use quorate_protocol::rpc;
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default().get("/v1/cluster", Guard::request(rpc::CLUSTER_STATUS), cluster)

@@ -5,21 +5,16 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use quorate::Storage;
-use quorate::TopicSummary;
-use quorate_protocol::Access;
-use quorate_protocol::rpc;
-use serde::Deserialize;
-use serde::Serialize;
+use quorate::{Storage, TopicSummary};
+use quorate_protocol::{Access, rpc};
+use serde::{Deserialize, Serialize};
 
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body::DOCUMENT_BYTES_MAX;
-use crate::request::body::JsonBody;
+use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
 use crate::request::parameters::TopicPath;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 /// The most bytes that a topic in memory keeps, in addition to its limit on records.
 const MEMORY_BYTES: u64 = 64 << 20;

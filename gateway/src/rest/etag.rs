@@ -1,11 +1,9 @@
 //! The ETag of a key's message, and the headers `If-Match` and `If-None-Match` (RFC 9110 §13.1).
 
 use std::fmt;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use axum::http::HeaderMap;
-use axum::http::HeaderName;
+use axum::http::{HeaderMap, HeaderName};
 use quorate::Offset;
 
 /// Identifies one message of a key. The time distinguishes it from the message at the same offset

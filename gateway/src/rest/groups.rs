@@ -6,35 +6,22 @@ use std::str::FromStr;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use quorate::AsideRecords;
-use quorate::ConfigureGroup;
-use quorate::ConfiguredGroup;
-use quorate::RecordAddress;
-use quorate::Start;
-use quorate_json::AsideView;
-use quorate_json::ConfiguredGroupView;
-use quorate_json::DropView;
-use quorate_json::GroupDescriptionView;
-use quorate_json::GroupsView;
-use quorate_json::RedriveView;
-use quorate_json::ResetView;
-use quorate_protocol::Access;
-use quorate_protocol::Permission;
-use quorate_protocol::rpc;
-use serde::Deserialize;
-use serde::Serialize;
+use quorate::{AsideRecords, ConfigureGroup, ConfiguredGroup, RecordAddress, Start};
+use quorate_json::{
+    AsideView, ConfiguredGroupView, DropView, GroupDescriptionView, GroupsView, RedriveView,
+    ResetView,
+};
+use quorate_protocol::{Access, Permission, rpc};
+use serde::{Deserialize, Serialize};
 
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body::DOCUMENT_BYTES_MAX;
-use crate::request::body::JsonBody;
-use crate::request::parameters::GroupPath;
-use crate::request::parameters::QueryParameters;
+use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
+use crate::request::parameters::{GroupPath, QueryParameters};
 use crate::request::settings::GroupSettingsBody;
 use crate::response::json_response::JsonResponse;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 /// Action names in the audit log.
 const RESET: &str = "group.reset";

@@ -1,19 +1,11 @@
 //! The newest message of a key in a compacted topic, with conditional requests by ETag.
 
-use axum::extract::Path;
-use axum::extract::State;
 use axum::extract::rejection::PathRejection;
-use axum::http::HeaderMap;
-use axum::http::StatusCode;
-use axum::http::header;
-use quorate::ErrorCode;
-use quorate::Message;
-use quorate::Receipt;
-use quorate::Record;
-use quorate_json::ReceiptView;
-use quorate_json::RecordView;
-use quorate_protocol::Permission;
-use quorate_protocol::rpc;
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use quorate::{ErrorCode, Message, Receipt, Record};
+use quorate_json::{ReceiptView, RecordView};
+use quorate_protocol::{Permission, rpc};
 
 use crate::app::App;
 use crate::host::Caller;
@@ -21,10 +13,8 @@ use crate::problem::Problem;
 use crate::request::body::JsonBody;
 use crate::request::message::KeyValue;
 use crate::response::json_response::JsonResponse;
-use crate::rest::etag::ETag;
-use crate::rest::etag::ETagList;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::rest::etag::{ETag, ETagList};
+use crate::routes::{Guard, Routes};
 
 /// An offset that no message has, so that a condition on it fails.
 const UNREACHED: u64 = u64::MAX / 2;

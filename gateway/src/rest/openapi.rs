@@ -1,11 +1,9 @@
 //! Serves the OpenAPI description of every path.
 
 use axum::http::header;
-use axum::response::IntoResponse;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 const DOCUMENT: &str = include_str!("../../openapi.json");
 

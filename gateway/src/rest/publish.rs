@@ -1,31 +1,19 @@
 //! Publishes one or more messages, each with its own result.
 
 use axum::extract::State;
-use axum::http::HeaderMap;
-use axum::http::HeaderValue;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use bytes::Bytes;
-use quorate::AckLevel;
-use quorate::Error;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::Receipt;
+use quorate::{AckLevel, Error, Message, MessageId, Receipt};
 use quorate_json::ReceiptView;
 use quorate_net::TraceContext;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::app::App;
 use crate::host::Caller;
-use crate::problem::Problem;
-use crate::problem::ProblemDetails;
+use crate::problem::{Problem, ProblemDetails};
 use crate::request::body::JsonBody;
-use crate::request::message::PublishRequest;
-use crate::request::message::RequestDefaults;
-use crate::request::message::TRACEPARENT;
-use crate::request::message::TRACESTATE;
-use crate::request::parameters::QueryParameters;
-use crate::request::parameters::TopicPath;
+use crate::request::message::{PublishRequest, RequestDefaults, TRACEPARENT, TRACESTATE};
+use crate::request::parameters::{QueryParameters, TopicPath};
 use crate::response::json_response::JsonResponse;
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";

@@ -2,24 +2,20 @@
 
 use axum::extract::State;
 use axum::http::HeaderMap;
-use quorate_json::DeletedRecordsView;
-use quorate_json::PageView;
-use quorate_protocol::Permission;
-use quorate_protocol::rpc;
+use quorate_json::{DeletedRecordsView, PageView};
+use quorate_protocol::{Permission, rpc};
 use serde::Deserialize;
 
 use crate::app::App;
 use crate::host::Caller;
 use crate::live;
 use crate::problem::Problem;
-use crate::request::parameters::QueryParameters;
-use crate::request::parameters::TopicPath;
+use crate::request::parameters::{QueryParameters, TopicPath};
 use crate::request::read_range::ReadRange;
 use crate::response::json_response::JsonResponse;
 use crate::response::sse;
 use crate::rest::publish;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default()

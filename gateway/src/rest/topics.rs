@@ -3,25 +3,18 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use quorate::CreateTopic;
-use quorate::ErrorCode;
-use quorate::TopicDescription;
-use quorate_json::AlteredView;
-use quorate_json::CreatedView;
-use quorate_json::DescriptionView;
-use quorate_json::TopicsView;
+use quorate::{CreateTopic, ErrorCode, TopicDescription};
+use quorate_json::{AlteredView, CreatedView, DescriptionView, TopicsView};
 use quorate_protocol::rpc;
 use serde::Serialize;
 
 use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body::DOCUMENT_BYTES_MAX;
-use crate::request::body::JsonBody;
+use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
 use crate::request::parameters::TopicPath;
 use crate::request::settings::TopicSettingsBody;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 pub(super) fn routes() -> Routes {
     Routes::default()

@@ -6,27 +6,20 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use quorate::LoanReceipt;
-use quorate_json::InheritedView;
-use quorate_json::RecordView;
-use quorate_protocol::Access;
-use quorate_protocol::Permission;
-use quorate_protocol::rpc;
-use serde::Deserialize;
-use serde::Serialize;
+use quorate_json::{InheritedView, RecordView};
+use quorate_protocol::{Access, Permission, rpc};
+use serde::{Deserialize, Serialize};
 
 use crate::app::App;
-use crate::clients::queue_members::MemberKey;
-use crate::clients::queue_members::TakenRecord;
+use crate::clients::queue_members::{MemberKey, TakenRecord};
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::body::DOCUMENT_BYTES_MAX;
-use crate::request::body::JsonBody;
+use crate::request::body::{DOCUMENT_BYTES_MAX, JsonBody};
 use crate::request::parameters::GroupPath;
 use crate::request::settlement::Settle;
 use crate::response::json_response::JsonResponse;
 use crate::rest::work_stream;
-use crate::routes::Guard;
-use crate::routes::Routes;
+use crate::routes::{Guard, Routes};
 
 /// Records in one response.
 pub(super) const RECORDS_MAX: usize = 1_000;

@@ -4,12 +4,10 @@
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::HeaderMap;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use bytes::Bytes;
-use quorate::Error;
-use quorate::Group;
+use quorate::{Error, Group};
 use quorate_json::InheritedView;
 use serde::Deserialize;
 use serde_json::json;
@@ -19,12 +17,10 @@ use crate::app::App;
 use crate::clients::queue_members::with_ready;
 use crate::host::Caller;
 use crate::problem::Problem;
-use crate::request::parameters::GroupPath;
-use crate::request::parameters::QueryParameters;
+use crate::request::parameters::{GroupPath, QueryParameters};
 use crate::response::sse;
 use crate::response::sse::SseChunks;
-use crate::rest::work::Take;
-use crate::rest::work::TakenView;
+use crate::rest::work::{Take, TakenView};
 
 /// How often an idle stream sends a comment as a heartbeat.
 const PING_INTERVAL: Duration = Duration::from_secs(15);

@@ -1,12 +1,10 @@
 //! Authenticates the sender of a request: by its bearer token, else its login cookie, else its
 //! client certificate.
 
-use axum::http::HeaderMap;
-use axum::http::header;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, header};
 
-use crate::access::hash;
-use crate::access::hex;
+use crate::access::{hash, hex};
 use crate::app::App;
 use crate::host::Caller;
 use crate::listener::ConnectionInfo;

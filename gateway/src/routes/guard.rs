@@ -1,16 +1,11 @@
 //! The guard of a route: authenticates and authorizes the caller before the handler runs.
 
-use axum::extract::FromRequestParts;
-use axum::extract::RawPathParams;
-use axum::extract::Request;
-use axum::extract::State;
+use axum::extract::{FromRequestParts, RawPathParams, Request, State};
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::Response;
 use quorate::QuotaLimit;
-use quorate_protocol::Access;
-use quorate_protocol::Permission;
-use quorate_protocol::Rpc;
+use quorate_protocol::{Access, Permission, Rpc};
 
 use crate::app::App;
 use crate::host::Caller;

@@ -7,17 +7,13 @@ pub(crate) mod request_log;
 #[cfg_attr(test, path = "tests/signature.rs")]
 mod signature;
 
-use axum::Router;
 use axum::handler::Handler;
-use axum::middleware;
-use axum::routing::MethodFilter;
-use axum::routing::MethodRouter;
-use axum::routing::on;
+use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::{Router, middleware};
 
 use crate::app::App;
 use crate::response::sse;
-use crate::routes::guard::Resource;
-use crate::routes::guard::enforce;
+use crate::routes::guard::{Resource, enforce};
 use crate::routes::signature::Documented;
 
 pub(crate) use crate::routes::guard::Guard;

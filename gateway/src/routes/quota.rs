@@ -4,25 +4,19 @@
 //! A stream is throttled instead.
 
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
-use std::task::ready;
+use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
-use hyper::body::Body as HttpBody;
-use hyper::body::Frame;
-use hyper::body::SizeHint;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use quorate::QuotaLimit;
 use tokio::time::Sleep;
 
 use crate::app::App;
-use crate::host::Caller;
-use crate::host::QuotaConnection;
-use crate::host::QuotaTurns;
+use crate::host::{Caller, QuotaConnection, QuotaTurns};
 use crate::problem::Problem;
 use crate::request::unread_body::discard_body;
 

@@ -3,16 +3,12 @@
 
 use axum::body::Body;
 use quorate_gateway::Limits;
-use tokio::io::AsyncReadExt;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::contract;
-use crate::http_client::HttpClient;
-use crate::http_client::JSON;
-use crate::http_client::dial;
-use crate::server::TestServer;
-use crate::server::within;
+use crate::http_client::{HttpClient, JSON, dial};
+use crate::server::{TestServer, within};
 
 const RECORDS: &str = "/v1/topics/orders/records";
 

@@ -2,8 +2,7 @@
 
 use std::sync::OnceLock;
 
-use serde_json::Map;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 const DOCUMENT: &str = include_str!("../../openapi.json");
 

@@ -1,15 +1,12 @@
 //! Messages with a time to live.
 
-use std::time::Duration;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::json;
 
 use crate::http_client::HttpClient;
 use crate::live::socket::Socket;
-use crate::server::TestServer;
-use crate::server::now;
-use crate::server::within;
+use crate::server::{TestServer, now, within};
 
 const RECORDS: &str = "/v1/topics/orders/records";
 

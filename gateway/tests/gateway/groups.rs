@@ -1,14 +1,11 @@
 //! Consumer groups over HTTP.
 
-use quorate::Client;
-use quorate::Group;
-use serde_json::Value;
-use serde_json::json;
+use quorate::{Client, Group};
+use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
 use crate::live::client;
-use crate::server::TestServer;
-use crate::server::within;
+use crate::server::{TestServer, within};
 
 /// A member of the group `billing` that has settled 2 of the 5 records of `orders`, and parked the
 /// third.

@@ -3,19 +3,11 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use quorate_certs::Authority;
-use quorate_certs::IssueRequest;
-use quorate_certs::Issued;
-use quorate_certs::Role;
-use quorate_gateway::GatewayCertificate;
-use quorate_gateway::Limits;
+use quorate_certs::{Authority, IssueRequest, Issued, Role};
+use quorate_gateway::{GatewayCertificate, Limits};
 
-use crate::http_client::HttpClient;
-use crate::http_client::dial;
-use crate::server::TOKEN;
-use crate::server::TestServer;
-use crate::server::now;
-use crate::server::within;
+use crate::http_client::{HttpClient, dial};
+use crate::server::{TOKEN, TestServer, now, within};
 
 const TOPICS: &str = "/v1/topics";
 

@@ -1,11 +1,8 @@
 //! The newest message of a key over HTTP.
 
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::http_client::HttpClient;
-use crate::http_client::HttpResponse;
-use crate::http_client::JSON;
+use crate::http_client::{HttpClient, HttpResponse, JSON};
 use crate::server::TestServer;
 
 const ANN: &str = "/v1/topics/users/keys/ann%2Fb";

@@ -1,12 +1,9 @@
 //! Requests from pages of other origins, and requests for other host names.
 
-use tokio::io::AsyncReadExt;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::http_client::HttpClient;
-use crate::http_client::dial;
-use crate::server::TestServer;
-use crate::server::within;
+use crate::http_client::{HttpClient, dial};
+use crate::server::{TestServer, within};
 
 const KNOWN: (&str, &str) = ("origin", "https://app.example.org");
 const FOREIGN: (&str, &str) = ("origin", "https://evil.example.org");

@@ -1,10 +1,8 @@
 //! Publishing and reading records over HTTP.
 
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::http_client::HttpClient;
-use crate::http_client::JSON;
+use crate::http_client::{HttpClient, JSON};
 use crate::server::TestServer;
 
 const RECORDS: &str = "/v1/topics/orders/records";

@@ -1,38 +1,19 @@
 //! A broker with real certificates and its gateway, for tests.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate::Client;
-use quorate::QuotaLimit;
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
-use quorate_broker::auth::AccessRules;
-use quorate_broker::auth::Certificate;
-use quorate_broker::auth::Principal;
-use quorate_broker::auth::TrustDomain;
+use quorate::{Client, QuotaLimit};
+use quorate_broker::auth::{AccessRules, Certificate, Principal, TrustDomain};
 use quorate_broker::config::Config;
-use quorate_broker::quotas::Direction;
-use quorate_broker::quotas::Quotas;
-use quorate_broker::quotas::Throttle;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
-use quorate_gateway::AccessChange;
-use quorate_gateway::Caller;
-use quorate_gateway::CountersFuture;
-use quorate_gateway::Gateway;
-use quorate_gateway::Health;
-use quorate_gateway::Host;
-use quorate_gateway::Limits;
-use quorate_gateway::Operation;
-use quorate_gateway::OverQuota;
-use quorate_gateway::QuotaConnection;
-use quorate_gateway::QuotaTurns;
+use quorate_broker::quotas::{Direction, Quotas, Throttle};
+use quorate_broker::{Broker, Environment, InitMode};
+use quorate_certs::{BrokerRequest, InitRequest, Initialised};
+use quorate_gateway::{
+    AccessChange, Caller, CountersFuture, Gateway, Health, Host, Limits, Operation, OverQuota,
+    QuotaConnection, QuotaTurns,
+};
 use tempfile::TempDir;
 
 /// The longest time that a test waits for anything; passing tests never reach it.

@@ -2,8 +2,7 @@
 
 use quorate_certs::Role;
 use quorate_gateway::Limits;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
 use crate::identity::issue;

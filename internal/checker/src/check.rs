@@ -1,18 +1,11 @@
 //! Compares a history with a final read of the log, in time linear in the length of the history.
 
-use std::collections::BTreeMap;
-use std::collections::HashMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
-use crate::history::Answer;
-use crate::history::Attempt;
-use crate::history::History;
-use crate::history::ObservedRecord;
-use crate::history::RecordPosition;
-use crate::history::Sent;
-use crate::verdict::Rule;
-use crate::verdict::Verdict;
+use crate::history::{Answer, Attempt, History, ObservedRecord, RecordPosition, Sent};
+use crate::verdict::{Rule, Verdict};
 
 /// The offsets that each partition stores: start, end (exclusive).
 pub type KeptOffsets = BTreeMap<u32, (u64, u64)>;

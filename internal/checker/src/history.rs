@@ -1,18 +1,12 @@
 //! The history of a test: sent messages, their outcomes, and delivered records.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use quorate::AckLevel;
-use quorate::Outcome;
-use quorate::Receipt;
-use quorate::Record;
+use quorate::{AckLevel, Outcome, Receipt, Record};
 use quorate_protocol::crc32c;
 
 /// The position of a record in a topic.

@@ -9,14 +9,6 @@ mod check;
 mod history;
 mod verdict;
 
-pub use check::KeptOffsets;
-pub use check::check;
-pub use history::Answer;
-pub use history::Attempt;
-pub use history::Content;
-pub use history::History;
-pub use history::NAME_HEADER;
-pub use history::ObservedRecord;
-pub use history::RecordPosition;
-pub use verdict::Rule;
-pub use verdict::Verdict;
+pub use check::{KeptOffsets, check};
+pub use history::{Answer, Attempt, Content, History, NAME_HEADER, ObservedRecord, RecordPosition};
+pub use verdict::{Rule, Verdict};

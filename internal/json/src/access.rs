@@ -1,7 +1,6 @@
 //! Access rules, and the history of changes.
 
-use quorate::AccessRule;
-use quorate::HistoryEntry;
+use quorate::{AccessRule, HistoryEntry};
 use serde::Serialize;
 
 use crate::time::timestamp;

@@ -1,15 +1,10 @@
 //! The status of a cluster: brokers, partitions and alarms.
 
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate::Alarm;
-use quorate::BrokerId;
-use quorate::BrokerState;
-use quorate::BrokerStatus;
-use quorate::ClusterHealth;
-use quorate::ClusterStatus;
-use quorate::PartitionHealth;
+use quorate::{
+    Alarm, BrokerId, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus, PartitionHealth,
+};
 use serde::Serialize;
 
 use crate::time::seconds;

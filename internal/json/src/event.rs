@@ -1,8 +1,6 @@
 //! Events of a client.
 
-use quorate::Error;
-use quorate::Event;
-use quorate::InheritedSetting;
+use quorate::{Error, Event, InheritedSetting};
 use serde::Serialize;
 
 use crate::outcome::outcome_name;

@@ -1,13 +1,9 @@
 //! Consumer groups.
 
-use quorate::AsideRecords;
-use quorate::ConfiguredGroup;
-use quorate::GroupDescription;
-use quorate::GroupPartition;
-use quorate::GroupSummary;
-use quorate::MemberId;
-use quorate::MovedPosition;
-use quorate::Partial;
+use quorate::{
+    AsideRecords, ConfiguredGroup, GroupDescription, GroupPartition, GroupSummary, MemberId,
+    MovedPosition, Partial,
+};
 use serde::Serialize;
 
 /// The output of `quorate group list --json`.

@@ -1,7 +1,6 @@
 //! Quotas and their usage.
 
-use quorate::Quota;
-use quorate::QuotaReport;
+use quorate::{Quota, QuotaReport};
 use serde::Serialize;
 
 /// A quota. Rates are in bytes per second, and `null` means unlimited.

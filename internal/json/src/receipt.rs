@@ -1,8 +1,6 @@
 //! Receipts.
 
-use quorate::Offset;
-use quorate::Receipt;
-use quorate::Term;
+use quorate::{Offset, Receipt, Term};
 use serde::Serialize;
 
 use crate::time::timestamp;

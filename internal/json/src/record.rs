@@ -2,12 +2,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quorate::Headers;
-use quorate::Page;
-use quorate::Record;
-use serde::Serialize;
-use serde::Serializer;
+use quorate::{Headers, Page, Record};
 use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 
 use crate::time::timestamp;
 
@@ -143,10 +140,7 @@ impl<'a> From<&'a Page> for PageView<'a> {
 mod schema {
     use std::borrow::Cow;
 
-    use schemars::JsonSchema;
-    use schemars::Schema;
-    use schemars::SchemaGenerator;
-    use schemars::json_schema;
+    use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
     impl JsonSchema for super::RecordView<'_> {
         fn schema_name() -> Cow<'static, str> {

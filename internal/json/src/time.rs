@@ -1,7 +1,6 @@
 //! Times as text: RFC 3339 in UTC. A time outside the supported range is clamped to it.
 
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
 

@@ -2,16 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::AlteredTopic;
-use quorate::BrokerId;
-use quorate::CreatedTopic;
-use quorate::DeletedRecords;
-use quorate::Flush;
-use quorate::PartitionDescription;
-use quorate::Storage;
-use quorate::TopicDescription;
-use quorate::TopicId;
-use quorate::TopicSummary;
+use quorate::{
+    AlteredTopic, BrokerId, CreatedTopic, DeletedRecords, Flush, PartitionDescription, Storage,
+    TopicDescription, TopicId, TopicSummary,
+};
 use serde::Serialize;
 
 /// All topics, in the form of `quorate topic list --json`.

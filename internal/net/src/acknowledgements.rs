@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use quinn::AckFrequencyConfig;
-use quinn::VarInt;
+use quinn::{AckFrequencyConfig, VarInt};
 
 /// Maximum number of packets that may go unacknowledged.
 const PACKETS: u32 = 9;

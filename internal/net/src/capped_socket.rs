@@ -5,16 +5,12 @@ use std::io::IoSliceMut;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
-use quinn::AsyncUdpSocket;
-use quinn::UdpPoller;
-use quinn::udp::RecvMeta;
-use quinn::udp::Transmit;
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, UdpPoller};
 
-use crate::joining_socket::JoiningSocket;
-use crate::joining_socket::SEND_BYTES_MAX;
+use crate::joining_socket::{JoiningSocket, SEND_BYTES_MAX};
 
 /// Maximum number of bytes that the kernel joins into one receive, whatever the size of the
 /// segments.
@@ -117,8 +113,7 @@ fn receive_segments(payload_bytes_max: u16) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::RecordedSocket;
-    use crate::tests::transmit;
+    use crate::tests::{RecordedSocket, transmit};
 
     fn sent(total: usize, segment_size: Option<usize>) -> Vec<(usize, Option<usize>)> {
         let network = Arc::new(RecordedSocket::default());

@@ -8,20 +8,14 @@
 
 use std::io;
 use std::io::IoSliceMut;
-use std::net::IpAddr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
-use quinn::AsyncUdpSocket;
-use quinn::UdpPoller;
-use quinn::udp::EcnCodepoint;
-use quinn::udp::RecvMeta;
-use quinn::udp::Transmit;
+use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, UdpPoller};
 
 /// Maximum number of bytes in one segmented send: the kernel handles it as one datagram of at most
 /// 64 KiB.
@@ -225,16 +219,14 @@ impl AsyncUdpSocket for JoiningSocket {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicBool;
-    use std::sync::atomic::Ordering;
+    use std::sync::atomic::{AtomicBool, Ordering};
     use std::task::Wake;
 
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
     use super::*;
-    use crate::tests::RecordedSocket;
-    use crate::tests::transmit;
+    use crate::tests::{RecordedSocket, transmit};
 
     const SEGMENT: usize = 1_452;
     const BURST: usize = BURST_SEGMENTS * SEGMENT;

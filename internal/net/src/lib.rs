@@ -14,12 +14,8 @@ mod trace_context;
 
 pub use crate::acknowledgements::acknowledgements;
 pub use crate::address::without_secrets;
-pub use crate::capped_socket::CappedSocket;
-pub use crate::capped_socket::payload_bytes_max;
-pub use crate::chain::ChainVerifier;
-pub use crate::chain::Purpose;
-pub use crate::chain::certificate_error;
-pub use crate::chain::refuse_tls12;
+pub use crate::capped_socket::{CappedSocket, payload_bytes_max};
+pub use crate::chain::{ChainVerifier, Purpose, certificate_error, refuse_tls12};
 pub use crate::trace_context::TraceContext;
 
 #[cfg(test)]

@@ -6,17 +6,12 @@ use std::io::IoSliceMut;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
-use quinn::AsyncUdpSocket;
-use quinn::UdpPoller;
-use quinn::udp::RecvMeta;
-use quinn::udp::Transmit;
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, UdpPoller};
 
 #[derive(Debug, Default)]
 pub(crate) struct RecordedSocket {

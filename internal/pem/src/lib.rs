@@ -13,12 +13,9 @@ mod section;
 
 use std::path::Path;
 
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::CertificateSigningRequestDer;
-use rustls_pki_types::PrivateKeyDer;
+use rustls_pki_types::{CertificateDer, CertificateSigningRequestDer, PrivateKeyDer};
 
-use crate::section::BYTE_ORDER_MARK;
-use crate::section::Section;
+use crate::section::{BYTE_ORDER_MARK, Section};
 
 pub use crate::error::PemError;
 pub use crate::permissions::check_key_permissions;

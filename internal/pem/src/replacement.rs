@@ -1,11 +1,9 @@
 //! Replaces a certificate file atomically, so that other programs read the old content or the new
 //! one.
 
-use std::fs;
-use std::io;
 use std::io::Write as _;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use tempfile::NamedTempFile;
 

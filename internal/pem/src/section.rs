@@ -1,7 +1,6 @@
 //! Splits PEM text into sections, from `-----BEGIN LABEL-----` to `-----END LABEL-----`.
 
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::pem::SectionKind;
+use rustls_pki_types::pem::{PemObject, SectionKind};
 
 use crate::error::PemError;
 

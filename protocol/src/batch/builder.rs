@@ -2,30 +2,16 @@
 //!
 //! Invariant: a refused record leaves the batch unchanged.
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use crate::batch::draft::DraftBatch;
 use crate::batch::layout;
-use crate::batch::layout::Attributes;
-use crate::batch::layout::BATCH_BYTES_MAX;
-use crate::batch::layout::BATCH_HEADER_LEN;
-use crate::batch::layout::BROKER_HEADER_LEN;
-use crate::batch::layout::BatchError;
-use crate::batch::layout::COMPRESSION_RATIO_MAX;
-use crate::batch::layout::Codec;
-use crate::batch::layout::MESSAGE_ID_LEN;
-use crate::batch::layout::RECORDS_PER_BATCH_MAX;
-use crate::batch::layout::RECORDS_WITH_IDS_MAX;
-use crate::ids::MessageId;
-use crate::ids::ProducerEpoch;
-use crate::ids::ProducerId;
-use crate::ids::Sequence;
-use crate::varint::SCRATCH_LEN;
-use crate::varint::Scratch;
-use crate::varint::VARINT_LEN_MAX;
-use crate::varint::varint_len;
-use crate::varint::zigzag;
+use crate::batch::layout::{
+    Attributes, BATCH_BYTES_MAX, BATCH_HEADER_LEN, BROKER_HEADER_LEN, BatchError,
+    COMPRESSION_RATIO_MAX, Codec, MESSAGE_ID_LEN, RECORDS_PER_BATCH_MAX, RECORDS_WITH_IDS_MAX,
+};
+use crate::ids::{MessageId, ProducerEpoch, ProducerId, Sequence};
+use crate::varint::{SCRATCH_LEN, Scratch, VARINT_LEN_MAX, varint_len, zigzag};
 
 /// A record to be added to a batch.
 #[derive(Clone, Copy, Debug)]

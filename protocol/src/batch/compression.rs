@@ -3,16 +3,12 @@
 //! Invariant: the length that a batch claims is checked before memory is allocated, and the result has
 //! exactly that length.
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use crate::batch::layout;
-use crate::batch::layout::Attributes;
-use crate::batch::layout::BROKER_HEADER_LEN;
-use crate::batch::layout::BatchError;
-use crate::batch::layout::COMPRESSION_RATIO_MAX;
-use crate::batch::layout::Codec;
-use crate::batch::layout::UNCOMPRESSED_BYTES_MAX;
+use crate::batch::layout::{
+    Attributes, BROKER_HEADER_LEN, BatchError, COMPRESSION_RATIO_MAX, Codec, UNCOMPRESSED_BYTES_MAX,
+};
 use crate::batch::record_batch::RecordBatch;
 
 /// Compresses records with LZ4.
@@ -80,18 +76,10 @@ impl RecordBatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::BatchBuilder;
-    use crate::batch::BatchIdentity;
-    use crate::batch::RecordDraft;
-    use crate::batch::Stamp;
-    use crate::ids::GroupId;
-    use crate::ids::HybridTime;
-    use crate::ids::MessageId;
-    use crate::ids::Offset;
-    use crate::ids::ProducerEpoch;
-    use crate::ids::ProducerId;
-    use crate::ids::Sequence;
-    use crate::ids::Term;
+    use crate::batch::{BatchBuilder, BatchIdentity, RecordDraft, Stamp};
+    use crate::ids::{
+        GroupId, HybridTime, MessageId, Offset, ProducerEpoch, ProducerId, Sequence, Term,
+    };
 
     #[test]
     fn records_survive_compression() {

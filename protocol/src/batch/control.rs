@@ -4,15 +4,12 @@
 
 use bytes::Bytes;
 
-use crate::batch::builder::BatchBuilder;
-use crate::batch::builder::RecordDraft;
+use crate::batch::builder::{BatchBuilder, RecordDraft};
 use crate::batch::draft::Stamp;
-use crate::batch::layout::BATCH_HEADER_LEN;
-use crate::batch::layout::BatchError;
+use crate::batch::layout::{BATCH_HEADER_LEN, BatchError};
 use crate::batch::record_batch::RecordBatch;
 use crate::batch::records::records;
-use crate::ids::LogIndex;
-use crate::ids::Offset;
+use crate::ids::{LogIndex, Offset};
 use crate::wire_code::wire_code;
 
 wire_code! {

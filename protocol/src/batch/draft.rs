@@ -2,17 +2,12 @@
 
 use std::fmt;
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use crate::batch::layout;
-use crate::batch::layout::BatchError;
-use crate::batch::layout::producer_section;
+use crate::batch::layout::{BatchError, producer_section};
 use crate::batch::record_batch::RecordBatch;
-use crate::ids::GroupId;
-use crate::ids::HybridTime;
-use crate::ids::Offset;
-use crate::ids::Term;
+use crate::ids::{GroupId, HybridTime, Offset, Term};
 
 /// A batch of a producer, with checked structure and body checksum.
 pub struct DraftBatch(BytesMut);

@@ -29,30 +29,14 @@ mod records;
 mod run;
 mod slice;
 
-pub use builder::BatchBuilder;
-pub use builder::BatchIdentity;
-pub use builder::RecordDraft;
-pub use compression::compress;
-pub use compression::decompress;
-pub use control::ControlRecord;
-pub use control::ControlType;
-pub use control::control_batch;
-pub use draft::DraftBatch;
-pub use draft::Stamp;
-pub use layout::Attributes;
-pub use layout::BATCH_BYTES_MAX;
-pub use layout::BATCH_HEADER_LEN;
-pub use layout::BROKER_HEADER_LEN;
-pub use layout::BatchError;
-pub use layout::Codec;
-pub use layout::RECORDS_PER_BATCH_MAX;
-pub use layout::RECORDS_WITH_IDS_MAX;
-pub use layout::UNCOMPRESSED_BYTES_MAX;
+pub use builder::{BatchBuilder, BatchIdentity, RecordDraft};
+pub use compression::{compress, decompress};
+pub use control::{ControlRecord, ControlType, control_batch};
+pub use draft::{DraftBatch, Stamp};
+pub use layout::{
+    Attributes, BATCH_BYTES_MAX, BATCH_HEADER_LEN, BROKER_HEADER_LEN, BatchError, Codec,
+    RECORDS_PER_BATCH_MAX, RECORDS_WITH_IDS_MAX, UNCOMPRESSED_BYTES_MAX,
+};
 pub use record_batch::RecordBatch;
-pub use records::Headers;
-pub use records::RecordView;
-pub use records::Records;
-pub use records::records;
-pub use run::RecordRun;
-pub use run::RunOrigin;
-pub use run::RunPosition;
+pub use records::{Headers, RecordView, Records, records};
+pub use run::{RecordRun, RunOrigin, RunPosition};

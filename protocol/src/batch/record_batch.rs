@@ -2,16 +2,11 @@
 
 use std::fmt;
 
-use bytes::Buf;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::batch::layout;
-use crate::batch::layout::BatchError;
-use crate::batch::layout::producer_section;
-use crate::ids::GroupId;
-use crate::ids::HybridTime;
-use crate::ids::Offset;
-use crate::ids::Term;
+use crate::batch::layout::{BatchError, producer_section};
+use crate::ids::{GroupId, HybridTime, Offset, Term};
 
 /// A batch that was stamped by a leader, with checked structure and checksums. Clones share the
 /// bytes.

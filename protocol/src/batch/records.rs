@@ -6,8 +6,7 @@
 use std::iter::FusedIterator;
 
 use crate::batch::layout::BatchError;
-use crate::varint::take_varint;
-use crate::varint::unzigzag;
+use crate::varint::{take_varint, unzigzag};
 
 /// A record, borrowed from its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

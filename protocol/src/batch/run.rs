@@ -5,20 +5,12 @@
 use bytes::BytesMut;
 
 use crate::batch::layout;
-use crate::batch::layout::Attributes;
-use crate::batch::layout::BATCH_HEADER_LEN;
-use crate::batch::layout::BROKER_HEADER_LEN;
-use crate::batch::layout::Codec;
-use crate::batch::layout::MESSAGE_ID_LEN;
+use crate::batch::layout::{
+    Attributes, BATCH_HEADER_LEN, BROKER_HEADER_LEN, Codec, MESSAGE_ID_LEN,
+};
 use crate::batch::record_batch::RecordBatch;
-use crate::ids::GroupId;
-use crate::ids::HybridTime;
-use crate::ids::Offset;
-use crate::ids::Term;
-use crate::varint::put_varint;
-use crate::varint::take_varint;
-use crate::varint::unzigzag;
-use crate::varint::zigzag;
+use crate::ids::{GroupId, HybridTime, Offset, Term};
+use crate::varint::{put_varint, take_varint, unzigzag, zigzag};
 
 /// Consecutive records of one batch, not compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -281,10 +273,7 @@ impl RunPosition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::BatchBuilder;
-    use crate::batch::BatchIdentity;
-    use crate::batch::RecordDraft;
-    use crate::batch::Stamp;
+    use crate::batch::{BatchBuilder, BatchIdentity, RecordDraft, Stamp};
     use crate::ids::MessageId;
 
     fn batch(base: u64, with_ids: bool) -> RecordBatch {

@@ -3,10 +3,7 @@
 use bytes::BytesMut;
 
 use crate::batch::layout;
-use crate::batch::layout::BATCH_HEADER_LEN;
-use crate::batch::layout::BROKER_HEADER_LEN;
-use crate::batch::layout::Codec;
-use crate::batch::layout::MESSAGE_ID_LEN;
+use crate::batch::layout::{BATCH_HEADER_LEN, BROKER_HEADER_LEN, Codec, MESSAGE_ID_LEN};
 use crate::batch::record_batch::RecordBatch;
 use crate::batch::run::skip;
 use crate::ids::Offset;
@@ -84,18 +81,8 @@ impl RecordBatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::BatchBuilder;
-    use crate::batch::BatchIdentity;
-    use crate::batch::RecordDraft;
-    use crate::batch::Stamp;
-    use crate::batch::records;
-    use crate::ids::GroupId;
-    use crate::ids::HybridTime;
-    use crate::ids::MessageId;
-    use crate::ids::ProducerEpoch;
-    use crate::ids::ProducerId;
-    use crate::ids::Sequence;
-    use crate::ids::Term;
+    use crate::batch::{BatchBuilder, BatchIdentity, RecordDraft, Stamp, records};
+    use crate::ids::{GroupId, HybridTime, MessageId, ProducerEpoch, ProducerId, Sequence, Term};
 
     fn batch(with_ids: bool) -> RecordBatch {
         let mut builder = BatchBuilder::new(0);

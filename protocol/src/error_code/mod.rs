@@ -7,8 +7,7 @@ mod table;
 use std::fmt;
 use std::str::FromStr;
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub use crate::error_code::table::ErrorInfo;
 

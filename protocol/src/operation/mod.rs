@@ -3,9 +3,5 @@
 mod declare;
 mod table;
 
-pub use declare::OpEffect;
-pub use declare::OpSpec;
-pub use declare::Rpc;
-pub use table::ClientRequest;
-pub use table::Op;
-pub use table::rpc;
+pub use declare::{OpEffect, OpSpec, Rpc};
+pub use table::{ClientRequest, Op, rpc};

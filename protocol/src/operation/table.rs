@@ -1,23 +1,13 @@
 //! The operations. A row has the code, the request, the reply, the effect, the permission, the name in the audit log, and what the
 //! permission is checked on.
 
-use crate::access;
-use crate::admin;
 use crate::bounded::Text;
-use crate::certificate;
-use crate::cluster;
-use crate::debug;
-use crate::gateway;
-use crate::group_admin;
-use crate::history;
-use crate::join;
-use crate::leases;
 use crate::operation::declare::operations;
 use crate::permission::Resource;
-use crate::quota;
-use crate::revocation;
-use crate::session;
-use crate::stream;
+use crate::{
+    access, admin, certificate, cluster, debug, gateway, group_admin, history, join, leases, quota,
+    revocation, session, stream,
+};
 
 operations! {
     clients {

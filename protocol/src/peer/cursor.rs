@@ -1,7 +1,6 @@
 //! Reads fields of fixed width from the front of shared bytes.
 
-use bytes::Buf;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::message::DecodeError;
 

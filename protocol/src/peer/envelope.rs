@@ -10,20 +10,11 @@
 //!
 //! Invariant: the batches of a decoded envelope are complete, have the right checksums, and share the frame's bytes.
 
-use bytes::BufMut;
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::batch::BATCH_HEADER_LEN;
-use crate::batch::RecordBatch;
-use crate::frame::FRAME_HEADER_LEN;
-use crate::frame::Flags;
-use crate::frame::FrameHeader;
-use crate::ids::GroupId;
-use crate::ids::GroupTag;
-use crate::ids::LogIndex;
-use crate::ids::ReplicaId;
-use crate::ids::Term;
+use crate::batch::{BATCH_HEADER_LEN, RecordBatch};
+use crate::frame::{FRAME_HEADER_LEN, Flags, FrameHeader};
+use crate::ids::{GroupId, GroupTag, LogIndex, ReplicaId, Term};
 use crate::kind::Kind;
 use crate::message::DecodeError;
 use crate::peer::cursor::Cursor;

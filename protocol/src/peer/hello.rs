@@ -1,19 +1,11 @@
 //! The first frames of a connection between brokers.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Bounded;
-use crate::bounded::Text;
-use crate::ids::BrokerId;
-use crate::ids::HybridTime;
-use crate::ids::StorageId;
+use crate::bounded::{Bounded, Text};
+use crate::ids::{BrokerId, HybridTime, StorageId};
 use crate::kind::Kind;
-use crate::message::DecodeError;
-use crate::message::Message;
-use crate::message::decode_fields;
-use crate::message::encode_fields;
-use crate::message::messages;
+use crate::message::{DecodeError, Message, decode_fields, encode_fields, messages};
 use crate::wire_code::wire_code;
 
 /// The feature of brokers that send and understand [`PeerStarts`].

@@ -1,21 +1,11 @@
 //! Requests between brokers, and their replies.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::bounded::Blob;
-use crate::bounded::Bounded;
-use crate::bounded::Text;
+use crate::bounded::{Blob, Bounded, Text};
 use crate::cluster::Alarm;
 use crate::error_code::ErrorCode;
-use crate::ids::BrokerId;
-use crate::ids::ConsumerGroupId;
-use crate::ids::GroupId;
-use crate::ids::Offset;
-use crate::ids::ReplicaId;
-use crate::ids::StorageId;
-use crate::ids::Term;
-use crate::ids::TopicId;
+use crate::ids::{BrokerId, ConsumerGroupId, GroupId, Offset, ReplicaId, StorageId, Term, TopicId};
 use crate::message::bodies;
 
 /// A command for the leader of the metadata group.

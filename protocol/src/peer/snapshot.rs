@@ -2,22 +2,14 @@
 //! longer has.
 
 use bytes::Bytes;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::bounded::Bounded;
 use crate::checksum::crc32c;
-use crate::frame::FRAME_HEADER_LEN;
-use crate::frame::Flags;
-use crate::frame::FrameHeader;
-use crate::ids::GroupId;
-use crate::ids::GroupTag;
-use crate::ids::LogIndex;
-use crate::ids::ReplicaId;
-use crate::ids::Term;
+use crate::frame::{FRAME_HEADER_LEN, Flags, FrameHeader};
+use crate::ids::{GroupId, GroupTag, LogIndex, ReplicaId, Term};
 use crate::kind::Kind;
-use crate::message::DecodeError;
-use crate::message::messages;
+use crate::message::{DecodeError, messages};
 use crate::peer::cursor::Cursor;
 use crate::wire_code::wire_code;
 

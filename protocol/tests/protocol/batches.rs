@@ -1,27 +1,10 @@
 //! A batch can be decoded as it was built, and damaged batches are refused.
-use bytes::Bytes;
-use bytes::BytesMut;
-use quorate_protocol::BATCH_BYTES_MAX;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::Codec;
-use quorate_protocol::ControlRecord;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::GroupId;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::MessageId;
-use quorate_protocol::Offset;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::Sequence;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
-use quorate_protocol::control_batch;
-use quorate_protocol::crc32c;
-use quorate_protocol::records;
+use bytes::{Bytes, BytesMut};
+use quorate_protocol::{
+    BATCH_BYTES_MAX, BatchBuilder, BatchIdentity, Codec, ControlRecord, DraftBatch, GroupId,
+    HybridTime, LogIndex, MessageId, Offset, ProducerEpoch, ProducerId, RecordBatch, RecordDraft,
+    Sequence, Stamp, Term, control_batch, crc32c, records,
+};
 
 const IDENTITY: BatchIdentity = BatchIdentity {
     producer_id: ProducerId::new(7),

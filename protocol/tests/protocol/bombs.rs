@@ -1,7 +1,6 @@
 //! Short inputs that announce long contents.
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorate_protocol::*;
 
 use crate::samples::WIRE_TYPES;

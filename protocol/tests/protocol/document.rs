@@ -4,16 +4,9 @@
 
 use std::fmt::Write;
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_protocol::ErrorClass;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
-use quorate_protocol::Op;
-use quorate_protocol::Outcome;
-use quorate_protocol::rpc;
+use quorate_protocol::{ErrorClass, ErrorCode, Kind, Limits, Op, Outcome, rpc};
 
 /// The source files of messages, in the order of the document.
 const MESSAGES: [&str; 24] = [

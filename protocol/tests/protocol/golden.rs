@@ -8,17 +8,10 @@ use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorate_protocol::*;
 
-use crate::samples::OwnedRecord;
-use crate::samples::Sample;
-use crate::samples::Source;
-use crate::samples::WIRE_TYPES;
-use crate::samples::draft_of;
-use crate::samples::message_of;
-use crate::samples::records_of;
+use crate::samples::{OwnedRecord, Sample, Source, WIRE_TYPES, draft_of, message_of, records_of};
 
 const LIMITS: Limits = Limits {
     batch_bytes_max: 1024 * 1024,

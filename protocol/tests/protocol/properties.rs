@@ -1,17 +1,12 @@
 //! Encoded values decode to equal ones. Other bytes give a value or an error, never a panic.
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use quorate_protocol::*;
 
-use crate::samples::OwnedRecord;
-use crate::samples::Sample;
-use crate::samples::Source;
-use crate::samples::WIRE_TYPES;
-use crate::samples::draft_of;
-use crate::samples::envelope_body;
-use crate::samples::records_of;
+use crate::samples::{
+    OwnedRecord, Sample, Source, WIRE_TYPES, draft_of, envelope_body, records_of,
+};
 
 fn sampled_records(choices: &[Vec<u8>]) -> Vec<OwnedRecord> {
     let sample = |bytes: &Vec<u8>| OwnedRecord::sample(&mut Source::bytes(bytes));

@@ -1,13 +1,6 @@
 //! Compatibility of peers with different versions of the protocol.
 
-use quorate_protocol::DecodeError;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Flags;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Kind;
-use quorate_protocol::Message;
-use quorate_protocol::Ping;
-use quorate_protocol::Pong;
+use quorate_protocol::{DecodeError, ErrorCode, Flags, FrameHeader, Kind, Message, Ping, Pong};
 
 fn header(kind: Kind, flags: Flags, version: u16) -> FrameHeader {
     FrameHeader {

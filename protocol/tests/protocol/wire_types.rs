@@ -1,10 +1,8 @@
 //! Checks in the source text that wire types have a fixed layout and a bounded length.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Types that a field must not have, because their width, order or length is not fixed.
 const FORBIDDEN_TYPES: [&str; 12] = [

@@ -3,35 +3,18 @@
 use std::collections::BTreeSet;
 use std::future::IntoFuture;
 use std::pin::Pin;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate_protocol::AccessRuleList;
-use quorate_protocol::AccessRuleText;
-use quorate_protocol::AccessRulesChanged;
-use quorate_protocol::AccessTested;
-use quorate_protocol::AccessTrial;
-use quorate_protocol::AccessTrialEnded;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ChangeAccessRules;
-use quorate_protocol::EndAccessTrial;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::ListAccessRules;
-use quorate_protocol::ListUsedAccess;
-use quorate_protocol::ShowAccessTrial;
-use quorate_protocol::TestAccess;
-use quorate_protocol::Text;
-use quorate_protocol::TryAccessRules;
-use quorate_protocol::UsedAccessList;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    AccessRuleList, AccessRuleText, AccessRulesChanged, AccessTested, AccessTrial,
+    AccessTrialEnded, Bounded, BrokerId, ChangeAccessRules, EndAccessTrial, ErrorCode,
+    ListAccessRules, ListUsedAccess, ShowAccessTrial, TestAccess, Text, TryAccessRules,
+    UsedAccessList, rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
+use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::clock::time_of;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// An access rule. A deny rule overrides all allow rules, and whatever no rule allows is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,20 +4,11 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
-use quorate_protocol::AlterTopic as AlterTopicBody;
-use quorate_protocol::Bounded;
-use quorate_protocol::Text;
-use quorate_protocol::TopicAltered;
-use quorate_protocol::rpc;
+use quorate_protocol::{AlterTopic as AlterTopicBody, Bounded, Text, TopicAltered, rpc};
 
-use crate::admin::Admin;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
-use crate::admin::valid;
+use crate::admin::{Admin, LostAnswer, Repeat, valid};
 use crate::config::TopicSettings;
-use crate::error::Error;
-use crate::error::Result;
-use crate::error::in_topic;
+use crate::error::{Error, Result, in_topic};
 use crate::level::AckLevel;
 
 /// The maximum number of changes in one request.

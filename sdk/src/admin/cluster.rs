@@ -4,32 +4,16 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerState as StateCode;
-use quorate_protocol::BrokerStatus as BrokerBody;
-use quorate_protocol::ClusterChange as ChangeBody;
-use quorate_protocol::ClusterChangeKind;
-use quorate_protocol::ClusterChanged as ChangedBody;
-use quorate_protocol::ClusterHealth as HealthCode;
-use quorate_protocol::ClusterStatus as StatusBody;
-use quorate_protocol::ClusterStatusRequest;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionCursor;
-use quorate_protocol::PartitionHealth as PartitionBody;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Term;
-use quorate_protocol::Text;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    Bounded, BrokerId, BrokerState as StateCode, BrokerStatus as BrokerBody,
+    ClusterChange as ChangeBody, ClusterChangeKind, ClusterChanged as ChangedBody,
+    ClusterHealth as HealthCode, ClusterStatus as StatusBody, ClusterStatusRequest, ErrorCode,
+    LogIndex, Offset, PartitionCursor, PartitionHealth as PartitionBody, PartitionId, Term, Text,
+    rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
-use crate::admin::valid;
-use crate::error::Error;
-use crate::error::Result;
+use crate::admin::{Admin, LostAnswer, Repeat, valid};
+use crate::error::{Error, Result};
 
 /// The status of the cluster, as one of its brokers sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

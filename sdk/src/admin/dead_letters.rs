@@ -11,30 +11,20 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::TopicInfo;
-use quorate_protocol::TopicName;
 use quorate_protocol::quantity::counted;
+use quorate_protocol::{ErrorCode, Offset, TopicInfo, TopicName};
 
-use crate::admin::Admin;
-use crate::admin::RecordAddress;
 use crate::admin::group_changes::partly;
-use crate::clock::micros_of;
-use crate::clock::time_of;
-use crate::config::Partitioner;
-use crate::config::Storage;
-use crate::error::Error;
-use crate::error::Result;
+use crate::admin::{Admin, RecordAddress};
+use crate::clock::{micros_of, time_of};
+use crate::config::{Partitioner, Storage};
+use crate::error::{Error, Result};
 use crate::get::Get;
-use crate::group::dead_letter;
-use crate::group::group_name;
+use crate::group::{dead_letter, group_name};
 use crate::level::AckLevel;
 use crate::message::Message;
 use crate::position::Start;
-use crate::producer::Delivery;
-use crate::producer::Producer;
-use crate::producer::ProducerBuilder;
+use crate::producer::{Delivery, Producer, ProducerBuilder};
 use crate::reader::Read;
 use crate::record::Record;
 

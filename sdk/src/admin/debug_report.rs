@@ -1,14 +1,9 @@
 //! What one broker reports about itself, for a debug bundle.
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ClusterStatusRequest;
-use quorate_protocol::DebugPart;
-use quorate_protocol::GetDebugReport;
-use quorate_protocol::rpc;
+use quorate_protocol::{BrokerId, ClusterStatusRequest, DebugPart, GetDebugReport, rpc};
 
-use crate::admin::Admin;
 use crate::admin::cluster::ClusterStatus;
-use crate::admin::if_unknown;
+use crate::admin::{Admin, if_unknown};
 use crate::error::Result;
 
 /// A part of what a broker reports about itself.

@@ -3,18 +3,12 @@
 use std::future::IntoFuture;
 use std::pin::Pin;
 
-use quorate_protocol::DeleteRecords as DeleteRecordsBody;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RecordsDeleted;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    DeleteRecords as DeleteRecordsBody, ErrorCode, Offset, PartitionId, RecordsDeleted, rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::valid;
-use crate::error::Error;
-use crate::error::Result;
-use crate::error::in_topic;
+use crate::admin::{Admin, valid};
+use crate::error::{Error, Result, in_topic};
 use crate::position::Start;
 
 /// The records of a partition that [`Admin::delete_records`] has deleted.

@@ -1,13 +1,9 @@
 //! Descriptions of topics and of the cluster.
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ClusterId;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionDescription as PartitionBody;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Term;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicSummary as SummaryBody;
+use quorate_protocol::{
+    BrokerId, ClusterId, Offset, PartitionDescription as PartitionBody, PartitionId, Term, TopicId,
+    TopicSummary as SummaryBody,
+};
 
 use crate::config::TopicSettings;
 

@@ -1,24 +1,16 @@
 //! The bearer tokens and login links that every HTTP gateway of the cluster accepts.
 
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
-use quorate_protocol::CreateGatewayToken;
-use quorate_protocol::FindGateway;
-use quorate_protocol::GatewayTokenInfo;
-use quorate_protocol::ListGatewayTokens;
-use quorate_protocol::Text;
-use quorate_protocol::WithdrawGatewayToken;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    CreateGatewayToken, FindGateway, GatewayTokenInfo, ListGatewayTokens, Text,
+    WithdrawGatewayToken, rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
-use crate::admin::if_unknown;
+use crate::admin::{Admin, LostAnswer, Repeat, if_unknown};
 use crate::clock::time_of;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// What the secret of a gateway token is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,26 +6,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ChangeGroup;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupChangeKind;
-use quorate_protocol::GroupChanged;
-use quorate_protocol::Offset;
-use quorate_protocol::Outcome;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Rpc;
-use quorate_protocol::StartPosition;
-use quorate_protocol::Text;
 use quorate_protocol::quantity::counted;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    Body, BrokerId, ChangeGroup, ErrorCode, GroupChangeKind, GroupChanged, Offset, Outcome,
+    PartitionId, Rpc, StartPosition, Text, rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::SendState;
 use crate::admin::survey::Survey;
-use crate::error::Error;
-use crate::error::Result;
+use crate::admin::{Admin, SendState};
+use crate::error::{Error, Result};
 use crate::group::group_name;
 use crate::position::Start;
 use crate::timers::Timers;

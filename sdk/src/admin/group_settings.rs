@@ -4,18 +4,11 @@ use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::pin::Pin;
 
-use quorate_protocol::GroupSet;
-use quorate_protocol::GroupSetting;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::SetGroup;
-use quorate_protocol::rpc;
+use quorate_protocol::{GroupSet, GroupSetting, GroupSettings, SetGroup, rpc};
 
-use crate::admin::Admin;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
+use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::config::Options;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::group::group_name;
 
 /// A consumer group after [`Admin::create_group`] or [`Admin::alter_group`].

@@ -2,47 +2,24 @@
 //!
 //! Each broker answers for the partitions that it leads, so all of them are asked. A survey finds the partitions that none answers for.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::try_join_all;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::ChangeGroup;
-use quorate_protocol::DescribeGroup;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Generation;
-use quorate_protocol::GroupChangeKind;
-use quorate_protocol::GroupChanged;
-use quorate_protocol::GroupList;
-use quorate_protocol::GroupMembers;
-use quorate_protocol::GroupSummary as SummaryBody;
-use quorate_protocol::GroupWork;
-use quorate_protocol::ListGroupMembers;
-use quorate_protocol::ListGroups;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionCursor;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Rpc;
-use quorate_protocol::StartPosition;
-use quorate_protocol::Text;
-use quorate_protocol::matches_pattern;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    Body, Bounded, ChangeGroup, DescribeGroup, ErrorCode, Generation, GroupChangeKind,
+    GroupChanged, GroupList, GroupMembers, GroupSummary as SummaryBody, GroupWork,
+    ListGroupMembers, ListGroups, MemberId, Offset, PartitionCursor, PartitionId, Rpc,
+    StartPosition, Text, matches_pattern, rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
 use crate::admin::group_settings::by_name;
-use crate::admin::survey::Partial;
-use crate::admin::survey::Survey;
+use crate::admin::survey::{Partial, Survey};
+use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::clock::time_of;
 use crate::connection::Link;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::group::group_name;
 
 /// Groups or members in a full answer of a broker of version 0.2.

@@ -2,10 +2,7 @@
 
 use std::time::SystemTime;
 
-use quorate_protocol::HistoryList;
-use quorate_protocol::ListHistory;
-use quorate_protocol::Text;
-use quorate_protocol::rpc;
+use quorate_protocol::{HistoryList, ListHistory, Text, rpc};
 
 use crate::admin::Admin;
 use crate::clock::time_of;

@@ -4,31 +4,18 @@
 use std::fmt;
 use std::future::IntoFuture;
 use std::pin::Pin;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerJoined;
-use quorate_protocol::ClusterJoined;
-use quorate_protocol::CreateJoinToken as Question;
-use quorate_protocol::JoinAsBroker;
-use quorate_protocol::JoinCluster;
-use quorate_protocol::JoinTokenCreated;
-use quorate_protocol::JoinTokenInfo;
-use quorate_protocol::JoinTokenList;
-use quorate_protocol::JoinTokenWithdrawn;
-use quorate_protocol::ListJoinTokens;
-use quorate_protocol::Text;
-use quorate_protocol::WithdrawJoinToken;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    BrokerId, BrokerJoined, ClusterJoined, CreateJoinToken as Question, JoinAsBroker, JoinCluster,
+    JoinTokenCreated, JoinTokenInfo, JoinTokenList, JoinTokenWithdrawn, ListJoinTokens, Text,
+    WithdrawJoinToken, rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
+use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::backoff::random;
 use crate::clock::time_of;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 const VALID: Duration = Duration::from_secs(600);
 

@@ -2,21 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ChangeGroup;
-use quorate_protocol::GroupChangeKind;
-use quorate_protocol::GroupChanged;
-use quorate_protocol::MetadataReply;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::SurveyGroup;
-use quorate_protocol::Text;
-use quorate_protocol::TopicSurvey;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    Bounded, ChangeGroup, GroupChangeKind, GroupChanged, MetadataReply, MetadataRequest,
+    SurveyGroup, Text, TopicSurvey, rpc,
+};
 
 use crate::admin::Admin;
 use crate::connection::Link;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::position::Start;
 
 /// Topics whose descriptions fit one frame, whatever their number of partitions.

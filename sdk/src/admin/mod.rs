@@ -20,102 +20,46 @@ mod revocations;
 mod survey;
 mod topics;
 
-pub use access::AccessRule;
-pub use access::AccessRules;
-pub use access::AccessTest;
-pub use access::ChangeAccess;
-pub use access::UsedAccess;
-pub use access::UsedAccessReport;
-pub use alter_topic::AlterTopic;
-pub use alter_topic::AlteredTopic;
-pub use cluster::Alarm;
-pub use cluster::BrokerState;
-pub use cluster::BrokerStatus;
-pub use cluster::ChangeCluster;
-pub use cluster::ClusterChanged;
-pub use cluster::ClusterHealth;
-pub use cluster::ClusterStatus;
-pub use cluster::MetadataStatus;
-pub use cluster::PartitionCounts;
-pub use cluster::PartitionHealth;
+pub use access::{AccessRule, AccessRules, AccessTest, ChangeAccess, UsedAccess, UsedAccessReport};
+pub use alter_topic::{AlterTopic, AlteredTopic};
+pub use cluster::{
+    Alarm, BrokerState, BrokerStatus, ChangeCluster, ClusterChanged, ClusterHealth, ClusterStatus,
+    MetadataStatus, PartitionCounts, PartitionHealth,
+};
 pub use dead_letters::RedriveDeadLetters;
 pub use debug_report::DebugReport;
-pub use delete_records::DeleteRecords;
-pub use delete_records::DeletedRecords;
-pub use description::Broker;
-pub use description::Cluster;
-pub use description::CreatedTopic;
-pub use description::PartitionDescription;
-pub use description::TopicDescription;
-pub use description::TopicSummary;
-pub use gateway_tokens::GatewayTokenKind;
-pub use gateway_tokens::GatewayTokenSummary;
-pub use gateway_tokens::NewGatewayToken;
-pub use group_changes::MovedPosition;
-pub use group_changes::ResetGroup;
-pub use group_settings::ConfigureGroup;
-pub use group_settings::ConfiguredGroup;
-pub use groups::GroupDescription;
-pub use groups::GroupMember;
-pub use groups::GroupPartition;
-pub use groups::GroupSummary;
-pub use groups::JobCounts;
+pub use delete_records::{DeleteRecords, DeletedRecords};
+pub use description::{
+    Broker, Cluster, CreatedTopic, PartitionDescription, TopicDescription, TopicSummary,
+};
+pub use gateway_tokens::{GatewayTokenKind, GatewayTokenSummary, NewGatewayToken};
+pub use group_changes::{MovedPosition, ResetGroup};
+pub use group_settings::{ConfigureGroup, ConfiguredGroup};
+pub use groups::{GroupDescription, GroupMember, GroupPartition, GroupSummary, JobCounts};
 pub use history::HistoryEntry;
-pub use join::ClusterMember;
-pub use join::CreateJoinToken;
-pub use join::JoinTokenSummary;
-pub use join::JoinedBroker;
-pub use join::JoinedCluster;
-pub use join::NewJoinToken;
-pub use parked::AsideRecord;
-pub use parked::AsideRecords;
-pub use parked::RecordAddress;
-pub use quotas::Quota;
-pub use quotas::QuotaReport;
-pub use quotas::QuotaUse;
-pub use quotas::SetQuota;
-pub use revocations::Revocation;
-pub use revocations::RevocationReport;
-pub use revocations::Revoke;
+pub use join::{
+    ClusterMember, CreateJoinToken, JoinTokenSummary, JoinedBroker, JoinedCluster, NewJoinToken,
+};
+pub use parked::{AsideRecord, AsideRecords, RecordAddress};
+pub use quotas::{Quota, QuotaReport, QuotaUse, SetQuota};
+pub use revocations::{Revocation, RevocationReport, Revoke};
 pub use survey::Partial;
-pub use topics::CreateTopic;
-pub use topics::DeleteTopic;
+pub use topics::{CreateTopic, DeleteTopic};
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::DescribeTopic;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::ListTopics;
-use quorate_protocol::Op;
-use quorate_protocol::OpEffect;
-use quorate_protocol::OpSpec;
-use quorate_protocol::Outcome;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Reply;
-use quorate_protocol::Request;
-use quorate_protocol::Rpc;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamType;
-use quorate_protocol::TopicDescription as DescriptionBody;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicList;
-use quorate_protocol::TopicName;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    Blob, Body, BrokerId, DescribeTopic, ErrorCode, Kind, ListTopics, Op, OpEffect, OpSpec,
+    Outcome, PartitionId, Reply, Request, Rpc, StreamOpen, StreamType,
+    TopicDescription as DescriptionBody, TopicId, TopicList, TopicName, rpc,
+};
 
-use crate::backoff::Backoff;
-use crate::backoff::random;
+use crate::backoff::{Backoff, random};
 use crate::client_handle::ClientHandle;
-use crate::connection::PRIORITY_ADMIN;
-use crate::connection::answer;
-use crate::connection::milliseconds;
-use crate::error::Error;
-use crate::error::Result;
+use crate::connection::{PRIORITY_ADMIN, answer, milliseconds};
+use crate::error::{Error, Result};
 use crate::retry::RETRY_MIN;
 use crate::timers::Timers;
 

@@ -1,35 +1,22 @@
 //! Lists and drops the records that a consumer group has parked.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use quorate_protocol::AsideList;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::DropParked;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::ListAside;
-use quorate_protocol::ListParked;
-use quorate_protocol::Offset;
-use quorate_protocol::ParkedList;
-use quorate_protocol::ParkedRecord;
-use quorate_protocol::PartitionCursor;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Text;
-use quorate_protocol::TopicName;
 use quorate_protocol::quantity::counted;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    AsideList, Bounded, BrokerId, DropParked, ErrorCode, ListAside, ListParked, Offset, ParkedList,
+    ParkedRecord, PartitionCursor, PartitionId, Text, TopicName, rpc,
+};
 
 use crate::admin::Admin;
 use crate::admin::group_changes::partly;
 use crate::admin::groups::earlier_version;
 use crate::admin::survey::Survey;
 use crate::connection::Link;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::group::group_name;
 
 /// The records that a consumer group has parked and that are still in their topics.

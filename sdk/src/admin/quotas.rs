@@ -3,20 +3,12 @@
 use std::future::IntoFuture;
 use std::pin::Pin;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ChangeQuota;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::ListQuotas;
-use quorate_protocol::QuotaList;
-use quorate_protocol::QuotaText;
-use quorate_protocol::Text;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    BrokerId, ChangeQuota, ErrorCode, ListQuotas, QuotaList, QuotaText, Text, rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
-use crate::error::Error;
-use crate::error::Result;
+use crate::admin::{Admin, LostAnswer, Repeat};
+use crate::error::{Error, Result};
 
 /// The limits that the principals of a pattern share on each broker.
 #[derive(Debug, Clone, PartialEq, Eq)]

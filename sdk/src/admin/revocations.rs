@@ -4,23 +4,15 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::SystemTime;
 
-use quorate_protocol::ChangeRevocation;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::JoinTokenInfo;
-use quorate_protocol::ListRevocations;
-use quorate_protocol::RevocationChanged;
-use quorate_protocol::RevocationList;
-use quorate_protocol::RevocationText;
-use quorate_protocol::Text;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    ChangeRevocation, ErrorCode, JoinTokenInfo, ListRevocations, RevocationChanged, RevocationList,
+    RevocationText, Text, rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
 use crate::admin::join::JoinTokenSummary;
+use crate::admin::{Admin, LostAnswer, Repeat};
 use crate::clock::time_of;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// The refusal of a principal's certificates, HTTP tokens and logins.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,30 +4,22 @@
 //! Only the log of a partition says whether a group has a position there, so for a partition without a leader this must be concluded
 //! from the other partitions of its topic.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupSurvey;
-use quorate_protocol::Outcome;
-use quorate_protocol::PartitionId;
-use quorate_protocol::SurveyGroup;
-use quorate_protocol::Term;
-use quorate_protocol::Text;
-use quorate_protocol::TopicSurvey;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    BrokerId, ErrorCode, GroupSurvey, Outcome, PartitionId, SurveyGroup, Term, Text, TopicSurvey,
+    rpc,
+};
 
 use crate::admin::Admin;
 use crate::connection::Link;
 use crate::core::ANSWER_WAIT;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::timers::Timers;
 
 /// How long a request waits for elections, unless half of `client.request_timeout_ms` is less.

@@ -4,25 +4,13 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
-use quorate_protocol::CreateTopic as CreateTopicBody;
-use quorate_protocol::DeleteTopic as DeleteTopicBody;
-use quorate_protocol::TopicCreated;
-use quorate_protocol::TopicDeleted;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    CreateTopic as CreateTopicBody, DeleteTopic as DeleteTopicBody, TopicCreated, TopicDeleted, rpc,
+};
 
-use crate::admin::Admin;
-use crate::admin::CreatedTopic;
-use crate::admin::LostAnswer;
-use crate::admin::Repeat;
-use crate::admin::valid;
-use crate::config::Flush;
-use crate::config::Options;
-use crate::config::Storage;
-use crate::config::TopicOptions;
-use crate::config::TopicSettings;
-use crate::error::Error;
-use crate::error::Result;
-use crate::error::in_topic;
+use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, valid};
+use crate::config::{Flush, Options, Storage, TopicOptions, TopicSettings};
+use crate::error::{Error, Result, in_topic};
 use crate::level::AckLevel;
 
 impl Admin {

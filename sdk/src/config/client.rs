@@ -7,8 +7,7 @@ use std::time::Duration;
 use quorate_net::without_secrets;
 use quorate_protocol::ClusterId;
 
-use crate::config::identity_text::IdentityText;
-use crate::config::identity_text::IdentityTexts;
+use crate::config::identity_text::{IdentityText, IdentityTexts};
 use crate::config::option_key::OptionKey;
 use crate::parse;
 use crate::parse::MILLISECOND;

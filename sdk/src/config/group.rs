@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::GroupSetting;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::GroupStart;
-use quorate_protocol::Start as WireStart;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Bounded, GroupSetting, GroupSettings, GroupStart, Start as WireStart, Text,
+};
 
 use crate::config::option_key::OptionKey;
 use crate::parse;

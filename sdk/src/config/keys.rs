@@ -1,7 +1,6 @@
 //! The names of all options, with their defaults and what they do.
 
-use quorate_protocol::TopicSetting;
-use quorate_protocol::edit_distance;
+use quorate_protocol::{TopicSetting, edit_distance};
 
 use crate::config::client::ClientOptions;
 use crate::config::group::GroupOptions;

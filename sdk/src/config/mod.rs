@@ -16,29 +16,21 @@ mod variables;
 
 pub(crate) use client::ClientOptions;
 pub(crate) use group::GroupOptions;
-pub(crate) use identity_text::IdentityText;
-pub(crate) use identity_text::IdentityTexts;
+pub(crate) use identity_text::{IdentityText, IdentityTexts};
 pub(crate) use producer::ProducerOptions;
 pub(crate) use read::ReadOptions;
 pub(crate) use subscribe::SubscribeOptions;
 pub(crate) use topic::TopicOptions;
 
 pub use group::Commit;
-pub use producer::Compression;
-pub use producer::Partitioner;
-pub use subscribe::OnTruncated;
-pub use subscribe::WhenSlow;
-pub use topic::Flush;
-pub use topic::Storage;
-pub use topic::TopicSettings;
-pub use variables::Variable;
-pub use variables::environment_options;
-pub use variables::option_of_variable;
+pub use producer::{Compression, Partitioner};
+pub use subscribe::{OnTruncated, WhenSlow};
+pub use topic::{Flush, Storage, TopicSettings};
+pub use variables::{Variable, environment_options, option_of_variable};
 
 use crate::config::keys::unknown_key;
 use crate::contexts;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// All options, with the defaults of those that were not set.
 #[derive(Debug, Clone, Default)]

@@ -5,8 +5,7 @@ use std::time::Duration;
 use crate::config::option_key::OptionKey;
 use crate::level::AckLevel;
 use crate::parse;
-use crate::parse::MICROSECOND;
-use crate::parse::MILLISECOND;
+use crate::parse::{MICROSECOND, MILLISECOND};
 
 /// How the records of a batch are compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -2,8 +2,7 @@
 
 use crate::config::option_key::OptionKey;
 use crate::parse;
-use crate::position::End;
-use crate::position::Start;
+use crate::position::{End, Start};
 
 #[derive(Debug, Clone)]
 pub(crate) struct ReadOptions {

@@ -4,18 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Blob;
-use quorate_protocol::Bounded;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RecordFilter;
-use quorate_protocol::Text;
+use quorate_protocol::{Blob, Bounded, Offset, PartitionId, RecordFilter, Text};
 
 use crate::config::option_key::OptionKey;
 use crate::parse;
 use crate::parse::MILLISECOND;
-use crate::position::End;
-use crate::position::Start;
+use crate::position::{End, Start};
 
 /// What a subscription does if its start is no longer in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::AckLevel as WireLevel;
-use quorate_protocol::StorageMode;
-use quorate_protocol::TopicSettings as SettingsBody;
+use quorate_protocol::{AckLevel as WireLevel, StorageMode, TopicSettings as SettingsBody};
 
 use crate::level::AckLevel;
 use crate::parse;

@@ -6,8 +6,7 @@ use std::ffi::OsString;
 use crate::config::keys::all_keys;
 use crate::contexts;
 use crate::contexts::Contexts;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// Set by `quorate dev -- COMMAND` to the name of its context. It sets the options of that context
 /// as variables too, for applications that do not read contexts.

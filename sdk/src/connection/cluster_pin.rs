@@ -3,17 +3,11 @@
 
 use std::sync::OnceLock;
 
-use quorate_protocol::ClusterId;
-use quorate_protocol::ClusterIdentity;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FEATURE_CLUSTER_ID;
-use quorate_protocol::HelloAck;
-use quorate_protocol::Kind;
+use quorate_protocol::{ClusterId, ClusterIdentity, ErrorCode, FEATURE_CLUSTER_ID, HelloAck, Kind};
 
 use crate::config::ClientOptions;
 use crate::connection::frames::FrameReceiver;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// The id of a client's cluster: that of its options or its context, otherwise that of the first broker that has one.
 #[derive(Debug)]

@@ -7,32 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Blob;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GoAway;
-use quorate_protocol::GoAwayReason;
-use quorate_protocol::Kind;
-use quorate_protocol::Outcome;
-use quorate_protocol::Ping;
-use quorate_protocol::Pong;
-use quorate_protocol::Reply;
-use quorate_protocol::Request;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot;
+use quorate_protocol::{
+    Blob, ErrorCode, GoAway, GoAwayReason, Kind, Outcome, Ping, Pong, Reply, Request,
+};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::Clock;
 use crate::connection::failure::no_answer;
-use crate::connection::frames::Frame;
-use crate::connection::frames::FrameReceiver;
-use crate::connection::frames::FrameSender;
-use crate::connection::link::Call;
-use crate::connection::link::Link;
-use crate::connection::liveness::Liveness;
-use crate::connection::liveness::LivenessCheck;
-use crate::error::Error;
-use crate::error::Result;
-use crate::event::Event;
-use crate::event::EventBus;
+use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
+use crate::connection::link::{Call, Link};
+use crate::connection::liveness::{Liveness, LivenessCheck};
+use crate::error::{Error, Result};
+use crate::event::{Event, EventBus};
 use crate::topology::Topology;
 
 /// The maximum number of requests without a reply. Later ones wait.

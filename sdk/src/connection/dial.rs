@@ -6,28 +6,14 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ClusterId;
-use quorate_protocol::ErrorClass;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FEATURE_CALLERS;
-use quorate_protocol::FEATURE_CERTIFICATES;
-use quorate_protocol::FEATURE_CLUSTER_ID;
-use quorate_protocol::FEATURE_FAILING_JOBS;
-use quorate_protocol::FEATURE_PATTERNS;
-use quorate_protocol::FEATURE_QUOTAS;
-use quorate_protocol::Hello;
-use quorate_protocol::HelloAck;
-use quorate_protocol::HelloReject;
-use quorate_protocol::InstanceId;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
-use quorate_protocol::PROTOCOL_VERSION;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Bounded, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
+    FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, Hello, HelloAck,
+    HelloReject, InstanceId, Kind, Limits, PROTOCOL_VERSION, Text,
+};
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
 
@@ -37,20 +23,13 @@ use crate::connection::cluster_pin::ClusterPin;
 use crate::connection::control::Control;
 use crate::connection::endpoint::Endpoints;
 use crate::connection::environment::Environment;
-use crate::connection::failure::connection_error;
-use crate::connection::failure::no_answer;
-use crate::connection::failure::refused_connection;
-use crate::connection::frames::FrameReceiver;
-use crate::connection::frames::FrameSender;
+use crate::connection::failure::{connection_error, no_answer, refused_connection};
+use crate::connection::frames::{FrameReceiver, FrameSender};
 use crate::connection::identity::Identity;
-use crate::connection::link::BATCH_BYTES_MAX;
-use crate::connection::link::Link;
-use crate::connection::link::RECEIVED;
-use crate::connection::link::REQUESTS_MAX;
+use crate::connection::link::{BATCH_BYTES_MAX, Link, RECEIVED, REQUESTS_MAX};
 use crate::connection::renewal::CertificateFile;
 use crate::connection::validity::renewal_help;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::event::EventBus;
 use crate::topology::Topology;
 

@@ -3,29 +3,20 @@
 //! `initial_mtu` and `min_mtu` stay at 1200. Only the upper bound of discovery is raised.
 
 use std::io;
-use std::net::IpAddr;
-use std::net::Ipv4Addr;
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quinn::ClientConfig;
-use quinn::Endpoint;
-use quinn::EndpointConfig;
-use quinn::IdleTimeout;
-use quinn::MtuDiscoveryConfig;
-use quinn::TokioRuntime;
-use quinn::TransportConfig;
-use quinn::VarInt;
 use quinn::crypto::rustls::QuicClientConfig;
-use quorate_net::CappedSocket;
-use quorate_net::payload_bytes_max;
+use quinn::{
+    ClientConfig, Endpoint, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TokioRuntime,
+    TransportConfig, VarInt,
+};
+use quorate_net::{CappedSocket, payload_bytes_max};
 use quorate_protocol::ErrorCode;
 use rustls::CipherSuite;
-use rustls::client::Resumption;
-use rustls::client::WebPkiServerVerifier;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
@@ -33,8 +24,7 @@ use rustls::version::TLS13;
 use crate::connection::environment::Environment;
 use crate::connection::identity::Identity;
 use crate::connection::verifier::BrokerVerifier;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 const ALPN: &[u8] = b"quorate/1";
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;

@@ -1,14 +1,10 @@
 //! What a client takes from its environment: UDP sockets, cryptography, and the wall clock.
 
-use std::fmt;
-use std::io;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::{fmt, io};
 
-use quinn::AsyncUdpSocket;
-use quinn::Runtime;
-use quinn::TokioRuntime;
+use quinn::{AsyncUdpSocket, Runtime, TokioRuntime};
 use rustls::crypto::CryptoProvider;
 
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;

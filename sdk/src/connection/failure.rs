@@ -5,11 +5,9 @@
 
 use quinn::ConnectionError;
 use quinn_proto::TransportErrorCode;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Outcome;
+use quorate_protocol::{ErrorCode, Outcome};
 
-use crate::connection::validity::Explanation;
-use crate::connection::validity::explain_rejection;
+use crate::connection::validity::{Explanation, explain_rejection};
 use crate::error::Error;
 
 const ALERT_BAD_CERTIFICATE: u64 = 42;

@@ -5,25 +5,12 @@
 
 use std::collections::VecDeque;
 
-use bytes::Buf;
-use bytes::Bytes;
-use bytes::BytesMut;
-use quinn::ReadError;
-use quinn::RecvStream;
-use quinn::SendStream;
-use quinn::VarInt;
-use quinn::WriteError;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::Flags;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
-use quorate_protocol::Message;
+use bytes::{Buf, Bytes, BytesMut};
+use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
+use quorate_protocol::{ErrorCode, FRAME_HEADER_LEN, Flags, FrameHeader, Kind, Limits, Message};
 
 use crate::connection::failure::connection_error;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// How many chunks are read from the transport at once.
 const CHUNKS: usize = 32;

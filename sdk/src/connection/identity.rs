@@ -3,33 +3,24 @@
 //!
 //! Invariant: a certificate names exactly one `spiffe://<cluster>/<role>/<name>`.
 
-use std::fmt;
 use std::fs::File;
-use std::hash::DefaultHasher;
-use std::hash::Hash;
-use std::hash::Hasher;
-use std::io;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Read as _;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, io};
 
 use quorate_pem::PemError;
 use quorate_protocol::ErrorCode;
-use rustls::InconsistentKeys;
-use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::PrivateKeyDer;
+use rustls::{InconsistentKeys, RootCertStore};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use webpki::EndEntityCert;
 
-use crate::config::ClientOptions;
-use crate::config::IdentityText;
-use crate::config::IdentityTexts;
+use crate::config::{ClientOptions, IdentityText, IdentityTexts};
 use crate::connection::validity::Validity;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// How often the files are read while the certificate and the private key do not belong together.
 const READS_MAX: u32 = 5;

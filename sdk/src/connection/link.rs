@@ -3,47 +3,24 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quinn::VarInt;
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FEATURE_CALLERS;
-use quorate_protocol::FEATURE_CERTIFICATES;
-use quorate_protocol::FEATURE_FAILING_JOBS;
-use quorate_protocol::FEATURE_PATTERNS;
-use quorate_protocol::ForCaller;
-use quorate_protocol::HelloAck;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
-use quorate_protocol::Op;
-use quorate_protocol::Outcome;
-use quorate_protocol::Rpc;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamReject;
-use quorate_protocol::StreamType;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Blob, Body, BrokerId, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_FAILING_JOBS,
+    FEATURE_PATTERNS, ForCaller, HelloAck, Kind, Limits, Op, Outcome, Rpc, StreamAccept,
+    StreamOpen, StreamReject, StreamType, Text,
+};
 use tokio::runtime::Handle;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::Semaphore;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::failure::connection_error;
-use crate::connection::frames::Frame;
-use crate::connection::frames::FrameReceiver;
-use crate::connection::frames::FrameSender;
-use crate::connection::liveness::Traffic;
-use crate::connection::liveness::acknowledged_frames;
-use crate::error::Error;
-use crate::error::Result;
+use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
+use crate::connection::liveness::{Traffic, acknowledged_frames};
+use crate::error::{Error, Result};
 use crate::timers::Timers;
 
 /// How many requests may wait for the control task.

@@ -17,17 +17,11 @@ mod validity;
 mod verifier;
 
 pub(crate) use control::answer;
-pub(crate) use dial::Dialer;
-pub(crate) use dial::Dialled;
+pub(crate) use dial::{Dialer, Dialled};
 pub use environment::Environment;
-pub(crate) use frames::Frame;
-pub(crate) use frames::FrameReceiver;
-pub(crate) use frames::FrameSender;
+pub(crate) use frames::{Frame, FrameReceiver, FrameSender};
 pub(crate) use identity::Identity;
-pub(crate) use link::Link;
-pub(crate) use link::Rejected;
-pub(crate) use link::Stream;
-pub(crate) use link::milliseconds;
+pub(crate) use link::{Link, Rejected, Stream, milliseconds};
 pub(crate) use renewal::CertificateFile;
 pub use validity::renewal_help;
 

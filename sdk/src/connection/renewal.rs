@@ -2,22 +2,18 @@
 //! key.
 
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_pem::Replacement;
-use quorate_protocol::CertificateRenewed;
-use quorate_protocol::ErrorCode;
+use quorate_protocol::{CertificateRenewed, ErrorCode};
 use rustls::sign::CertifiedKey;
 
 use crate::config::IdentityText;
-use crate::connection::identity::Identity;
-use crate::connection::identity::spiffe_name;
+use crate::connection::identity::{Identity, spiffe_name};
 use crate::connection::validity::Validity;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// The certificate file, ready to be replaced.
 #[derive(Debug)]

@@ -8,12 +8,8 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use der::Decode as _;
-use der::SliceReader;
-use der::Tag;
-use der::asn1::AnyRef;
-use der::asn1::GeneralizedTime;
-use der::asn1::UtcTime;
+use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
+use der::{Decode as _, SliceReader, Tag};
 use rustls_pki_types::CertificateDer;
 
 /// When a certificate is valid, in seconds since the Unix epoch. Both ends are included.

@@ -7,24 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicInfo;
+use quorate_protocol::{ErrorCode, Offset, PartitionId, TopicId, TopicInfo};
 
 use crate::client_handle::ClientHandle;
-use crate::config::OnTruncated;
-use crate::config::Options;
-use crate::config::SubscribeOptions;
-use crate::config::WhenSlow;
-use crate::consumer::Position;
-use crate::consumer::Subscription;
-use crate::error::Error;
-use crate::error::Result;
-use crate::error::in_topic;
-use crate::position::End;
-use crate::position::Start;
+use crate::config::{OnTruncated, Options, SubscribeOptions, WhenSlow};
+use crate::consumer::{Position, Subscription};
+use crate::error::{Error, Result, in_topic};
+use crate::position::{End, Start};
 
 /// Opens a [`Subscription`] when awaited. The methods are named like the `subscribe.*` options.
 ///

@@ -4,22 +4,14 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordView;
-use quorate_protocol::Term;
-use quorate_protocol::decompress;
-use quorate_protocol::records;
+use quorate_protocol::{
+    ErrorCode, HybridTime, Offset, PartitionId, RecordBatch, RecordView, Term, decompress, records,
+};
 
 use crate::clock::time_of;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::expiry::Expiry;
-use crate::record::Headers;
-use crate::record::Record;
+use crate::record::{Headers, Record};
 
 /// The topic, partition and broker that a batch comes from.
 #[derive(Debug, Clone)]
@@ -192,14 +184,9 @@ fn index(index: u32) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::BatchBuilder;
-    use quorate_protocol::BatchIdentity;
-    use quorate_protocol::Codec;
-    use quorate_protocol::GroupId;
-    use quorate_protocol::MessageId;
-    use quorate_protocol::RecordDraft;
-    use quorate_protocol::Stamp;
-    use quorate_protocol::compress;
+    use quorate_protocol::{
+        BatchBuilder, BatchIdentity, Codec, GroupId, MessageId, RecordDraft, Stamp, compress,
+    };
 
     use super::*;
 

@@ -7,59 +7,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Audience;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::Credit;
-use quorate_protocol::CreditGrant;
-use quorate_protocol::End as EndFrame;
-use quorate_protocol::EndPosition;
-use quorate_protocol::ErrorClass;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Gap as GapFrame;
-use quorate_protocol::GapReason as WireReason;
-use quorate_protocol::Kind;
-use quorate_protocol::MarkTimes;
-use quorate_protocol::Offset;
-use quorate_protocol::Progress;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordFilter;
-use quorate_protocol::SlowPolicy;
-use quorate_protocol::Start as WireStart;
-use quorate_protocol::StartPosition;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamType;
-use quorate_protocol::SubscribeParams;
-use quorate_protocol::TimeMark;
-use quorate_protocol::TopicId;
-use quorate_protocol::Until;
+use quorate_protocol::{
+    Audience, Body, BrokerId, Credit, CreditGrant, End as EndFrame, EndPosition, ErrorClass,
+    ErrorCode, Gap as GapFrame, GapReason as WireReason, Kind, MarkTimes, Offset, Progress,
+    RecordBatch, RecordFilter, SlowPolicy, Start as WireStart, StartPosition, StreamAccept,
+    StreamOpen, StreamType, SubscribeParams, TimeMark, TopicId, Until,
+};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::OnTruncated;
-use crate::config::WhenSlow;
-use crate::connection::Frame;
-use crate::connection::PRIORITY_SUBSCRIBE;
-use crate::connection::Rejected;
-use crate::connection::Stream;
-use crate::connection::milliseconds;
-use crate::consumer::feed_progress::FeedProgress;
-use crate::consumer::feed_progress::NEVER;
-use crate::consumer::filter::ReceivedRecords;
-use crate::consumer::filter::push_matching;
-use crate::consumer::queue::PartitionQueue;
-use crate::consumer::queue::QueueItem;
+use crate::config::{OnTruncated, WhenSlow};
+use crate::connection::{Frame, PRIORITY_SUBSCRIBE, Rejected, Stream, milliseconds};
+use crate::consumer::feed_progress::{FeedProgress, NEVER};
+use crate::consumer::filter::{ReceivedRecords, push_matching};
+use crate::consumer::queue::{PartitionQueue, QueueItem};
 use crate::core::Core;
-use crate::error::Error;
-use crate::error::Result;
-use crate::event::Event;
-use crate::event::QuotaLimit;
-use crate::record::Gap;
-use crate::record::GapReason;
+use crate::error::{Error, Result};
+use crate::event::{Event, QuotaLimit};
+use crate::record::{Gap, GapReason};
 use crate::retry::Retry;
-use crate::topology::PartitionRef;
-use crate::topology::TriedLeader;
+use crate::topology::{PartitionRef, TriedLeader};
 
 /// The shortest and the longest time between two time marks.
 const MARK_INTERVALS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(50));

@@ -6,12 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordFilter;
+use quorate_protocol::{Offset, RecordBatch, RecordFilter};
 
-use crate::consumer::queue::PartitionQueue;
-use crate::consumer::queue::QueueItem;
+use crate::consumer::queue::{PartitionQueue, QueueItem};
 
 /// Records of one batch: those from `from` on and before `until`.
 #[derive(Debug)]
@@ -90,22 +87,13 @@ pub(super) fn push_matching(
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::BatchBuilder;
-    use quorate_protocol::BatchIdentity;
-    use quorate_protocol::Blob;
-    use quorate_protocol::Codec;
-    use quorate_protocol::GroupId;
-    use quorate_protocol::HybridTime;
-    use quorate_protocol::PartitionId;
-    use quorate_protocol::RecordDraft;
-    use quorate_protocol::Stamp;
-    use quorate_protocol::Term;
-    use quorate_protocol::TopicId;
-    use quorate_protocol::compress;
+    use quorate_protocol::{
+        BatchBuilder, BatchIdentity, Blob, Codec, GroupId, HybridTime, PartitionId, RecordDraft,
+        Stamp, Term, TopicId, compress,
+    };
 
     use super::*;
-    use crate::consumer::partition_reader::NextRecord;
-    use crate::consumer::partition_reader::PartitionReader;
+    use crate::consumer::partition_reader::{NextRecord, PartitionReader};
     use crate::consumer::queue::SubscriptionSignals;
 
     /// A batch from offset 10 on, with a record for each key.

@@ -4,21 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::TopicId;
+use quorate_protocol::{ErrorCode, Offset, PartitionId, RecordBatch, TopicId};
 
-use crate::consumer::partition_reader::NextRecord;
-use crate::consumer::partition_reader::PartitionReader;
-use crate::consumer::queue::PartitionQueue;
-use crate::consumer::queue::QueueItem;
-use crate::consumer::queue::SubscriptionSignals;
-use crate::error::Error;
-use crate::error::Result;
-use crate::record::Gap;
-use crate::record::GapReason;
+use crate::consumer::partition_reader::{NextRecord, PartitionReader};
+use crate::consumer::queue::{PartitionQueue, QueueItem, SubscriptionSignals};
+use crate::error::{Error, Result};
+use crate::record::{Gap, GapReason};
 
 /// Holds records in the order of their arrival. The broker limits their number.
 #[derive(Debug)]

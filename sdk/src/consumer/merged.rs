@@ -3,29 +3,22 @@
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{PartitionId, TopicId};
 use tokio::sync::oneshot;
 use tokio::time::Sleep;
-use tokio_util::sync::CancellationToken;
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::config::SubscribeOptions;
 use crate::consumer::feed::Feed;
 use crate::consumer::feed_progress::FeedProgress;
-use crate::consumer::order::Choice;
-use crate::consumer::order::TimeOrder;
-use crate::consumer::partition_reader::NextRecord;
-use crate::consumer::partition_reader::PartitionReader;
-use crate::consumer::queue::PartitionQueue;
-use crate::consumer::queue::SubscriptionSignals;
+use crate::consumer::order::{Choice, TimeOrder};
+use crate::consumer::partition_reader::{NextRecord, PartitionReader};
+use crate::consumer::queue::{PartitionQueue, SubscriptionSignals};
 use crate::core::Core;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::position::Start;
 use crate::record::Record;
 use crate::timers::Timers;

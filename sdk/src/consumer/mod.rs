@@ -17,40 +17,30 @@ mod position;
 mod queue;
 mod topics;
 
-pub(crate) use decode::BatchReader;
-pub(crate) use decode::RecordOrigin;
+pub(crate) use decode::{BatchReader, RecordOrigin};
 pub(crate) use leased_records::LeasedRecords;
-pub(crate) use partition_feed::FollowedPartition;
-pub(crate) use partition_feed::PartitionFeed;
+pub(crate) use partition_feed::{FollowedPartition, PartitionFeed};
 pub(crate) use partition_reader::NextRecord;
 pub(crate) use queue::SubscriptionSignals;
 
 pub use builder::Subscribe;
 pub use position::Position;
-pub use topics::SubscribeTopics;
-pub use topics::TopicsSubscription;
+pub use topics::{SubscribeTopics, TopicsSubscription};
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use futures_core::Stream;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicInfo;
+use quorate_protocol::{ErrorCode, Offset, PartitionId, TopicInfo};
 
 use crate::client_handle::ClientHandle;
 use crate::config::SubscribeOptions;
-use crate::consumer::merged::FollowedTopic;
-use crate::consumer::merged::MergedPartitions;
-use crate::error::Error;
-use crate::error::Result;
-use crate::position::End;
-use crate::position::Start;
+use crate::consumer::merged::{FollowedTopic, MergedPartitions};
+use crate::error::{Error, Result};
+use crate::position::{End, Start};
 use crate::record::Record;
 use crate::timers::Timers;
 use crate::topology::PartitionRef;

@@ -5,9 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{HybridTime, PartitionId, TopicId};
 
 /// Orders batches: by time, and then by topic and partition.
 pub(super) type BatchPlace = (HybridTime, TopicId, PartitionId);

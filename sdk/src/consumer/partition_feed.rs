@@ -3,25 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::EndPosition;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Start as WireStart;
-use quorate_protocol::StartPosition;
-use quorate_protocol::TopicId;
-use quorate_protocol::Until;
+use quorate_protocol::{
+    EndPosition, Offset, PartitionId, Start as WireStart, StartPosition, TopicId, Until,
+};
 use tokio::sync::oneshot;
-use tokio_util::sync::CancellationToken;
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::config::OnTruncated;
-use crate::config::WhenSlow;
+use crate::config::{OnTruncated, WhenSlow};
 use crate::consumer::feed::Feed;
 use crate::consumer::feed_progress::FeedProgress;
-use crate::consumer::partition_reader::NextRecord;
-use crate::consumer::partition_reader::PartitionReader;
-use crate::consumer::queue::PartitionQueue;
-use crate::consumer::queue::SubscriptionSignals;
+use crate::consumer::partition_reader::{NextRecord, PartitionReader};
+use crate::consumer::queue::{PartitionQueue, SubscriptionSignals};
 use crate::core::Core;
 
 /// The partition to follow.

@@ -2,18 +2,12 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::TopicId;
+use quorate_protocol::{HybridTime, Offset, TopicId};
 
-use crate::consumer::decode::BatchReader;
-use crate::consumer::decode::RecordOrigin;
-use crate::consumer::order::SilentPartition;
-use crate::consumer::order::Upcoming;
-use crate::consumer::queue::PartitionQueue;
-use crate::consumer::queue::QueueItem;
-use crate::error::Error;
-use crate::error::Result;
+use crate::consumer::decode::{BatchReader, RecordOrigin};
+use crate::consumer::order::{SilentPartition, Upcoming};
+use crate::consumer::queue::{PartitionQueue, QueueItem};
+use crate::error::{Error, Result};
 use crate::expiry::Expiry;
 use crate::record::Record;
 
@@ -196,13 +190,9 @@ fn error_item(error: Error) -> NextRecord {
 mod tests {
     use std::time::Duration;
 
-    use quorate_protocol::BatchBuilder;
-    use quorate_protocol::BatchIdentity;
-    use quorate_protocol::GroupId;
-    use quorate_protocol::PartitionId;
-    use quorate_protocol::RecordDraft;
-    use quorate_protocol::Stamp;
-    use quorate_protocol::Term;
+    use quorate_protocol::{
+        BatchBuilder, BatchIdentity, GroupId, PartitionId, RecordDraft, Stamp, Term,
+    };
 
     use super::*;
     use crate::consumer::queue::SubscriptionSignals;

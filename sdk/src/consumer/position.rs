@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{Offset, PartitionId, TopicId};
 
 use crate::consumer::Subscription;
 use crate::record::Record;

@@ -6,12 +6,8 @@ use std::task::Waker;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RecordBatch;
-use tokio::sync::Notify;
-use tokio::sync::watch;
+use quorate_protocol::{HybridTime, Offset, PartitionId, RecordBatch};
+use tokio::sync::{Notify, watch};
 
 use crate::error::Error;
 use crate::record::Gap;

@@ -1,31 +1,21 @@
 //! Subscriptions to several topics, also to those that are created later.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::future::IntoFuture;
-use std::future::poll_fn;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::{IntoFuture, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_core::Stream;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicInfo;
-use quorate_protocol::TopicPatterns;
-use quorate_protocol::is_pattern;
+use quorate_protocol::{ErrorCode, TopicId, TopicInfo, TopicPatterns, is_pattern};
 
 use crate::client_handle::ClientHandle;
 use crate::config::SubscribeOptions;
 use crate::consumer::builder::set_option;
-use crate::consumer::merged::FollowedTopic;
-use crate::consumer::merged::MergedPartitions;
-use crate::error::Error;
-use crate::error::Result;
-use crate::position::End;
-use crate::position::Start;
+use crate::consumer::merged::{FollowedTopic, MergedPartitions};
+use crate::error::{Error, Result};
+use crate::position::{End, Start};
 use crate::record::Record;
 use crate::timers::Timers;
 use crate::topology::FollowedPatterns;

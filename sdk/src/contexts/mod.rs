@@ -5,18 +5,13 @@
 mod known_cluster;
 
 use std::collections::BTreeMap;
-use std::env;
-use std::fs;
-use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
 
 // Unlike `toml::Table`, these need no serde, which would lengthen the first build of every application.
-use toml::de::DeTable;
-use toml::de::DeValue;
+use toml::de::{DeTable, DeValue};
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 pub use known_cluster::KnownCluster;
 

@@ -6,49 +6,27 @@ mod next;
 mod turns;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::Announce;
-use quorate_protocol::Assign;
-use quorate_protocol::AssignDetails;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::Inherited;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RangeSet;
-use quorate_protocol::Settle;
-use quorate_protocol::Settled;
-use quorate_protocol::Suspects;
-use quorate_protocol::Term;
-use quorate_protocol::TopicPatterns;
+use quorate_protocol::{
+    Announce, Assign, AssignDetails, BrokerId, ErrorCode, GroupOrder, GroupSettings, Inherited,
+    MemberId, Offset, PartitionId, RangeSet, Settle, Settled, Suspects, Term, TopicPatterns,
+};
 use tokio::sync::watch;
 
 use crate::client_handle::ClientHandle;
-use crate::config::Commit;
-use crate::config::GroupOptions;
-use crate::consumer::FollowedPartition;
-use crate::consumer::LeasedRecords;
-use crate::consumer::PartitionFeed;
-use crate::consumer::SubscriptionSignals;
+use crate::config::{Commit, GroupOptions};
+use crate::consumer::{FollowedPartition, LeasedRecords, PartitionFeed, SubscriptionSignals};
 use crate::core::Core;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::group::assigned::dead_letter::DeadLetter;
-use crate::group::owned::OwnedPartition;
-use crate::group::owned::PartitionKey;
-use crate::group::owned::PartitionSource;
+use crate::group::owned::{OwnedPartition, PartitionKey, PartitionSource};
 use crate::group::partitioned::notice_queue::NoticeQueue;
 use crate::group::progress::RetryRules;
-use crate::group::state::AssignedState;
-use crate::group::state::Ending;
+use crate::group::state::{AssignedState, Ending};
 use crate::inherited::InheritedSetting;
 
 /// The minimum buffer size of a partition.

@@ -5,28 +5,19 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::InitProducer;
-use quorate_protocol::MemberId;
-use quorate_protocol::MessageId;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::Text;
-use quorate_protocol::TopicPatterns;
+use quorate_protocol::{
+    Bounded, ErrorCode, InitProducer, MemberId, MessageId, ProducerEpoch, Text, TopicPatterns,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::client_handle::ClientHandle;
-use crate::config::Commit;
-use crate::config::GroupOptions;
-use crate::config::Options;
-use crate::error::Error;
-use crate::error::Result;
+use crate::config::{Commit, GroupOptions, Options};
+use crate::error::{Error, Result};
 use crate::group::Group;
 use crate::group::assigned::Assigned;
-use crate::group::member::MemberIdentity;
-use crate::group::member::MemberStream;
+use crate::group::member::{MemberIdentity, MemberStream};
 use crate::group::name::group_name;
 use crate::position::Start;
 use crate::random::random_id;

@@ -9,10 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::Announce;
-use quorate_protocol::BrokerId;
-use quorate_protocol::LentRecord;
-use quorate_protocol::Offset;
+use quorate_protocol::{Announce, BrokerId, LentRecord, Offset};
 
 use crate::group::owned::PartitionKey;
 use crate::group::progress::Suspicion;

@@ -3,11 +3,7 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use quorate_protocol::DELIVER_AT_HEADER;
-use quorate_protocol::EXPIRES_HEADER;
-use quorate_protocol::Generation;
-use quorate_protocol::MessageId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{DELIVER_AT_HEADER, EXPIRES_HEADER, Generation, MessageId, TopicId};
 
 use crate::client_handle::ClientHandle;
 use crate::error::Result;

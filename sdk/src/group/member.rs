@@ -4,49 +4,19 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::Assign;
-use quorate_protocol::AssignDetails;
-use quorate_protocol::AssignTerm;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::Capacity;
-use quorate_protocol::Demand;
-use quorate_protocol::End;
-use quorate_protocol::ErrorClass;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupJoin;
-use quorate_protocol::GroupJoined;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::GroupParams;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::Kind;
-use quorate_protocol::Lend;
-use quorate_protocol::MemberId;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Ping;
-use quorate_protocol::Pong;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::Recall;
-use quorate_protocol::Settled;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamType;
-use quorate_protocol::Suspects;
-use quorate_protocol::Term;
-use quorate_protocol::Text;
-use quorate_protocol::TopicId;
-use quorate_protocol::Unassign;
+use quorate_protocol::{
+    Assign, AssignDetails, AssignTerm, Body, Bounded, BrokerId, Capacity, Demand, End, ErrorClass,
+    ErrorCode, GroupJoin, GroupJoined, GroupOrder, GroupParams, GroupSettings, Kind, Lend,
+    MemberId, PartitionId, Ping, Pong, ProducerEpoch, Recall, Settled, StreamOpen, StreamType,
+    Suspects, Term, Text, TopicId, Unassign,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::backoff::random;
 use crate::config::Commit;
-use crate::connection::Frame;
-use crate::connection::PRIORITY_GROUP;
-use crate::connection::Stream;
-use crate::connection::milliseconds;
-use crate::error::Error;
-use crate::error::Result;
+use crate::connection::{Frame, PRIORITY_GROUP, Stream, milliseconds};
+use crate::error::{Error, Result};
 use crate::event::QuotaLimit;
 use crate::group::assigned::Assigned;
 use crate::retry::Retry;

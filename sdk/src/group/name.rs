@@ -2,8 +2,7 @@
 
 use quorate_protocol::Text;
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// The name of a group on the wire. A longer one would name another group if it were cut.
 pub(crate) fn group_name(name: &str) -> Result<Text<128>> {

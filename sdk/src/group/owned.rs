@@ -4,22 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Term;
-use quorate_protocol::TopicId;
+use quorate_protocol::{BrokerId, ErrorCode, Offset, PartitionId, Term, TopicId};
 use tokio::sync::watch;
 
-use crate::consumer::LeasedRecords;
-use crate::consumer::NextRecord;
-use crate::consumer::PartitionFeed;
-use crate::error::Error;
-use crate::error::Result;
-use crate::group::progress::Answer;
-use crate::group::progress::PartitionProgress;
-use crate::group::progress::RetryRules;
+use crate::consumer::{LeasedRecords, NextRecord, PartitionFeed};
+use crate::error::{Error, Result};
+use crate::group::progress::{Answer, PartitionProgress, RetryRules};
 use crate::group::queue::key_order::KeyQueues;
 use crate::group::queue::rate::RateMeter;
 use crate::record::Record;

@@ -5,24 +5,16 @@ mod leases;
 mod requests;
 mod retry_rules;
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use quorate_protocol::Assign;
-use quorate_protocol::AssignDetails;
-use quorate_protocol::FailedRecord;
-use quorate_protocol::Generation;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
-use quorate_protocol::Suspects;
-use quorate_protocol::Text;
-use quorate_protocol::offset_ranges;
+use quorate_protocol::{
+    Assign, AssignDetails, FailedRecord, Generation, GroupOrder, Offset, RangeSet, Suspects, Text,
+    offset_ranges,
+};
 use tokio::sync::oneshot;
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::group::queue::key_order::KeyQueues;
 use crate::record::Record;
 

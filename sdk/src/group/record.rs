@@ -5,9 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{Offset, PartitionId, TopicId};
 
 use crate::error::Result;
 use crate::group::assigned::Assigned;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use crate::error::Result;
-use crate::group::Group;
-use crate::group::GroupRecord;
+use crate::group::{Group, GroupRecord};
 use crate::record::Record;
 
 impl Group {

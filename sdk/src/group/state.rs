@@ -4,37 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::Assign;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::LentRecord;
-use quorate_protocol::Offset;
-use quorate_protocol::Suspects;
-use quorate_protocol::Term;
-use quorate_protocol::TopicPatterns;
+use quorate_protocol::{
+    Assign, BrokerId, ErrorCode, GroupOrder, LentRecord, Offset, Suspects, Term, TopicPatterns,
+};
 use tokio::sync::Notify;
 
-use crate::error::Error;
-use crate::error::Result;
-use crate::group::circuit_breaker::CircuitBreaker;
-use crate::group::circuit_breaker::FAILURES_MAX;
-use crate::group::crash_guard::CrashGuard;
-use crate::group::crash_guard::GuardedRecord;
-use crate::group::owned::BrokerSession;
-use crate::group::owned::Delivered;
-use crate::group::owned::NextDelivery;
-use crate::group::owned::OwnedPartition;
-use crate::group::owned::PartitionKey;
-use crate::group::owned::PartitionSource;
-use crate::group::owned::Wanted;
-use crate::group::owned::lost;
-use crate::group::partitioned::notice_queue::NoticeQueue;
-use crate::group::partitioned::notice_queue::PartitionChange;
+use crate::error::{Error, Result};
+use crate::group::circuit_breaker::{CircuitBreaker, FAILURES_MAX};
+use crate::group::crash_guard::{CrashGuard, GuardedRecord};
+use crate::group::owned::{
+    BrokerSession, Delivered, NextDelivery, OwnedPartition, PartitionKey, PartitionSource, Wanted,
+    lost,
+};
+use crate::group::partitioned::notice_queue::{NoticeQueue, PartitionChange};
 use crate::group::priority::TopicPriority;
-use crate::group::progress::Answer;
-use crate::group::progress::PartitionProgress;
-use crate::group::progress::RetryRules;
+use crate::group::progress::{Answer, PartitionProgress, RetryRules};
 use crate::group::queue::rate::RateMeter;
 
 /// The partitions of one member, and its sessions with the brokers.

@@ -5,21 +5,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
+use quorate_protocol::{BrokerId, ErrorCode};
 use tokio::task::JoinSet;
 
 use crate::backoff::random;
-use crate::connection::Dialled;
-use crate::connection::Identity;
-use crate::connection::Link;
-use crate::error::Error;
-use crate::error::Result;
+use crate::connection::{Dialled, Identity, Link};
+use crate::error::{Error, Result};
 use crate::event::Event;
-use crate::pool::Pool;
-use crate::pool::PoolState;
-use crate::pool::State;
 use crate::pool::refusals::is_refusal;
+use crate::pool::{Pool, PoolState, State};
 use crate::timers::Timers;
 
 /// How long the first server may take before the next one is tried too.
@@ -373,8 +367,7 @@ impl PoolState {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::BrokerInfo;
-    use quorate_protocol::Text;
+    use quorate_protocol::{BrokerInfo, Text};
 
     use super::*;
 

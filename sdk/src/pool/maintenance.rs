@@ -2,21 +2,15 @@
 //! subscriptions. Subscribes each connection to changes of the client's topics.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::Text;
-use quorate_protocol::rpc;
+use quorate_protocol::{Bounded, MetadataRequest, Text, rpc};
 
-use crate::backoff::Backoff;
-use crate::backoff::random;
+use crate::backoff::{Backoff, random};
 use crate::connection::Link;
-use crate::pool::BROKERS_KEPT;
-use crate::pool::Pool;
 use crate::pool::refusals::REFUSAL_KEPT;
+use crate::pool::{BROKERS_KEPT, Pool};
 use crate::topology::Topology;
 
 /// The wait before the second connection. A client that is closed earlier does not need it.

@@ -10,41 +10,26 @@ mod refusals;
 
 pub(crate) use maintenance::PoolMaintainer;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerInfo;
-use quorate_protocol::ClusterId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::StreamOpen;
+use quorate_protocol::{BrokerId, BrokerInfo, ClusterId, ErrorCode, StreamOpen};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::watch;
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::backoff::Backoff;
 use crate::clock::Clock;
 use crate::config::ClientOptions;
-use crate::connection::CertificateFile;
-use crate::connection::Dialer;
-use crate::connection::Link;
-use crate::connection::Rejected;
-use crate::connection::Stream;
-use crate::error::Error;
-use crate::error::Result;
-use crate::event::Event;
-use crate::event::EventBus;
-use crate::pool::refusals::Refusals;
-use crate::pool::refusals::is_refusal;
+use crate::connection::{CertificateFile, Dialer, Link, Rejected, Stream};
+use crate::error::{Error, Result};
+use crate::event::{Event, EventBus};
+use crate::pool::refusals::{Refusals, is_refusal};
 use crate::timers::Timers;
 
 /// A client with producers or subscriptions keeps connections to this many brokers, if the cluster

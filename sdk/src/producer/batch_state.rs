@@ -3,23 +3,15 @@
 
 use std::fmt;
 use std::num::NonZeroU64;
-use std::sync::Arc;
-use std::sync::Weak;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
-use std::task::Poll;
-use std::task::Waker;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Term;
+use quorate_protocol::{ErrorCode, HybridTime, Offset, PartitionId, Term};
 
 use crate::clock::time_of;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::level::AckLevel;
 use crate::record::Receipt;
 

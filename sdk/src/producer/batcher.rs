@@ -4,26 +4,20 @@
 //! otherwise it grows until it is full or the batches in flight are answered. With a linger, it waits for
 //! that time.
 
-use std::collections::HashSet;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchError;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::MessageId;
-use quorate_protocol::RECORDS_PER_BATCH_MAX;
-use quorate_protocol::RECORDS_WITH_IDS_MAX;
-use quorate_protocol::RecordDraft;
+use quorate_protocol::{
+    BatchBuilder, BatchError, ErrorCode, MessageId, RECORDS_PER_BATCH_MAX, RECORDS_WITH_IDS_MAX,
+    RecordDraft,
+};
 
 use crate::budget::ProducerBudget;
 use crate::error::Error;
-use crate::message::Condition;
-use crate::message::MessageRef;
-use crate::producer::batch_state::BatchState;
-use crate::producer::batch_state::Destination;
+use crate::message::{Condition, MessageRef};
+use crate::producer::batch_state::{BatchState, Destination};
 
 /// A batch takes no more messages after this time, because all its messages share one deadline.
 const OPEN_US_MAX: u64 = 100_000;

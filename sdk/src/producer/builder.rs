@@ -2,29 +2,18 @@
 
 use std::future::IntoFuture;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::OnceLock;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorate_protocol::Codec;
-use quorate_protocol::InitProducer;
-use quorate_protocol::StorageMode;
-use quorate_protocol::Text;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{Codec, InitProducer, StorageMode, Text, TopicSettings};
 
 use tokio_util::sync::CancellationToken;
 
 use crate::backoff::random;
 use crate::budget::ProducerBudget;
-use crate::config::Compression;
-use crate::config::Options;
-use crate::config::Partitioner;
-use crate::config::ProducerOptions;
-use crate::error::Error;
-use crate::error::Result;
-use crate::error::in_topic;
+use crate::config::{Compression, Options, Partitioner, ProducerOptions};
+use crate::error::{Error, Result, in_topic};
 use crate::level::AckLevel;
 use crate::producer::Producer;
 use crate::producer::batch_state::ReportSink;

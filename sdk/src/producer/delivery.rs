@@ -3,15 +3,11 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::message::Message;
-use crate::producer::batch_state::BatchState;
-use crate::producer::batch_state::Destination;
-use crate::producer::batch_state::Settled;
+use crate::producer::batch_state::{BatchState, Destination, Settled};
 use crate::record::Receipt;
 
 /// A future of the receipt of one accepted message. Dropping it does not cancel the message.
@@ -120,20 +116,15 @@ impl fmt::Debug for Delivery {
 #[cfg(test)]
 mod tests {
     use std::num::NonZeroU64;
-    use std::sync::atomic::AtomicUsize;
-    use std::sync::atomic::Ordering;
+    use std::sync::atomic::{AtomicUsize, Ordering};
     use std::task::Waker;
 
     use parking_lot::Mutex;
-    use quorate_protocol::HybridTime;
-    use quorate_protocol::Offset;
-    use quorate_protocol::PartitionId;
-    use quorate_protocol::Term;
+    use quorate_protocol::{HybridTime, Offset, PartitionId, Term};
 
     use super::*;
     use crate::level::AckLevel;
-    use crate::producer::batch_state::BatchReport;
-    use crate::producer::batch_state::ReportSink;
+    use crate::producer::batch_state::{BatchReport, ReportSink};
 
     fn state() -> Arc<BatchState> {
         let orders = Destination::new(Arc::from("orders"), PartitionId::new(1), None);

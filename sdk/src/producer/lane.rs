@@ -5,43 +5,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::Ack;
-use quorate_protocol::Codec;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Outcome;
-use quorate_protocol::ProducerGranted;
-use quorate_protocol::Rewind;
-use quorate_protocol::Text;
-use quorate_protocol::Throttled;
-use quorate_protocol::TopicId;
-use tokio::sync::Notify;
-use tokio::sync::watch;
+use quorate_protocol::{
+    Ack, Codec, ErrorCode, Outcome, ProducerGranted, Rewind, Text, Throttled, TopicId,
+};
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::budget::ProducerBudget;
 use crate::core::Core;
-use crate::error::Error;
-use crate::error::Result;
-use crate::event::Event;
-use crate::event::QuotaLimit;
+use crate::error::{Error, Result};
+use crate::event::{Event, QuotaLimit};
 use crate::level::AckLevel;
-use crate::message::Condition;
-use crate::message::MessageRef;
-use crate::producer::batch_state::BatchState;
-use crate::producer::batch_state::Destination;
-use crate::producer::batch_state::ReportSink;
-use crate::producer::batch_state::Settled;
-use crate::producer::batcher::BatchQueue;
-use crate::producer::batcher::Limits;
-use crate::producer::batcher::NextBatch;
-use crate::producer::batcher::Now;
-use crate::producer::batcher::PendingBatch;
-use crate::producer::batcher::PushError;
-use crate::producer::batcher::PushOptions;
-use crate::producer::batcher::Pushed;
+use crate::message::{Condition, MessageRef};
+use crate::producer::batch_state::{BatchState, Destination, ReportSink, Settled};
+use crate::producer::batcher::{
+    BatchQueue, Limits, NextBatch, Now, PendingBatch, PushError, PushOptions, Pushed,
+};
 use crate::producer::rebuild::finish;
-use crate::producer::window::SentBatch;
-use crate::producer::window::Window;
+use crate::producer::window::{SentBatch, Window};
 use crate::stats::CloseReport;
 use crate::throttling::ThrottledTime;
 use crate::topology::PartitionRef;
@@ -497,9 +478,7 @@ pub(super) fn maybe_stored(error: Error) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::PartitionId;
-    use quorate_protocol::ProducerEpoch;
-    use quorate_protocol::ProducerId;
+    use quorate_protocol::{PartitionId, ProducerEpoch, ProducerId};
 
     use super::*;
     use crate::config::Options;

@@ -1,11 +1,8 @@
 //! How large a message of one producer may be.
 
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_protocol::BATCH_BYTES_MAX;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{BATCH_BYTES_MAX, ErrorCode, TopicSettings};
 
 use crate::error::Error;
 

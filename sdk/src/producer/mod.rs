@@ -20,15 +20,12 @@ mod stream;
 mod unanswered;
 mod window;
 
-pub(crate) use registry::ProducerOwner;
-pub(crate) use registry::ProducerRegistry;
+pub(crate) use registry::{ProducerOwner, ProducerRegistry};
 pub(crate) use unanswered::Unanswered;
 
-pub use batch_state::BatchReport;
-pub use batch_state::ReportSink;
+pub use batch_state::{BatchReport, ReportSink};
 pub use builder::ProducerBuilder;
-pub use delivery::Delivery;
-pub use delivery::Undelivered;
+pub use delivery::{Delivery, Undelivered};
 pub use permit::Permit;
 pub use publish::Publish;
 pub use send_all::BatchReceipt;
@@ -37,15 +34,10 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::error::Error;
-use crate::error::Result;
-use crate::message::Message;
-use crate::message::MessageRef;
-use crate::producer::batcher::PushError;
-use crate::producer::batcher::PushOptions;
-use crate::producer::batcher::Pushed;
-use crate::producer::shared::Shared;
-use crate::producer::shared::push_error;
+use crate::error::{Error, Result};
+use crate::message::{Message, MessageRef};
+use crate::producer::batcher::{PushError, PushOptions, Pushed};
+use crate::producer::shared::{Shared, push_error};
 use crate::stats::CloseReport;
 use crate::timers::Timers;
 

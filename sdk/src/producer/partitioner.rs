@@ -3,14 +3,12 @@
 //! Every client must choose in the same way: by [`partition_of_key`]. Without a key, the message id's 16 bytes are hashed,
 //! big-endian as in its text. Without both, one partition is used until its batch is full.
 
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorate_protocol::partition_of_key;
 
 use crate::config::Partitioner;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::message::MessageRef;
 
 /// Chooses partitions of one topic.

@@ -4,15 +4,12 @@ use std::sync::Arc;
 
 use quorate_protocol::PartitionId;
 
-use crate::error::Error;
-use crate::error::Result;
-use crate::message::Message;
-use crate::message::MessageRef;
-use crate::producer::Delivery;
-use crate::producer::Producer;
+use crate::error::{Error, Result};
+use crate::message::{Message, MessageRef};
 use crate::producer::batch_state::Destination;
 use crate::producer::batcher::PushOptions;
 use crate::producer::shared::push_error;
+use crate::producer::{Delivery, Producer};
 
 /// Buffer space for one message. Dropping the permit gives the space back.
 #[derive(Debug)]

@@ -6,19 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::MessageId;
-use quorate_protocol::Outcome;
+use quorate_protocol::{ErrorCode, MessageId, Outcome};
 
-use crate::error::Error;
-use crate::error::Result;
-use crate::error::in_topic;
+use crate::error::{Error, Result, in_topic};
 use crate::level::AckLevel;
 use crate::message::Message;
-use crate::producer::Producer;
-use crate::producer::ProducerBuilder;
 use crate::producer::lane::maybe_stored;
 use crate::producer::registry::ProducerOwner;
+use crate::producer::{Producer, ProducerBuilder};
 use crate::record::Receipt;
 use crate::throttling::within_unthrottled;
 

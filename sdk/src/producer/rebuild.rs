@@ -1,21 +1,13 @@
 //! Builds a batch again from its bytes: without the records that the log already has, or with another
 //! sequence.
 
-use bytes::Bytes;
-use bytes::BytesMut;
-use quorate_protocol::BATCH_HEADER_LEN;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::Codec;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::MessageId;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::compress;
-use quorate_protocol::decompress;
-use quorate_protocol::records;
+use bytes::{Bytes, BytesMut};
+use quorate_protocol::{
+    BATCH_HEADER_LEN, BatchBuilder, BatchIdentity, Codec, DraftBatch, MessageId, RecordDraft,
+    compress, decompress, records,
+};
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 const MESSAGE_ID_LEN: usize = 16;
 
@@ -72,9 +64,7 @@ pub(super) fn finish(builder: BatchBuilder, identity: BatchIdentity, codec: Code
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::ProducerEpoch;
-    use quorate_protocol::ProducerId;
-    use quorate_protocol::Sequence;
+    use quorate_protocol::{ProducerEpoch, ProducerId, Sequence};
 
     use super::*;
 

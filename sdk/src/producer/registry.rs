@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::Arc;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
 use crate::core::Core;
 use crate::level::AckLevel;
-use crate::producer::shared::LaneRegistry;
-use crate::producer::shared::Shared;
+use crate::producer::shared::{LaneRegistry, Shared};
 
 /// Producers that are kept for `Client::publish`; beyond that the first by topic name is closed.
 const KEPT_MAX: usize = 64;

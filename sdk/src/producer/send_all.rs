@@ -8,8 +8,7 @@ use futures_core::Stream;
 
 use crate::error::Result;
 use crate::message::Message;
-use crate::producer::Delivery;
-use crate::producer::Producer;
+use crate::producer::{Delivery, Producer};
 use crate::record::Receipt;
 
 /// The result of [`Producer::send_all`]: every message has a receipt.

@@ -3,28 +3,17 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorClass;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::InitProducer;
-use quorate_protocol::ProduceParams;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamType;
+use quorate_protocol::{
+    Body, BrokerId, ErrorClass, ErrorCode, InitProducer, ProduceParams, StreamOpen, StreamType,
+};
 
-use crate::connection::PRIORITY_PRODUCE;
-use crate::connection::Rejected;
-use crate::connection::Stream;
-use crate::connection::milliseconds;
+use crate::connection::{PRIORITY_PRODUCE, Rejected, Stream, milliseconds};
 use crate::core::Core;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::level::AckLevel;
 use crate::producer::lane::Lane;
-use crate::producer::stream::StallDetector;
-use crate::producer::stream::run_stream;
-use crate::producer::stream::while_expiring;
+use crate::producer::stream::{StallDetector, run_stream, while_expiring};
 use crate::retry::Retry;
 use crate::topology::TriedLeader;
 

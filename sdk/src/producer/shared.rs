@@ -1,31 +1,18 @@
 //! The state that all clones of a producer share: its settings, and one lane per partition.
 
-use std::sync::Arc;
-use std::sync::OnceLock;
-use std::sync::Weak;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ProducerGranted;
+use quorate_protocol::{ErrorCode, PartitionId, ProducerGranted};
 use tokio_util::sync::DropGuard;
 
-use crate::error::Error;
-use crate::error::Result;
-use crate::message::Condition;
-use crate::message::Message;
-use crate::message::MessageRef;
+use crate::error::{Error, Result};
+use crate::message::{Condition, Message, MessageRef};
 use crate::producer::batch_state::Destination;
-use crate::producer::batcher::PushError;
-use crate::producer::batcher::PushOptions;
-use crate::producer::batcher::Pushed;
-use crate::producer::lane::AnswerCounts;
-use crate::producer::lane::Lane;
-use crate::producer::lane::LaneContext;
+use crate::producer::batcher::{PushError, PushOptions, Pushed};
+use crate::producer::lane::{AnswerCounts, Lane, LaneContext};
 use crate::producer::message_limit::MessageLimit;
 use crate::producer::partitioner::PartitionChooser;
 use crate::producer::registry::ProducerOwner;

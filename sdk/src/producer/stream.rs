@@ -6,25 +6,13 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Acks;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::Nack;
-use quorate_protocol::PublishHeader;
-use quorate_protocol::Term;
+use quorate_protocol::{Acks, BrokerId, ErrorCode, Kind, Nack, PublishHeader, Term};
 
-use crate::connection::FrameReceiver;
-use crate::connection::FrameSender;
-use crate::connection::Rejected;
-use crate::connection::Stream;
-use crate::connection::milliseconds;
+use crate::connection::{FrameReceiver, FrameSender, Rejected, Stream, milliseconds};
 use crate::core::ANSWER_WAIT;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::level::AckLevel;
-use crate::producer::lane::Lane;
-use crate::producer::lane::NextStep;
+use crate::producer::lane::{Lane, NextStep};
 use crate::producer::window::NackEffect;
 use crate::retry::RETRY_MIN;
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::producer::lane::AnswerCounts;
-use crate::producer::lane::Lane;
+use crate::producer::lane::{AnswerCounts, Lane};
 use crate::producer::registry::ProducerRegistry;
 use crate::stats::CloseReport;
 use crate::timers::Timers;

@@ -8,25 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Ack;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::Credit;
-use quorate_protocol::ErrorClass;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Nack;
-use quorate_protocol::Offset;
-use quorate_protocol::PUBLISH_HEADER_LEN;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerGranted;
-use quorate_protocol::ProducerId;
-use quorate_protocol::Sequence;
+use quorate_protocol::{
+    Ack, BatchIdentity, Credit, ErrorClass, ErrorCode, Nack, Offset, PUBLISH_HEADER_LEN,
+    ProducerEpoch, ProducerGranted, ProducerId, Sequence,
+};
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::level::AckLevel;
 use crate::message::Condition;
-use crate::producer::batch_state::BatchState;
-use crate::producer::batch_state::Settled;
+use crate::producer::batch_state::{BatchState, Settled};
 use crate::producer::rebuild::rebuild;
 
 /// The leader remembers this many batches per producer, so it recognises every batch that is sent again.

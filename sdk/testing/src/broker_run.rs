@@ -1,16 +1,12 @@
 //! One run of a broker, in a thread of its own. The runtime of the test may be busy, or have one thread.
 
-use std::io;
 use std::sync::Arc;
-use std::thread;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use std::{io, thread};
 
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
-use quorate_broker::StartError;
 use quorate_broker::config::Config;
+use quorate_broker::{Broker, Environment, InitMode, StartError};
 use quorate_storage::DiskStorage;
 use tokio::sync::oneshot;
 

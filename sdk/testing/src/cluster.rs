@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::pin::Pin;
 
-use quorate::Client;
-use quorate::ClientBuilder;
+use quorate::{Client, ClientBuilder};
 use quorate_broker::InitMode;
 
 use crate::broker_run::BrokerRun;

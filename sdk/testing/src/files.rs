@@ -1,23 +1,16 @@
 //! What the brokers of one cluster have on disk, and their ports.
 
-use std::fs;
-use std::io;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use quorate_broker::Environment;
 use quorate_broker::config::Config;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
-use quorate_certs::Issued;
+use quorate_certs::{BrokerRequest, InitRequest, Initialised, Issued};
 use tempfile::TempDir;
-use toml::Table;
-use toml::Value;
+use toml::{Table, Value};
 
 use crate::error::Error;
 

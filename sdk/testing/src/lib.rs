@@ -8,6 +8,5 @@ mod cluster;
 mod error;
 mod files;
 
-pub use cluster::Cluster;
-pub use cluster::ClusterBuilder;
+pub use cluster::{Cluster, ClusterBuilder};
 pub use error::Error;

@@ -10,8 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::Start;
-use quorate_test::Cluster;
-use quorate_test::Error;
+use quorate_test::{Cluster, Error};
 
 /// The longest wait of a test. No passing test takes that long.
 const WAIT_MAX: Duration = Duration::from_secs(40);

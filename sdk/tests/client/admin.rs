@@ -2,21 +2,11 @@
 
 use std::time::Duration;
 
-use quorate::AckLevel;
-use quorate::BrokerId;
-use quorate::Client;
-use quorate::Error;
-use quorate::ErrorKind;
-use quorate::Flush;
-use quorate::Outcome;
-use quorate::PartitionId;
-use quorate::Start;
+use quorate::{AckLevel, BrokerId, Client, Error, ErrorKind, Flush, Outcome, PartitionId, Start};
 use quorate_protocol::Op;
 
 use crate::fake::FakeCluster;
-use crate::setup::BrokerFiles;
-use crate::setup::broker_and_client;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, broker_and_client, within};
 
 #[tokio::test]
 async fn topic_is_created_described_listed_and_deleted() {

@@ -5,21 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::Client;
-use quorate::Event;
-use quorate::Outcome;
-use quorate::Start;
-use tracing::Metadata;
-use tracing::Subscriber;
-use tracing::field::Field;
-use tracing::field::Visit;
-use tracing::span;
+use quorate::{Client, Event, Outcome, Start};
+use tracing::field::{Field, Visit};
+use tracing::{Metadata, Subscriber, span};
 
-use crate::fake::FakeCluster;
-use crate::fake::LeaderBehavior;
-use crate::setup::BrokerFiles;
-use crate::setup::broker_and_client;
-use crate::setup::within;
+use crate::fake::{FakeCluster, LeaderBehavior};
+use crate::setup::{BrokerFiles, broker_and_client, within};
 
 const MESSAGES: u32 = 2000;
 

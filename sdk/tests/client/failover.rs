@@ -2,17 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::BrokerId;
-use quorate::Client;
-use quorate::Delivery;
-use quorate::Event;
-use quorate::Producer;
-use quorate::Start;
-use quorate::Subscription;
+use quorate::{BrokerId, Client, Delivery, Event, Producer, Start, Subscription};
 
-use crate::fake::FakeCluster;
-use crate::fake::LeaderBehavior;
-use crate::fake::timed;
+use crate::fake::{FakeCluster, LeaderBehavior, timed};
 use crate::setup::within;
 
 /// Shorter than any timeout of a connection.

@@ -1,80 +1,29 @@
 //! A cluster of fake brokers that share one log. Each runs in a thread of its own, so that a test can stop
 //! it, or all run in the runtime of the test, so that its paused clock counts for them too.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
-use quinn::RecvStream;
-use quinn::SendStream;
-use quorate::Client;
-use quorate::ClientBuilder;
-use quorate_protocol::Ack;
-use quorate_protocol::AckLevel;
-use quorate_protocol::Acks;
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerInfo;
-use quorate_protocol::Credit;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::GoAway;
-use quorate_protocol::GoAwayReason;
-use quorate_protocol::GroupId;
-use quorate_protocol::Hello;
-use quorate_protocol::HelloAck;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
-use quorate_protocol::Message;
-use quorate_protocol::MetadataReply;
-use quorate_protocol::Nack;
-use quorate_protocol::Offset;
-use quorate_protocol::Op;
-use quorate_protocol::PUBLISH_HEADER_LEN;
-use quorate_protocol::PartitionId;
-use quorate_protocol::PartitionInfo;
-use quorate_protocol::Ping;
-use quorate_protocol::Pong;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerGranted;
-use quorate_protocol::ProducerId;
-use quorate_protocol::ReadEnd;
-use quorate_protocol::Reply;
-use quorate_protocol::Request;
-use quorate_protocol::SessionId;
-use quorate_protocol::Stamp;
-use quorate_protocol::Start;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamReject;
-use quorate_protocol::StreamType;
-use quorate_protocol::SubscribeParams;
-use quorate_protocol::Term;
-use quorate_protocol::Text;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicInfo;
-use quorate_protocol::TopicList;
-use quorate_protocol::TopicSettings;
-use quorate_protocol::TopologyUpdate;
-use quorate_protocol::records_header;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::PrivateKeyDer;
+use quinn::{RecvStream, SendStream};
+use quorate::{Client, ClientBuilder};
+use quorate_protocol::{
+    Ack, AckLevel, Acks, Blob, Body, Bounded, BrokerId, BrokerInfo, Credit, DraftBatch, ErrorCode,
+    FRAME_HEADER_LEN, FrameHeader, GoAway, GoAwayReason, GroupId, Hello, HelloAck, HybridTime,
+    Kind, Limits, Message, MetadataReply, Nack, Offset, Op, PUBLISH_HEADER_LEN, PartitionId,
+    PartitionInfo, Ping, Pong, ProducerEpoch, ProducerGranted, ProducerId, ReadEnd, Reply, Request,
+    SessionId, Stamp, Start, StreamAccept, StreamOpen, StreamReject, StreamType, SubscribeParams,
+    Term, Text, TopicId, TopicInfo, TopicList, TopicSettings, TopologyUpdate, records_header,
+};
 use rustls_pki_types::pem::PemObject;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::sync::{oneshot, watch};
 use tokio_util::task::TaskTracker;
 
-use crate::setup::BrokerFiles;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, within};
 
 const LIMITS: Limits = Limits {
     batch_bytes_max: 8 << 20,

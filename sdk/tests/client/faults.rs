@@ -2,14 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::ErrorKind;
-use quorate::Event;
-use quorate::Outcome;
-use quorate::Start;
-use quorate::State;
+use quorate::{ErrorKind, Event, Outcome, Start, State};
 
-use crate::setup::BrokerFiles;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, within};
 
 #[tokio::test]
 async fn producer_and_subscription_survive_a_broker_restart() {

@@ -2,22 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Compression;
-use quorate::End;
-use quorate::ErrorKind;
-use quorate::Message;
-use quorate::Offset;
-use quorate::PartitionId;
-use quorate::Position;
-use quorate::Start;
-use quorate::Subscribe;
-use quorate::Subscription;
+use quorate::{
+    Client, Compression, End, ErrorKind, Message, Offset, PartitionId, Position, Start, Subscribe,
+    Subscription,
+};
 
 use crate::fake::FakeCluster;
-use crate::setup::BrokerFiles;
-use crate::setup::broker_and_client;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, broker_and_client, within};
 
 /// Publishes a message for each number: every tenth with the key `ten`, every fourth with the header `type=refund`.
 async fn publish(client: &Client, numbers: std::ops::Range<u32>, compression: Compression) {

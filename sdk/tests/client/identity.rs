@@ -3,11 +3,9 @@
 use std::fs;
 use std::process::Command;
 
-use quorate::Client;
-use quorate::ClientBuilder;
+use quorate::{Client, ClientBuilder};
 
-use crate::setup::BrokerFiles;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, within};
 
 /// Tells a copy of this program which context to connect with.
 const CONTEXT_OF_CHILD: &str = "TEST_CONTEXT";

@@ -4,22 +4,12 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::AckLevel;
-use quorate::BatchReport;
-use quorate::Compression;
-use quorate::ErrorKind;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::MessageRef;
-use quorate::Offset;
-use quorate::Outcome;
-use quorate::ReportSink;
-use quorate::Start;
-use quorate::TrySendError;
+use quorate::{
+    AckLevel, BatchReport, Compression, ErrorKind, Message, MessageId, MessageRef, Offset, Outcome,
+    ReportSink, Start, TrySendError,
+};
 
-use crate::setup::BrokerFiles;
-use crate::setup::broker_and_client;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, broker_and_client, within};
 
 #[tokio::test]
 async fn receipt_has_the_offset_and_the_level() {

@@ -2,17 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Cursor;
-use quorate::End;
-use quorate::ErrorKind;
-use quorate::Page;
-use quorate::Start;
+use quorate::{Client, Cursor, End, ErrorKind, Page, Start};
 
-use crate::setup::BrokerFiles;
-use crate::setup::broker_and_client;
-use crate::setup::now;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, broker_and_client, now, within};
 
 async fn publish(client: &Client, numbers: std::ops::Range<u32>) {
     let producer = within(client.producer("orders").into_future())

@@ -2,15 +2,10 @@
 //!
 //! The clock of these tests is paused: it jumps to the next timer when every task waits.
 
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::ErrorKind;
-use quorate::Event;
-use quorate::Start;
-use quorate::State;
+use quorate::{Client, ErrorKind, Event, Start, State};
 
 use crate::fake::FakeCluster;
 

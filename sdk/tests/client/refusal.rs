@@ -3,12 +3,9 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::ErrorKind;
-use quorate::State;
+use quorate::{Client, ErrorKind, State};
 
-use crate::setup::BrokerFiles;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, within};
 
 #[tokio::test]
 async fn error_names_the_port_when_udp_gets_no_answer() {

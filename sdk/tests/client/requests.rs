@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::ErrorKind;
-use quorate::Outcome;
+use quorate::{ErrorKind, Outcome};
 
-use crate::setup::BrokerFiles;
-use crate::setup::broker_and_client;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, broker_and_client, within};
 
 #[tokio::test]
 async fn request_times_out_and_its_late_reply_is_ignored() {

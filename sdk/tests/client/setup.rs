@@ -4,22 +4,14 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate::Client;
-use quorate::ClientBuilder;
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
+use quorate::{Client, ClientBuilder};
 use quorate_broker::config::Config;
-use quorate_certs::Authority;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
-use quorate_certs::IssueRequest;
-use quorate_certs::Issued;
-use quorate_certs::Role;
+use quorate_broker::{Broker, Environment, InitMode};
+use quorate_certs::{
+    Authority, BrokerRequest, InitRequest, Initialised, IssueRequest, Issued, Role,
+};
 use tempfile::TempDir;
 
 /// The longest wait of a test. No passing test takes that long.

@@ -2,20 +2,11 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::End;
-use quorate::ErrorKind;
-use quorate::Message;
-use quorate::Offset;
-use quorate::PartitionId;
-use quorate::Position;
-use quorate::Start;
-use quorate::Subscription;
+use quorate::{
+    Client, End, ErrorKind, Message, Offset, PartitionId, Position, Start, Subscription,
+};
 
-use crate::setup::BrokerFiles;
-use crate::setup::broker_and_client;
-use crate::setup::now;
-use crate::setup::within;
+use crate::setup::{BrokerFiles, broker_and_client, now, within};
 
 async fn publish(client: &Client, topic: &str, numbers: std::ops::Range<u32>) {
     let producer = within(client.producer(topic).into_future()).await.unwrap();

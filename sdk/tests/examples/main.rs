@@ -5,16 +5,11 @@
     reason = "a failing test should stop where it fails"
 )]
 
-use std::io::BufRead;
-use std::io::BufReader;
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
-use std::process::Child;
-use std::process::Command;
-use std::process::Stdio;
+use std::process::{Child, Command, Stdio};
 
-use quorate::Client;
-use quorate::Message;
+use quorate::{Client, Message};
 use quorate_test::Cluster;
 
 /// A running example. It is killed when this is dropped.

@@ -2,45 +2,15 @@
 
 use std::time::Duration;
 
-use quorate::AckLevel;
-use quorate::Admin;
-use quorate::Alarm;
-use quorate::AlterTopic;
-use quorate::AlteredTopic;
-use quorate::Broker;
-use quorate::BrokerId;
-use quorate::BrokerState;
-use quorate::BrokerStatus;
-use quorate::ChangeCluster;
-use quorate::Cluster;
-use quorate::ClusterChanged;
-use quorate::ClusterHealth;
-use quorate::ClusterStatus;
-use quorate::CreateTopic;
-use quorate::CreatedTopic;
-use quorate::DeleteTopic;
-use quorate::Flush;
-use quorate::LogIndex;
-use quorate::MetadataStatus;
-use quorate::Offset;
-use quorate::PartitionCounts;
-use quorate::PartitionDescription;
-use quorate::PartitionHealth;
-use quorate::PartitionId;
-use quorate::Result;
-use quorate::Storage;
-use quorate::Term;
-use quorate::TopicDescription;
-use quorate::TopicId;
-use quorate::TopicSettings;
-use quorate::TopicSummary;
+use quorate::{
+    AckLevel, Admin, Alarm, AlterTopic, AlteredTopic, Broker, BrokerId, BrokerState, BrokerStatus,
+    ChangeCluster, Cluster, ClusterChanged, ClusterHealth, ClusterStatus, CreateTopic,
+    CreatedTopic, DeleteTopic, Flush, LogIndex, MetadataStatus, Offset, PartitionCounts,
+    PartitionDescription, PartitionHealth, PartitionId, Result, Storage, Term, TopicDescription,
+    TopicId, TopicSettings, TopicSummary,
+};
 
-use crate::build;
-use crate::has_type;
-use crate::is_comparable;
-use crate::is_copied;
-use crate::is_value;
-use crate::wait;
+use crate::{build, has_type, is_comparable, is_copied, is_value, wait};
 
 #[test]
 fn admin_has_its_released_methods() {

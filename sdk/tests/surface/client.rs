@@ -4,31 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::Admin;
-use quorate::BrokerId;
-use quorate::Client;
-use quorate::ClientBuilder;
-use quorate::CloseReport;
-use quorate::Environment;
-use quorate::Error;
-use quorate::Event;
-use quorate::Events;
-use quorate::Message;
-use quorate::PartitionId;
-use quorate::ProducerBuilder;
-use quorate::Publish;
-use quorate::Read;
-use quorate::Result;
-use quorate::State;
-use quorate::Stats;
-use quorate::Subscribe;
-use quorate::Term;
+use quorate::{
+    Admin, BrokerId, Client, ClientBuilder, CloseReport, Environment, Error, Event, Events,
+    Message, PartitionId, ProducerBuilder, Publish, Read, Result, State, Stats, Subscribe, Term,
+};
 
-use crate::build;
-use crate::has_type;
-use crate::is_copied;
-use crate::is_value;
-use crate::wait;
+use crate::{build, has_type, is_copied, is_value, wait};
 
 #[test]
 fn client_has_its_released_methods() {

@@ -2,39 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_core::Stream;
-use quorate::Cursor;
-use quorate::End;
-use quorate::Gap;
-use quorate::GapReason;
-use quorate::Headers;
-use quorate::HybridTime;
-use quorate::MessageId;
-use quorate::Offset;
-use quorate::OnTruncated;
-use quorate::Page;
-use quorate::PartitionId;
-use quorate::Read;
-use quorate::ReadStream;
-use quorate::Record;
-use quorate::Result;
-use quorate::Start;
-use quorate::Subscribe;
-use quorate::Subscription;
-use quorate::Term;
-use quorate::WhenSlow;
+use quorate::{
+    Cursor, End, Gap, GapReason, Headers, HybridTime, MessageId, Offset, OnTruncated, Page,
+    PartitionId, Read, ReadStream, Record, Result, Start, Subscribe, Subscription, Term, WhenSlow,
+};
 
-use crate::build;
-use crate::has_type;
-use crate::is_comparable;
-use crate::is_copied;
-use crate::is_text;
-use crate::is_value;
-use crate::wait;
+use crate::{build, has_type, is_comparable, is_copied, is_text, is_value, wait};
 
 #[test]
 fn subscribe_has_its_released_methods() {

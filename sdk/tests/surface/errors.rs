@@ -2,25 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::BrokerId;
-use quorate::Error;
-use quorate::ErrorCode;
-use quorate::ErrorInfo;
-use quorate::ErrorKind;
-use quorate::Gap;
-use quorate::HybridTime;
-use quorate::LogIndex;
-use quorate::MessageId;
-use quorate::Offset;
-use quorate::Outcome;
-use quorate::PartitionId;
-use quorate::Result;
-use quorate::Term;
-use quorate::TopicId;
+use quorate::{
+    BrokerId, Error, ErrorCode, ErrorInfo, ErrorKind, Gap, HybridTime, LogIndex, MessageId, Offset,
+    Outcome, PartitionId, Result, Term, TopicId,
+};
 
-use crate::has_type;
-use crate::is_copied;
-use crate::is_value;
+use crate::{has_type, is_copied, is_value};
 
 /// Each kind of error, and its code.
 const KINDS: &[(ErrorKind, ErrorCode)] = &[

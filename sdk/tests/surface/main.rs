@@ -10,8 +10,7 @@ mod consumer;
 mod errors;
 mod producer;
 
-use std::fmt::Debug;
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 
 /// Checks the exact type of `_value`. A method is passed as a function pointer.
 fn has_type<T>(_value: T) {}

@@ -3,42 +3,17 @@
 use std::num::NonZeroU64;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_core::Stream;
-use quorate::AckLevel;
-use quorate::BatchReceipt;
-use quorate::BatchReport;
-use quorate::CloseReport;
-use quorate::Compression;
-use quorate::Delivery;
-use quorate::Error;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::MessageRef;
-use quorate::Offset;
-use quorate::PartitionId;
-use quorate::Partitioner;
-use quorate::Permit;
-use quorate::Producer;
-use quorate::ProducerBuilder;
-use quorate::Publish;
-use quorate::Receipt;
-use quorate::ReportSink;
-use quorate::Result;
-use quorate::Term;
-use quorate::TrySendError;
+use quorate::{
+    AckLevel, BatchReceipt, BatchReport, CloseReport, Compression, Delivery, Error, Message,
+    MessageId, MessageRef, Offset, PartitionId, Partitioner, Permit, Producer, ProducerBuilder,
+    Publish, Receipt, ReportSink, Result, Term, TrySendError,
+};
 
-use crate::build;
-use crate::has_type;
-use crate::is_comparable;
-use crate::is_copied;
-use crate::is_shared;
-use crate::is_text;
-use crate::is_value;
-use crate::wait;
+use crate::{build, has_type, is_comparable, is_copied, is_shared, is_text, is_value, wait};
 
 #[test]
 fn message_has_its_released_methods() {

@@ -1,18 +1,14 @@
 //! A blocked Bloom filter over the keys of a table: a lookup reads one block, and skips most tables
 //! that lack the key.
 
-use std::hash::DefaultHasher;
-use std::hash::Hasher;
+use std::hash::{DefaultHasher, Hasher};
 use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::ReadError;
-use crate::file::Fault;
-use crate::file::File;
-use crate::layout::checked;
-use crate::layout::crc32c;
-use crate::layout::in_memory;
+use crate::file::{Fault, File};
+use crate::layout::{checked, crc32c, in_memory};
 
 /// Bits, and their CRC32C.
 const BLOCK_BYTES: usize = BLOCK_BITS / 8 + 4;
@@ -126,9 +122,7 @@ impl KeyFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::file::Access;
-    use crate::file::RamStorage;
-    use crate::file::Storage;
+    use crate::file::{Access, RamStorage, Storage};
 
     #[test]
     fn filter_has_its_keys_and_hardly_any_other() {

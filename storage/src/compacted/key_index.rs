@@ -4,25 +4,18 @@
 //! New keys are sorted in memory, and spill to a table on disk when they reach the memory limit.
 //! The tables are unlinked files, so a restart discards them and the keys are indexed again.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::records;
+use quorate_protocol::{Offset, RecordBatch, records};
 
-use crate::compacted::key_filter::KeyFilter;
-use crate::compacted::key_filter::KeyFilterBuilder;
-use crate::compacted::key_table::KeyEntry;
-use crate::compacted::key_table::KeyTable;
-use crate::compacted::key_table::KeyTableWriter;
+use crate::compacted::key_filter::{KeyFilter, KeyFilterBuilder};
+use crate::compacted::key_table::{KeyEntry, KeyTable, KeyTableWriter};
 use crate::compacted::new_keys::NewKeys;
 use crate::compacted::pass_error::PassError;
 use crate::error::ReadError;
-use crate::file::Fault;
-use crate::file::Storage;
+use crate::file::{Fault, Storage};
 
 /// Memory for the keys that are not in a table.
 const MEMORY_BYTES: usize = 1 << 20;

@@ -6,9 +6,7 @@ use std::collections::binary_heap::PeekMut;
 
 use quorate_protocol::Offset;
 
-use crate::compacted::key_table::KeyEntry;
-use crate::compacted::key_table::KeyScan;
-use crate::compacted::key_table::KeyTable;
+use crate::compacted::key_table::{KeyEntry, KeyScan, KeyTable};
 use crate::compacted::new_keys::key_prefix;
 use crate::error::ReadError;
 

@@ -8,11 +8,9 @@
 //! Level 0 has the entries of the table. The values of higher levels are numbers of pages one level below, and their keys
 //! the first ones of these pages.
 
-use quorate_protocol::put_varint;
-use quorate_protocol::take_varint;
+use quorate_protocol::{put_varint, take_varint};
 
-use crate::layout::checked;
-use crate::layout::crc32c;
+use crate::layout::{checked, crc32c};
 
 pub(crate) const PAGE_BYTES: usize = 4096;
 const HEAD: usize = 4;

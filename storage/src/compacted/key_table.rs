@@ -3,27 +3,16 @@
 //! Neither writing nor searching needs memory for more than one page per level.
 
 use std::ops::Range;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::Offset;
 
-use crate::compacted::key_page::PAGE_BYTES;
-use crate::compacted::key_page::PageBuilder;
-use crate::compacted::key_page::PageCursor;
+use crate::compacted::key_page::{PAGE_BYTES, PageBuilder, PageCursor};
 use crate::compacted::manifest::FileSum;
 use crate::error::ReadError;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::File;
-use crate::file::Staged;
-use crate::file::Storage;
-use crate::layout::Crc;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
-use crate::layout::in_memory;
+use crate::file::{Access, Fault, File, Staged, Storage};
+use crate::layout::{Crc, FieldReader, FieldWriter, checked, in_memory};
 
 const MAGIC: &[u8; 8] = b"QRTKEYS\x01";
 /// Bytes written or read at once.

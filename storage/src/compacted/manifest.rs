@@ -1,21 +1,13 @@
 //! The manifest: the list of a compacted log's files. Replacing it atomically commits the work of a
 //! compaction pass.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
+use quorate_protocol::{HybridTime, Offset};
 
 use crate::error::OpenError;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::Storage;
-use crate::file::read_file;
-use crate::file::replace;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
+use crate::file::{Access, Fault, Storage, read_file, replace};
+use crate::layout::{FieldReader, FieldWriter, checked};
 
 const MAGIC: &[u8; 8] = b"QRTCMPT\x01";
 const FILE: &str = "compacted";

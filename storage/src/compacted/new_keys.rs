@@ -1,7 +1,6 @@
 //! The newest record of each key, in memory. A key takes about 20 bytes besides its own.
 
-use std::hash::BuildHasher;
-use std::hash::RandomState;
+use std::hash::{BuildHasher, RandomState};
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;

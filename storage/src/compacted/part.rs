@@ -9,33 +9,17 @@
 //!
 //! The bytes depend only on the records, so they are the same on all replicas.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordRun;
-use quorate_protocol::RunOrigin;
-use quorate_protocol::RunPosition;
-use quorate_protocol::Term;
+use quorate_protocol::{
+    GroupId, GroupTag, HybridTime, Offset, RecordBatch, RecordRun, RunOrigin, RunPosition, Term,
+};
 
 use crate::compacted::manifest::PartInfo;
 use crate::error::ReadError;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::File;
-use crate::file::Staged;
-use crate::file::Storage;
-use crate::layout::Crc;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
-use crate::layout::crc32c;
-use crate::layout::in_memory;
+use crate::file::{Access, Fault, File, Staged, Storage};
+use crate::layout::{Crc, FieldReader, FieldWriter, checked, crc32c, in_memory};
 use crate::read_mode::ReadMode;
 
 const MAGIC: &[u8; 8] = b"QRTPART\x01";

@@ -1,25 +1,18 @@
 //! The compacted prefix of a log, as its readers see it.
 
 use std::collections::VecDeque;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
+use quorate_protocol::{HybridTime, Offset, RecordBatch};
 
 use crate::compacted::key_table::KeyTable;
-use crate::compacted::manifest::Manifest;
-use crate::compacted::manifest::keys_path;
-use crate::compacted::manifest::part_path;
+use crate::compacted::manifest::{Manifest, keys_path, part_path};
 use crate::compacted::part::Part;
 use crate::error::ReadError;
-use crate::file::IoPool;
-use crate::file::Storage;
+use crate::file::{IoPool, Storage};
 use crate::read_mode::ReadMode;
 
 /// Parts whose handle and index are kept in memory.

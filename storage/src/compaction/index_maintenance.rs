@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use quorate_protocol::Offset;
 
-use crate::compacted::key_index::IndexedRange;
-use crate::compacted::key_index::RangeWriter;
+use crate::compacted::key_index::{IndexedRange, RangeWriter};
 use crate::compacted::key_merge::KeyMerge;
 use crate::compacted::key_table::KeyTable;
 use crate::compacted::pass_error::PassError;

@@ -15,5 +15,4 @@ mod pass;
 
 pub use index_maintenance::IndexMaintenance;
 pub use key_check::KeyCheck;
-pub use pass::CompactionPass;
-pub use pass::PassStep;
+pub use pass::{CompactionPass, PassStep};

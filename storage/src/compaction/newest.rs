@@ -1,15 +1,12 @@
 //! Finds the newest record of a key: in the index of new keys, or in the keys of the last pass.
 
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
+use quorate_protocol::{Offset, RecordBatch};
 
-use crate::compacted::key_index::KeyIndex;
-use crate::compacted::key_index::each_key;
+use crate::compacted::key_index::{KeyIndex, each_key};
 use crate::compacted::key_table::KeyEntry;
 use crate::compacted::pass_error::PassError;
 use crate::error::ReadError;
-use crate::log::LogReader;
-use crate::log::ReadOutcome;
+use crate::log::{LogReader, ReadOutcome};
 use crate::read_mode::ReadMode;
 
 /// Bytes of records that are indexed at once.

@@ -4,27 +4,17 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
+use quorate_protocol::{ByteSize, Offset, RecordBatch};
 
-use crate::compacted::key_index::IndexedRange;
-use crate::compacted::key_index::KeyIndex;
+use crate::compacted::key_index::{IndexedRange, KeyIndex};
 use crate::compacted::key_merge::KeyMerge;
-use crate::compacted::key_table::KeyScan;
-use crate::compacted::key_table::KeyTableWriter;
-use crate::compacted::manifest::CompactionOrder;
-use crate::compacted::manifest::FileSum;
-use crate::compacted::manifest::Manifest;
-use crate::compacted::manifest::keys_path;
-use crate::compacted::manifest::part_path;
-use crate::compacted::part::PartHead;
-use crate::compacted::part::PartWriter;
+use crate::compacted::key_table::{KeyScan, KeyTableWriter};
+use crate::compacted::manifest::{CompactionOrder, FileSum, Manifest, keys_path, part_path};
+use crate::compacted::part::{PartHead, PartWriter};
 use crate::compacted::pass_error::PassError;
 use crate::error::ReadError;
 use crate::file::Staged;
-use crate::log::LogReader;
-use crate::log::ReadOutcome;
+use crate::log::{LogReader, ReadOutcome};
 use crate::read_mode::ReadMode;
 
 /// Bytes of records that one step reads.

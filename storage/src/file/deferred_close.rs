@@ -5,8 +5,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::sync::Arc;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use super::thread_pool::ThreadPool;
 
@@ -49,10 +48,7 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
-    use crate::file::Access;
-    use crate::file::DiskStorage;
-    use crate::file::IoPool;
-    use crate::file::Storage;
+    use crate::file::{Access, DiskStorage, IoPool, Storage};
 
     /// The names of the files in a directory that this process has open.
     fn open_files(dir: &Path) -> Vec<String> {

@@ -4,10 +4,7 @@ use std::io;
 use std::path::Path;
 
 use rustix::fd::OwnedFd;
-use rustix::fs::AtFlags;
-use rustix::fs::Mode;
-use rustix::fs::OFlags;
-use rustix::fs::StatxFlags;
+use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags};
 
 use crate::layout::in_memory;
 

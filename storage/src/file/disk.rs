@@ -1,33 +1,22 @@
 //! Storage on the file systems of the machine: buffered I/O on its own threads.
 
-use std::fs;
-use std::io;
-use std::io::IoSlice;
-use std::io::IoSliceMut;
+use std::io::{IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
+use std::{fs, io};
 
 use parking_lot::Mutex;
 use rustix::fs::Advice;
-use rustix::io::Errno;
-use rustix::io::ReadWriteFlags;
+use rustix::io::{Errno, ReadWriteFlags};
 
-use super::Access;
-use super::BootId;
-use super::DirEntry;
-use super::File;
-use super::IoPool;
-use super::Space;
-use super::Storage;
-use super::Work;
 use super::deferred_close::DeferredClose;
-use super::direct;
 use super::fault::lacks_files;
 use super::thread_pool::ThreadPool;
+use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work, direct};
 
 const FLUSH_THREADS_MAX: usize = 16;
 const READ_THREADS_MAX: usize = 4;

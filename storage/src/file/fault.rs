@@ -2,8 +2,7 @@
 //! fatal (the volume must no longer be used).
 
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 

@@ -31,16 +31,10 @@ pub use simulated::Crash;
 #[cfg(feature = "simulation")]
 pub use simulated::SimulatedStorage;
 
-pub(crate) use fault::Fault;
-pub(crate) use fault::is_temporary;
-pub(crate) use replace::Staged;
-pub(crate) use replace::TEMPORARY;
-pub(crate) use replace::create_dir_durably;
-pub use replace::read_file;
-pub(crate) use replace::replace;
-pub use replace::write_file;
-pub use reserve::CheckSpace;
-pub use reserve::ReservedStorage;
+pub(crate) use fault::{Fault, is_temporary};
+pub(crate) use replace::{Staged, TEMPORARY, create_dir_durably, replace};
+pub use replace::{read_file, write_file};
+pub use reserve::{CheckSpace, ReservedStorage};
 
 /// How a file is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

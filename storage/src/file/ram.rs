@@ -7,23 +7,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::io::IoSlice;
 use std::ops::Bound;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
-use super::Access;
-use super::BootId;
-use super::DirEntry;
-use super::File;
-use super::IoPool;
-use super::Space;
-use super::Storage;
-use super::Work;
+use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
 
 const PAGE: usize = 16 << 10;
 

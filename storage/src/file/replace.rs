@@ -4,14 +4,10 @@
 
 use std::io;
 use std::io::IoSlice;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::Access;
-use super::Fault;
-use super::File;
-use super::Storage;
+use super::{Access, Fault, File, Storage};
 
 /// Extension of a temporary name. A file that still has it after a crash was never used.
 pub(crate) const TEMPORARY: &str = "tmp";

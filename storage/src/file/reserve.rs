@@ -5,27 +5,17 @@
 //! may take at most a quarter of what is left, so that large writes (records) cannot use up what
 //! small ones need.
 
-use std::fmt;
-use std::io;
 use std::io::IoSlice;
 use std::ops::Range;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fmt, io};
 
 use parking_lot::Mutex;
 
-use super::Access;
-use super::BootId;
-use super::DirEntry;
-use super::File;
-use super::IoPool;
-use super::Space;
-use super::Storage;
-use super::Work;
 use super::fault::is_full;
+use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
 
 /// The full length of the reserve. The votes and first entries of a thousand partitions need about as much.
 const RESERVE_BYTES: u64 = 4 << 20;

@@ -2,23 +2,17 @@
 
 use std::io;
 use std::io::IoSlice;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::LogIndex;
 
 use super::preallocation::Preallocation;
-use crate::file::Fault;
-use crate::file::File;
-use crate::layout::Crc;
-use crate::layout::in_memory;
-use crate::segment::DurableMark;
-use crate::segment::LogCursor;
-use crate::segment::MARK_SECTORS;
-use crate::segment::PAGE;
-use crate::segment::SUCCESSOR_SECTOR;
-use crate::segment::encode_successor;
+use crate::file::{Fault, File};
+use crate::layout::{Crc, in_memory};
+use crate::segment::{
+    DurableMark, LogCursor, MARK_SECTORS, PAGE, SUCCESSOR_SECTOR, encode_successor,
+};
 
 const CHUNK: usize = 1 << 20;
 /// The page cache is released when so many more bytes are durable.

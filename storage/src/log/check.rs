@@ -1,15 +1,11 @@
 //! Validates entries before they are written. The check is as strict as recovery, so that recovery
 //! accepts everything that was written.
 
-use quorate_protocol::BATCH_BYTES_MAX;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
+use quorate_protocol::{BATCH_BYTES_MAX, LogIndex, Offset, Term};
 
 use super::shared::SegmentMap;
 use super::writer::LogWriter;
-use crate::entry::Entry;
-use crate::entry::EntryKind;
+use crate::entry::{Entry, EntryKind};
 use crate::error::CheckError;
 use crate::segment::LogCursor;
 

@@ -4,19 +4,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::replica_file::holds_entries;
-use super::replica_file::read_replica;
-use super::replica_file::replica_path;
-use super::replica_file::write_replica;
-use super::segment_file::first_header;
-use super::segment_file::stage_segment;
-use crate::checkpoint::Checkpoint;
-use crate::checkpoint::CheckpointStore;
-use crate::error::CreateError;
-use crate::error::OpenError;
-use crate::file::Fault;
-use crate::file::Storage;
-use crate::file::create_dir_durably;
+use super::replica_file::{holds_entries, read_replica, replica_path, write_replica};
+use super::segment_file::{first_header, stage_segment};
+use crate::checkpoint::{Checkpoint, CheckpointStore};
+use crate::error::{CreateError, OpenError};
+use crate::file::{Fault, Storage, create_dir_durably};
 use crate::identity::LogIdentity;
 use crate::segment::segment_path;
 

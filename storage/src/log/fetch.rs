@@ -4,24 +4,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
+use quorate_protocol::{HybridTime, LogIndex, Offset, RecordBatch};
 
 use super::segment_state::Segment;
 use super::shared::SegmentMap;
-use crate::entry::Entry;
-use crate::entry::EntryKind;
+use crate::entry::{Entry, EntryKind};
 use crate::file::File;
-use crate::index::IndexEntry;
-use crate::index::STRIDE;
+use crate::index::{IndexEntry, STRIDE};
 use crate::layout::in_memory;
 use crate::read_mode::ReadMode;
-use crate::segment::BatchSummary;
-use crate::segment::FRAME_LEN;
-use crate::segment::Frame;
-use crate::segment::LogCursor;
+use crate::segment::{BatchSummary, FRAME_LEN, Frame, LogCursor};
 
 /// Maximum length of one read, except for a single longer batch.
 const READ_BYTES_MAX: u64 = 16 << 20;

@@ -25,30 +25,15 @@ mod unflushed;
 mod unmarked;
 mod writer;
 
-pub use create::create_log;
-pub use create::log_exists;
-pub use create::log_identity;
-pub use open::OpenedLog;
-pub use open::Recovery;
-pub use open::open_committed_log;
-pub use open::open_log;
-pub use reader::LogReader;
-pub use reader::ReadOutcome;
-pub use reader::SegmentInfo;
+pub use create::{create_log, log_exists, log_identity};
+pub use open::{OpenedLog, Recovery, open_committed_log, open_log};
+pub use reader::{LogReader, ReadOutcome, SegmentInfo};
 pub use recovery::TornTail;
-pub use snapshot::InstallError;
-pub use snapshot::SnapshotExport;
-pub use snapshot::SnapshotExportError;
-pub use snapshot::SnapshotImport;
-pub use snapshot::SnapshotImportError;
-pub use snapshot::SnapshotVerifier;
-pub use snapshot::VerifiedSnapshot;
-pub use snapshot::discard_incoming;
-pub use snapshot::install_snapshot;
-pub use snapshot::reopen_log;
-pub use unflushed::mark_flushed;
-pub use unflushed::mark_unflushed;
-pub use unflushed::may_have_lost_writes;
+pub use snapshot::{
+    InstallError, SnapshotExport, SnapshotExportError, SnapshotImport, SnapshotImportError,
+    SnapshotVerifier, VerifiedSnapshot, discard_incoming, install_snapshot, reopen_log,
+};
+pub use unflushed::{mark_flushed, mark_unflushed, may_have_lost_writes};
 pub use writer::LogWriter;
 
 use std::time::Duration;

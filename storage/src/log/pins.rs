@@ -3,10 +3,8 @@
 //! Pins are kept in memory only. After a crash, segments whose removal was deferred are part of the log again, until it
 //! is trimmed again.
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
-use std::path::Path;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, VecDeque};
+use std::path::{Path, PathBuf};
 
 use quorate_protocol::LogIndex;
 

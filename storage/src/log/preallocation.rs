@@ -8,17 +8,12 @@
 use std::io;
 use std::io::IoSlice;
 use std::ops::Range;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::file::Access;
-use crate::file::File;
-use crate::file::IoPool;
-use crate::file::Storage;
-use crate::file::is_temporary;
+use crate::file::{Access, File, IoPool, Storage, is_temporary};
 use crate::segment::PAGE;
 
 const CHUNK_MIN: u64 = 64 << 10;

@@ -5,20 +5,12 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
+use quorate_protocol::{ByteSize, HybridTime, LogIndex, Offset, RecordBatch};
 
-use super::fetch::Frames;
-use super::fetch::ReadPlan;
-use super::fetch::ReadSpan;
-use super::fetch::ReadTarget;
+use super::fetch::{Frames, ReadPlan, ReadSpan, ReadTarget};
 use super::sealed::IndexSource;
 use super::segment_state::Segment;
-use super::shared::SegmentMap;
-use super::shared::SharedLog;
+use super::shared::{SegmentMap, SharedLog};
 use crate::compacted::view::CompactedRead;
 use crate::entry::Entry;
 use crate::error::ReadError;

@@ -4,37 +4,22 @@
 //! An invalid frame after the durable mark is a torn write: it is removed with everything after it. An
 //! invalid frame before the mark, or in a sealed segment, is damage: it is reported and never skipped.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
+use quorate_protocol::{HybridTime, LogIndex};
 
 use super::segment_file::clear_successor_mark;
-use super::segment_state::Loaded;
-use super::segment_state::Segment;
+use super::segment_state::{Loaded, Segment};
 use crate::error::OpenError;
-use crate::file::Access;
-use crate::file::File;
-use crate::file::Storage;
+use crate::file::{Access, File, Storage};
 use crate::identity::LogIdentity;
 use crate::index::SparseIndex;
-use crate::layout::Crc;
-use crate::layout::ZEROS;
-use crate::layout::in_memory;
-use crate::segment::DurableMark;
-use crate::segment::FRAME_LEN;
-use crate::segment::Footer;
-use crate::segment::Frame;
-use crate::segment::LogCursor;
-use crate::segment::MARK_SECTORS;
-use crate::segment::PAGE;
-use crate::segment::SegmentHeader;
-use crate::segment::TRAILER_LEN;
-use crate::segment::decode_reuse;
-use crate::segment::decode_successor;
-use crate::segment::segment_path;
+use crate::layout::{Crc, ZEROS, in_memory};
+use crate::segment::{
+    DurableMark, FRAME_LEN, Footer, Frame, LogCursor, MARK_SECTORS, PAGE, SegmentHeader,
+    TRAILER_LEN, decode_reuse, decode_successor, segment_path,
+};
 
 pub(super) const CHUNK: usize = 1 << 20;
 /// Maximum length of a footer: that of a 4 GiB segment of smallest frames, each with a new term.

@@ -1,28 +1,16 @@
 //! `replica.json`: which replica of which group a log belongs to. Written last, so without it there is no log.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{GroupId, GroupTag, ReplicaId};
 use serde_json::json;
 
 use crate::error::OpenError;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::Storage;
-use crate::file::replace;
+use crate::file::{Access, Fault, Storage, replace};
 use crate::identity::LogIdentity;
-use crate::json_file::FORMAT;
-use crate::json_file::fields;
-use crate::json_file::number;
-use crate::json_file::read_small;
-use crate::json_file::text;
+use crate::json_file::{FORMAT, fields, number, read_small, text};
 use crate::layout::in_memory;
-use crate::segment::PAGE;
-use crate::segment::segment_base;
-use crate::segment::segment_path;
+use crate::segment::{PAGE, segment_base, segment_path};
 
 const FILE: &str = "replica.json";
 

@@ -3,22 +3,15 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::BATCH_HEADER_LEN;
-use quorate_protocol::LogIndex;
+use quorate_protocol::{BATCH_HEADER_LEN, LogIndex};
 
 use super::segment_state::Loaded;
 use super::shared::SharedLog;
 use crate::error::ReadError;
-use crate::file::Access;
-use crate::file::File;
-use crate::index::IndexSeal;
-use crate::index::SparseIndex;
+use crate::file::{Access, File};
+use crate::index::{IndexSeal, SparseIndex};
 use crate::layout::in_memory;
-use crate::segment::FRAME_LEN;
-use crate::segment::LogCursor;
-use crate::segment::SegmentHeader;
-use crate::segment::index_path;
-use crate::segment::segment_path;
+use crate::segment::{FRAME_LEN, LogCursor, SegmentHeader, index_path, segment_path};
 
 /// Bytes read at a time during a walk over frames.
 const WALK_BYTES: usize = 256 << 10;

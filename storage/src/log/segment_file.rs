@@ -6,19 +6,12 @@ use std::path::Path;
 use quorate_protocol::HybridTime;
 
 use crate::checkpoint::Checkpoint;
-use crate::file::Fault;
-use crate::file::File;
-use crate::file::Staged;
-use crate::file::Storage;
+use crate::file::{Fault, File, Staged, Storage};
 use crate::identity::LogIdentity;
 use crate::layout::in_memory;
-use crate::segment::DurableMark;
-use crate::segment::LogCursor;
-use crate::segment::MARK_SECTORS;
-use crate::segment::PAGE;
-use crate::segment::SECTOR;
-use crate::segment::SUCCESSOR_SECTOR;
-use crate::segment::SegmentHeader;
+use crate::segment::{
+    DurableMark, LogCursor, MARK_SECTORS, PAGE, SECTOR, SUCCESSOR_SECTOR, SegmentHeader,
+};
 
 /// The header of the first segment after a checkpoint.
 pub(crate) fn first_header(identity: LogIdentity, checkpoint: &Checkpoint) -> SegmentHeader {

@@ -1,23 +1,13 @@
 //! The state of one segment in memory.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
+use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
 use crate::file::File;
-use crate::index::IndexSeal;
-use crate::index::SparseIndex;
-use crate::segment::BatchSummary;
-use crate::segment::Footer;
-use crate::segment::Frame;
-use crate::segment::LogCursor;
-use crate::segment::SegmentHeader;
-use crate::segment::segment_path;
+use crate::index::{IndexSeal, SparseIndex};
+use crate::segment::{BatchSummary, Footer, Frame, LogCursor, SegmentHeader, segment_path};
 
 /// File handle and index of a segment. The active segment always has them, a sealed one only while it is
 /// read.

@@ -3,26 +3,19 @@
 //! The lock is held only to look up segments and to add written frames, never during I/O.
 
 use std::collections::VecDeque;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use parking_lot::RwLock;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
+use parking_lot::{Mutex, RwLock};
+use quorate_protocol::{LogIndex, Offset};
 
 use super::pins::SegmentPins;
-use super::segment_state::Loaded;
-use super::segment_state::Segment;
+use super::segment_state::{Loaded, Segment};
 use crate::compacted::PassError;
 use crate::compacted::key_index::KeyIndex;
 use crate::compacted::manifest::Manifest;
 use crate::compacted::view::CompactedView;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::IoPool;
-use crate::file::Storage;
+use crate::file::{Access, Fault, IoPool, Storage};
 use crate::identity::LogIdentity;
 
 /// Maximum number of sealed segments whose handle and index are kept in memory.

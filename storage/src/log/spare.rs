@@ -5,25 +5,16 @@
 //! has rolled segments between two removals, and none if it is idle or the volume is low on space.
 //! They hold deleted records, so they expire.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
+use quorate_protocol::{HybridTime, LogIndex};
 
 use super::preallocation::has_ample_space;
 use super::segment_file::first_page;
-use crate::file::Fault;
-use crate::file::Staged;
-use crate::file::Storage;
-use crate::file::TEMPORARY;
+use crate::file::{Fault, Staged, Storage, TEMPORARY};
 use crate::layout::in_memory;
-use crate::segment::DurableMark;
-use crate::segment::LogCursor;
-use crate::segment::REUSE_SECTOR;
-use crate::segment::SegmentHeader;
-use crate::segment::encode_reuse;
+use crate::segment::{DurableMark, LogCursor, REUSE_SECTOR, SegmentHeader, encode_reuse};
 
 /// How long the bytes of a removed segment stay, in a spare file and then after the frames of the
 /// segment that reuses the file.

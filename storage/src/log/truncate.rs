@@ -1,36 +1,22 @@
 //! The infrequent operations of a writer: rolling to a new segment, and truncating entries that a
 //! new leader has replaced.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
+use quorate_protocol::{HybridTime, LogIndex};
 
 use super::LogWriter;
 use super::active_file::ActiveFile;
-use super::sealed::FrameWalker;
-use super::sealed::IndexSource;
-use super::segment_file::clear_successor_mark;
-use super::segment_file::read_mark;
-use super::segment_file::stage_segment;
-use super::segment_state::Loaded;
-use super::segment_state::Segment;
+use super::sealed::{FrameWalker, IndexSource};
+use super::segment_file::{clear_successor_mark, read_mark, stage_segment};
+use super::segment_state::{Loaded, Segment};
 use crate::entry::Entry;
 use crate::error::ReadError;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::File;
-use crate::index::IndexEntry;
-use crate::index::IndexSeal;
-use crate::index::SparseIndex;
+use crate::file::{Access, Fault, File};
+use crate::index::{IndexEntry, IndexSeal, SparseIndex};
 use crate::layout::Crc;
-use crate::segment::LogCursor;
-use crate::segment::SegmentHeader;
-use crate::segment::SegmentRoller;
-use crate::segment::frame_len;
-use crate::segment::index_path;
+use crate::segment::{LogCursor, SegmentHeader, SegmentRoller, frame_len, index_path};
 
 impl LogWriter {
     /// Seals the active segment and begins the next one, for an entry. The new file is durable under a temporary name

@@ -4,15 +4,11 @@
 //! The file exists from before the first unflushed write until a flush has covered the last one.
 
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::error::WriteError;
-use crate::file::Access;
-use crate::file::BootId;
-use crate::file::Storage;
-use crate::file::replace;
+use crate::file::{Access, BootId, Storage, replace};
 
 const FILE: &str = "unflushed";
 const BYTES: usize = 16;
@@ -65,8 +61,7 @@ fn path(dir: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::file::Crash;
-    use crate::file::SimulatedStorage;
+    use crate::file::{Crash, SimulatedStorage};
 
     #[test]
     fn writes_may_be_lost_only_after_a_reboot_without_a_flush() {

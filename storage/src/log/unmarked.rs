@@ -8,18 +8,12 @@ use std::io;
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use super::recovery::CHUNK;
-use super::recovery::SegmentScan;
+use super::recovery::{CHUNK, SegmentScan};
 use super::segment_file::first_page;
 use crate::error::OpenError;
-use crate::file::Fault;
-use crate::file::File;
-use crate::file::Staged;
-use crate::file::Storage;
+use crate::file::{Fault, File, Staged, Storage};
 use crate::layout::Crc;
-use crate::segment::DurableMark;
-use crate::segment::MARK_SECTORS;
-use crate::segment::PAGE;
+use crate::segment::{DurableMark, MARK_SECTORS, PAGE};
 
 impl SegmentScan {
     /// Makes sure that the valid frames are durable, and removes everything after them but preallocated zeros.

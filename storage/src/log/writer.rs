@@ -17,22 +17,13 @@ use super::preallocation::has_ample_space;
 use super::shared::SharedLog;
 use super::spare::SpareFiles;
 use crate::entry::Entry;
-use crate::error::CheckError;
-use crate::error::TrimError;
-use crate::error::WriteError;
+use crate::error::{CheckError, TrimError, WriteError};
 use crate::file::Fault;
-use crate::layout::ZEROS;
-use crate::layout::in_memory;
-use crate::segment::BatchSummary;
-use crate::segment::DurableMark;
-use crate::segment::FRAME_LEN;
-use crate::segment::Frame;
-use crate::segment::LogCursor;
-use crate::segment::PADDING;
-use crate::segment::SegmentRoller;
-use crate::segment::checkpoint_path;
-use crate::segment::index_path;
-use crate::segment::padded;
+use crate::layout::{ZEROS, in_memory};
+use crate::segment::{
+    BatchSummary, DurableMark, FRAME_LEN, Frame, LogCursor, PADDING, SegmentRoller,
+    checkpoint_path, index_path, padded,
+};
 
 /// Batches up to this length are copied next to their frame, which is cheaper than one more slice.
 const COPY_MAX: usize = 2048;

@@ -1,15 +1,8 @@
 //! A position between two entries, and the checks that the next frame must pass.
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
+use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
-use super::BatchSummary;
-use super::FRAME_LEN;
-use super::Frame;
-use super::PAGE;
-use super::SegmentHeader;
+use super::{BatchSummary, FRAME_LEN, Frame, PAGE, SegmentHeader};
 use crate::entry::EntryKind;
 
 /// The state of the log at a position in a segment.

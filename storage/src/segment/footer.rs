@@ -1,15 +1,9 @@
 //! The footer of a sealed segment: everything that opening a log needs to know about the segment,
 //! so that its frames need not be read.
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
+use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
-use crate::layout::in_memory;
+use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
 
 const MAGIC: &[u8; 8] = b"QRTFOOT\x01";
 /// Length of the fixed part, which is at the end of the file. The changes of term are before it.

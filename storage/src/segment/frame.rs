@@ -1,18 +1,10 @@
 //! Frames: each holds one entry and a chain value, so that a frame left over from an overwritten tail can
 //! never follow a newer one.
 
-use quorate_protocol::BATCH_BYTES_MAX;
-use quorate_protocol::BATCH_HEADER_LEN;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
+use quorate_protocol::{BATCH_BYTES_MAX, BATCH_HEADER_LEN, HybridTime, LogIndex, Offset, Term};
 
 use crate::entry::EntryKind;
-use crate::layout::Crc;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::crc32c;
+use crate::layout::{Crc, FieldReader, FieldWriter, crc32c};
 
 /// Length of the frame header; the batch follows it.
 pub(crate) const FRAME_LEN: usize = 24;

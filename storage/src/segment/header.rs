@@ -1,16 +1,10 @@
 //! The header of a segment, in its static sector: which log it belongs to and where it begins.
 //! Written once.
 
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
+use quorate_protocol::{GroupId, GroupTag, LogIndex, Offset, Term};
 
 use super::SECTOR;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
+use crate::layout::{FieldReader, FieldWriter, checked};
 
 const MAGIC: &[u8; 8] = b"QRTSEGM\x01";
 const VERSION: u16 = 1;

@@ -5,11 +5,8 @@
 
 use quorate_protocol::LogIndex;
 
-use super::LogCursor;
-use super::SECTOR;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
+use super::{LogCursor, SECTOR};
+use crate::layout::{FieldReader, FieldWriter, checked};
 
 const MAGIC: u32 = 0x4b52_4d51;
 const MARK_LEN: usize = 28;

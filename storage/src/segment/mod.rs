@@ -14,28 +14,16 @@ mod roller;
 mod successor;
 
 pub(crate) use cursor::LogCursor;
-pub(crate) use footer::Footer;
-pub(crate) use footer::TRAILER_LEN;
-pub(crate) use frame::BatchSummary;
-pub(crate) use frame::FRAME_LEN;
-pub(crate) use frame::Frame;
-pub(crate) use frame::PADDING;
-pub(crate) use frame::batch_is_whole;
+pub(crate) use footer::{Footer, TRAILER_LEN};
 pub use frame::frame_len;
-pub(crate) use frame::padded;
+pub(crate) use frame::{BatchSummary, FRAME_LEN, Frame, PADDING, batch_is_whole, padded};
 pub(crate) use header::SegmentHeader;
-pub(crate) use mark::DurableMark;
-pub(crate) use mark::MARK_SECTORS;
-pub(crate) use reuse::REUSE_SECTOR;
-pub(crate) use reuse::decode_reuse;
-pub(crate) use reuse::encode_reuse;
+pub(crate) use mark::{DurableMark, MARK_SECTORS};
+pub(crate) use reuse::{REUSE_SECTOR, decode_reuse, encode_reuse};
 pub use roller::SegmentRoller;
-pub(crate) use successor::SUCCESSOR_SECTOR;
-pub(crate) use successor::decode_successor;
-pub(crate) use successor::encode_successor;
+pub(crate) use successor::{SUCCESSOR_SECTOR, decode_successor, encode_successor};
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_protocol::LogIndex;
 

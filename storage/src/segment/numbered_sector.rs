@@ -1,9 +1,7 @@
 //! A sector of page 0 that holds one number. The successor mark and the reuse mark are stored like this.
 
 use super::SECTOR;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
+use crate::layout::{FieldReader, FieldWriter, checked};
 
 const LEN: usize = 20;
 

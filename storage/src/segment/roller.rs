@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::HybridTime;
+use quorate_protocol::{ByteSize, HybridTime};
 
-use super::PAGE;
-use super::frame_len;
+use super::{PAGE, frame_len};
 use crate::entry::Entry;
 
 /// Decides for each entry whether it begins a new segment.

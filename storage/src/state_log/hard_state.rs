@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, ReplicaId, Term};
 
 /// The state that a replica must never lose (Raft's hard state).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,15 +3,11 @@
 
 use std::path::PathBuf;
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, ReplicaId, Term};
 
 use super::error::StateLogError;
-use super::hard_state::HardState;
-use super::hard_state::HardStates;
-use crate::starts::DirectoryStart;
-use crate::starts::StartHistory;
+use super::hard_state::{HardState, HardStates};
+use crate::starts::{DirectoryStart, StartHistory};
 
 /// A pseudo-replica whose record holds the start that opened the state log: its number as the term,
 /// its id as the vote. No real replica has this id.

@@ -12,31 +12,18 @@ mod location;
 
 use std::io;
 use std::io::IoSlice;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, ReplicaId, Term};
 
 use crate::error::WriteError;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::File;
-use crate::file::Staged;
-use crate::file::Storage;
-use crate::file::create_dir_durably;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
-use crate::layout::in_memory;
+use crate::file::{Access, Fault, File, Staged, Storage, create_dir_durably};
+use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
 
 pub use self::error::StateLogError;
-pub use self::hard_state::HardState;
-pub use self::hard_state::HardStates;
-pub use self::location::StateLogExpectation;
-pub use self::location::StateLogLocation;
+pub use self::hard_state::{HardState, HardStates};
+pub use self::location::{StateLogExpectation, StateLogLocation};
 
 const FILE_MAGIC: &[u8; 8] = b"QRTSTAT\x02";
 /// Version 1: the blocks of a new file do not record it as durable.
@@ -344,8 +331,7 @@ fn is_durable_by_a_later_block(bytes: &[u8], bad: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::file::Crash;
-    use crate::file::SimulatedStorage;
+    use crate::file::{Crash, SimulatedStorage};
 
     const PATH: &str = "state/0.log";
 

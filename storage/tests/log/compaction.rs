@@ -5,28 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
-use quorate_protocol::records;
-use quorate_storage::Access;
-use quorate_storage::CompactionOrder;
-use quorate_storage::Crash;
-use quorate_storage::Entry;
-use quorate_storage::LogIdentity;
-use quorate_storage::LogReader;
-use quorate_storage::OpenError;
-use quorate_storage::OpenedLog;
-use quorate_storage::PassError;
-use quorate_storage::ReadError;
-use quorate_storage::ReservedStorage;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::SnapshotImport;
-use quorate_storage::SnapshotVerifier;
-use quorate_storage::Storage;
-use quorate_storage::create_log;
-use quorate_storage::install_snapshot;
+use quorate_protocol::{Offset, RecordBatch, ReplicaId, Term, records};
+use quorate_storage::{
+    Access, CompactionOrder, Crash, Entry, LogIdentity, LogReader, OpenError, OpenedLog, PassError,
+    ReadError, ReservedStorage, SimulatedStorage, SnapshotImport, SnapshotVerifier, Storage,
+    create_log, install_snapshot,
+};
 
 use crate::fixture::*;
 

@@ -3,15 +3,10 @@
 
 use std::sync::Arc;
 
-use quorate_storage::Crash;
-use quorate_storage::Entry;
-use quorate_storage::OpenError;
-use quorate_storage::OpenedLog;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
-use quorate_storage::create_log;
-use quorate_storage::log_exists;
-use quorate_storage::log_identity;
+use quorate_storage::{
+    Crash, Entry, OpenError, OpenedLog, SimulatedStorage, Storage, create_log, log_exists,
+    log_identity,
+};
 
 use crate::fixture::*;
 

@@ -3,16 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_storage::DiskStorage;
-use quorate_storage::Entry;
-use quorate_storage::IoPool;
-use quorate_storage::LogReader;
-use quorate_storage::OpenedLog;
-use quorate_storage::ReadMode;
-use quorate_storage::ReadOutcome;
-use quorate_storage::Storage;
-use quorate_storage::create_log;
-use quorate_storage::open_log;
+use quorate_storage::{
+    DiskStorage, Entry, IoPool, LogReader, OpenedLog, ReadMode, ReadOutcome, Storage, create_log,
+    open_log,
+};
 
 use crate::fixture::*;
 

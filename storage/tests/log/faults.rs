@@ -2,11 +2,7 @@
 
 use std::path::Path;
 
-use quorate_storage::Crash;
-use quorate_storage::DataDir;
-use quorate_storage::DataDirError;
-use quorate_storage::StorageIdentity;
-use quorate_storage::WriteError;
+use quorate_storage::{Crash, DataDir, DataDirError, StorageIdentity, WriteError};
 
 use crate::fixture::*;
 

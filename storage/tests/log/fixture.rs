@@ -1,44 +1,19 @@
 //! Helpers of all tests: entries, logs and comparisons.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::ByteSize;
-use quorate_protocol::Codec;
-use quorate_protocol::ControlRecord;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Sequence;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
-use quorate_protocol::control_batch;
-use quorate_storage::Checkpoint;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
-use quorate_storage::LogConfig;
-use quorate_storage::LogIdentity;
-use quorate_storage::LogReader;
-use quorate_storage::OpenError;
-use quorate_storage::OpenedLog;
-use quorate_storage::ReadMode;
-use quorate_storage::ReadOutcome;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
-use quorate_storage::create_log;
-use quorate_storage::open_log;
+use quorate_protocol::{
+    BatchBuilder, BatchIdentity, ByteSize, Codec, ControlRecord, GroupId, GroupTag, HybridTime,
+    LogIndex, Offset, ProducerEpoch, ProducerId, RecordBatch, RecordDraft, ReplicaId, Sequence,
+    Stamp, Term, control_batch,
+};
+use quorate_storage::{
+    Checkpoint, Entry, EntryKind, LogConfig, LogIdentity, LogReader, OpenError, OpenedLog,
+    ReadMode, ReadOutcome, SimulatedStorage, Storage, create_log, open_log,
+};
 
 pub const DIR: &str = "g/7-0000000000000009";
 pub const IDENTITY: LogIdentity = LogIdentity {

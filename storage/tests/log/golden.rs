@@ -1,16 +1,9 @@
 //! Files written by earlier versions, kept forever: every later version must be able to read them.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
-use quorate_storage::DataDir;
-use quorate_storage::DiskStorage;
-use quorate_storage::HardState;
-use quorate_storage::StateLog;
-use quorate_storage::Storage;
+use quorate_protocol::{LogIndex, ReplicaId, Term};
+use quorate_storage::{DataDir, DiskStorage, HardState, StateLog, Storage};
 use std::sync::Arc;
 
 use crate::fixture::*;

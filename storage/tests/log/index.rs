@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_storage::Entry;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
+use quorate_storage::{Entry, SimulatedStorage, Storage};
 
 use crate::fixture::*;
 

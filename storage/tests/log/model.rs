@@ -4,12 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use quorate_storage::Crash;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
-use quorate_storage::OpenedLog;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
+use quorate_storage::{Crash, Entry, EntryKind, OpenedLog, SimulatedStorage, Storage};
 
 use crate::fixture::*;
 

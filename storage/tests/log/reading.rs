@@ -1,13 +1,7 @@
 //! Reads by offset, entry and time, over several segments.
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Term;
-use quorate_storage::EntryKind;
-use quorate_storage::ReadError;
-use quorate_storage::ReadMode;
-use quorate_storage::SegmentRoller;
-use quorate_storage::WriteError;
+use quorate_protocol::{HybridTime, LogIndex, Term};
+use quorate_storage::{EntryKind, ReadError, ReadMode, SegmentRoller, WriteError};
 
 use crate::fixture::*;
 

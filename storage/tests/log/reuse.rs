@@ -4,11 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_storage::Crash;
-use quorate_storage::Entry;
-use quorate_storage::OpenedLog;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
+use quorate_storage::{Crash, Entry, OpenedLog, SimulatedStorage, Storage};
 
 use crate::fixture::*;
 

@@ -3,12 +3,7 @@
 use std::sync::Arc;
 
 use quorate_protocol::LogIndex;
-use quorate_storage::Crash;
-use quorate_storage::Entry;
-use quorate_storage::OpenError;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
-use quorate_storage::open_committed_log;
+use quorate_storage::{Crash, Entry, OpenError, SimulatedStorage, Storage, open_committed_log};
 
 use crate::fixture::*;
 

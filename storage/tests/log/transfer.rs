@@ -4,31 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::SnapshotFile;
-use quorate_protocol::SnapshotFileKind;
-use quorate_protocol::Term;
-use quorate_storage::Crash;
-use quorate_storage::Entry;
-use quorate_storage::InstallError;
-use quorate_storage::LogIdentity;
-use quorate_storage::LogReader;
-use quorate_storage::OpenError;
-use quorate_storage::OpenedLog;
-use quorate_storage::ReadMode;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::SnapshotExport;
-use quorate_storage::SnapshotExportError;
-use quorate_storage::SnapshotImport;
-use quorate_storage::SnapshotImportError;
-use quorate_storage::SnapshotVerifier;
-use quorate_storage::Storage;
-use quorate_storage::VerifiedSnapshot;
-use quorate_storage::create_log;
-use quorate_storage::install_snapshot;
-use quorate_storage::open_log;
-use quorate_storage::reopen_log;
+use quorate_protocol::{LogIndex, ReplicaId, SnapshotFile, SnapshotFileKind, Term};
+use quorate_storage::{
+    Crash, Entry, InstallError, LogIdentity, LogReader, OpenError, OpenedLog, ReadMode,
+    SimulatedStorage, SnapshotExport, SnapshotExportError, SnapshotImport, SnapshotImportError,
+    SnapshotVerifier, Storage, VerifiedSnapshot, create_log, install_snapshot, open_log,
+    reopen_log,
+};
 
 use crate::fixture::*;
 

@@ -8,10 +8,7 @@ use std::io;
 use std::io::Write;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Group;
-use quorate::GroupRecord;
-use quorate::PartitionNotices;
+use quorate::{Client, Group, GroupRecord, PartitionNotices};
 use tokio::runtime::Handle;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;

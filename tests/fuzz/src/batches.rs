@@ -1,7 +1,6 @@
 //! Fuzzes record batches, also with corrected checksums, so that the input reaches the code after the check.
 
-use bytes::Bytes;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use quorate_protocol::*;
 
 const STAMP: Stamp = Stamp {

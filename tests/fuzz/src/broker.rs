@@ -6,17 +6,12 @@
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorate::Client;
-use quorate_broker::Broker;
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
 use quorate_broker::config::Config;
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
-use quorate_certs::Initialised;
+use quorate_broker::{Broker, Environment, InitMode};
+use quorate_certs::{BrokerRequest, InitRequest, Initialised};
 use quorate_storage::SimulatedStorage;
 
 fn main() {

@@ -3,28 +3,17 @@
 //! The input is a list of changes to the golden files of disk version 1, with eight bytes per change. If the log
 //! opens, an entry is appended, and a second opening must find exactly that log.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::ControlRecord;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::Stamp;
-use quorate_protocol::control_batch;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
-use quorate_storage::LogConfig;
-use quorate_storage::LogReader;
-use quorate_storage::OpenedLog;
-use quorate_storage::ReadMode;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
-use quorate_storage::log_identity;
-use quorate_storage::open_log;
+use quorate_protocol::{
+    ByteSize, ControlRecord, HybridTime, LogIndex, Offset, Stamp, control_batch,
+};
+use quorate_storage::{
+    Entry, EntryKind, LogConfig, LogReader, OpenedLog, ReadMode, SimulatedStorage, Storage,
+    log_identity, open_log,
+};
 
 use crate::checksums;
 
@@ -88,9 +77,7 @@ pub fn run(input: &[u8]) {
     let memory = Arc::new(SimulatedStorage::inline());
     let storage: Arc<dyn Storage> = Arc::clone(&memory) as Arc<dyn Storage>;
     for dir in ["g", DIR] {
-        storage
-            .create_dir(Path::new(dir))
-            .expect("an empty volume");
+        storage.create_dir(Path::new(dir)).expect("an empty volume");
     }
     for (at, (file, (name, _))) in files.iter_mut().zip(FILES).enumerate() {
         let Some(bytes) = file else { continue };

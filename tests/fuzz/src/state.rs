@@ -4,10 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_protocol::BrokerId;
-use quorate_storage::DataDir;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::StateLog;
-use quorate_storage::Storage;
+use quorate_storage::{DataDir, SimulatedStorage, StateLog, Storage};
 
 use crate::checksums;
 

@@ -2,12 +2,7 @@
 
 use crate::disasters::scenario;
 use crate::scenario::Scenario;
-use crate::scenario::Step::ClockAhead;
-use crate::scenario::Step::Kill;
-use crate::scenario::Step::PowerCut;
-use crate::scenario::Step::Served;
-use crate::scenario::Step::Start;
-use crate::scenario::Step::Wait;
+use crate::scenario::Step::{ClockAhead, Kill, PowerCut, Served, Start, Wait};
 
 pub(super) const ALL: &[Scenario] = &[
     // Each broker leads for a while, including the one with the wrong clock.

@@ -3,14 +3,7 @@
 use crate::damage::Damage;
 use crate::disasters::scenario;
 use crate::scenario::Scenario;
-use crate::scenario::Step::Corrupt;
-use crate::scenario::Step::FailFlush;
-use crate::scenario::Step::Kill;
-use crate::scenario::Step::PowerCut;
-use crate::scenario::Step::PowerCutAll;
-use crate::scenario::Step::Served;
-use crate::scenario::Step::Start;
-use crate::scenario::Step::Wait;
+use crate::scenario::Step::{Corrupt, FailFlush, Kill, PowerCut, PowerCutAll, Served, Start, Wait};
 
 pub(super) const ALL: &[Scenario] = &[
     scenario(

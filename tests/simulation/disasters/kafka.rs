@@ -2,14 +2,7 @@
 
 use crate::disasters::scenario;
 use crate::scenario::Scenario;
-use crate::scenario::Step::FailWrite;
-use crate::scenario::Step::Kill;
-use crate::scenario::Step::PauseClient;
-use crate::scenario::Step::PowerCut;
-use crate::scenario::Step::Reorder;
-use crate::scenario::Step::Served;
-use crate::scenario::Step::Start;
-use crate::scenario::Step::Wait;
+use crate::scenario::Step::{FailWrite, Kill, PauseClient, PowerCut, Reorder, Served, Start, Wait};
 
 pub(super) const ALL: &[Scenario] = &[
     // The last running replica lacks records, and the others must not truncate theirs to match it.

@@ -15,8 +15,7 @@ use quorate::AckLevel;
 
 use crate::large_topic;
 use crate::operator::Task;
-use crate::scenario::Scenario;
-use crate::scenario::Step;
+use crate::scenario::{Scenario, Step};
 use crate::workload::Plan;
 
 const FAMILIES: [&[Scenario]; 9] = [

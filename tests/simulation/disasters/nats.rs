@@ -1,22 +1,12 @@
 //! Failures of NATS JetStream.
 
 use crate::damage::Damage;
-use crate::disasters::replace_brokers;
-use crate::disasters::scenario;
+use crate::disasters::{replace_brokers, scenario};
 use crate::scenario::Scenario;
-use crate::scenario::Step::Corrupt;
-use crate::scenario::Step::Heal;
-use crate::scenario::Step::Isolate;
-use crate::scenario::Step::Kill;
-use crate::scenario::Step::KillClient;
-use crate::scenario::Step::LoseDisk;
-use crate::scenario::Step::Pause;
-use crate::scenario::Step::PowerCut;
-use crate::scenario::Step::PowerCutAll;
-use crate::scenario::Step::Resume;
-use crate::scenario::Step::Served;
-use crate::scenario::Step::Start;
-use crate::scenario::Step::Wait;
+use crate::scenario::Step::{
+    Corrupt, Heal, Isolate, Kill, KillClient, LoseDisk, Pause, PowerCut, PowerCutAll, Resume,
+    Served, Start, Wait,
+};
 
 pub(super) const ALL: &[Scenario] = &[
     // Every replica loses its unflushed records.

@@ -1,18 +1,10 @@
 //! Failures of RabbitMQ.
 
-use crate::disasters::recreate_topics;
-use crate::disasters::scenario;
+use crate::disasters::{recreate_topics, scenario};
 use crate::scenario::Scenario;
-use crate::scenario::Step::Heal;
-use crate::scenario::Step::Isolate;
-use crate::scenario::Step::Kill;
-use crate::scenario::Step::Pause;
-use crate::scenario::Step::PowerCut;
-use crate::scenario::Step::PowerCutAll;
-use crate::scenario::Step::Resume;
-use crate::scenario::Step::Served;
-use crate::scenario::Step::Start;
-use crate::scenario::Step::Wait;
+use crate::scenario::Step::{
+    Heal, Isolate, Kill, Pause, PowerCut, PowerCutAll, Resume, Served, Start, Wait,
+};
 
 pub(super) const ALL: &[Scenario] = &[
     // A topic is deleted and created again while a broker with a replica is down.

@@ -1,19 +1,11 @@
 //! Failures of Raft libraries and of TiKV.
 
 use crate::damage::Damage;
-use crate::disasters::replace_brokers;
-use crate::disasters::scenario;
+use crate::disasters::{replace_brokers, scenario};
 use crate::scenario::Scenario;
-use crate::scenario::Step::Corrupt;
-use crate::scenario::Step::Heal;
-use crate::scenario::Step::Isolate;
-use crate::scenario::Step::Kill;
-use crate::scenario::Step::PowerCut;
-use crate::scenario::Step::Refused;
-use crate::scenario::Step::Reorder;
-use crate::scenario::Step::Served;
-use crate::scenario::Step::Start;
-use crate::scenario::Step::Wait;
+use crate::scenario::Step::{
+    Corrupt, Heal, Isolate, Kill, PowerCut, Refused, Reorder, Served, Start, Wait,
+};
 
 pub(super) const ALL: &[Scenario] = &[
     // Members change while the leader is isolated.

@@ -1,21 +1,11 @@
 //! Failures of Redpanda.
 
-use crate::disasters::ack_by_leader;
-use crate::disasters::retain_little;
-use crate::disasters::scenario;
+use crate::disasters::{ack_by_leader, retain_little, scenario};
 use crate::scenario::Scenario;
-use crate::scenario::Step::Empty;
-use crate::scenario::Step::Fill;
-use crate::scenario::Step::Heal;
-use crate::scenario::Step::Isolate;
-use crate::scenario::Step::Kill;
-use crate::scenario::Step::KillClient;
-use crate::scenario::Step::LoseDisk;
-use crate::scenario::Step::PowerCut;
-use crate::scenario::Step::PowerCutAll;
-use crate::scenario::Step::Served;
-use crate::scenario::Step::Start;
-use crate::scenario::Step::Wait;
+use crate::scenario::Step::{
+    Empty, Fill, Heal, Isolate, Kill, KillClient, LoseDisk, PowerCut, PowerCutAll, Served, Start,
+    Wait,
+};
 
 pub(super) const ALL: &[Scenario] = &[
     scenario(

@@ -2,15 +2,7 @@
 
 use crate::disasters::scenario;
 use crate::scenario::Scenario;
-use crate::scenario::Step::Cut;
-use crate::scenario::Step::Heal;
-use crate::scenario::Step::Kill;
-use crate::scenario::Step::LoseDisk;
-use crate::scenario::Step::Refused;
-use crate::scenario::Step::Served;
-use crate::scenario::Step::Stall;
-use crate::scenario::Step::Start;
-use crate::scenario::Step::Wait;
+use crate::scenario::Step::{Cut, Heal, Kill, LoseDisk, Refused, Served, Stall, Start, Wait};
 
 pub(super) const ALL: &[Scenario] = &[
     scenario(

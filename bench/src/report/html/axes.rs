@@ -1,7 +1,6 @@
 //! Axes that cover all points of their lines.
 
-use crate::report::html::chart::Axis;
-use crate::report::html::chart::ChartLine;
+use crate::report::html::chart::{Axis, ChartLine};
 use crate::report::html::format::ValueUnit;
 use crate::report::html::scale::Scale;
 

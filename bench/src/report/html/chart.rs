@@ -2,8 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::report::html::format::ValueUnit;
-use crate::report::html::format::escape;
+use crate::report::html::format::{ValueUnit, escape};
 use crate::report::html::scale::Scale;
 
 const WIDTH: f64 = 640.0;

@@ -12,10 +12,8 @@ mod tables;
 use std::fmt::Write;
 
 use crate::error::BenchError;
-use crate::report::html::format::ValueUnit;
-use crate::report::html::format::escape;
-use crate::schema::Report;
-use crate::schema::Results;
+use crate::report::html::format::{ValueUnit, escape};
+use crate::schema::{Report, Results};
 
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");

@@ -1,19 +1,12 @@
 //! The charts of a report.
 
 use crate::error::BenchError;
-use crate::report::html::axes::linear_axis;
-use crate::report::html::axes::log_axis;
-use crate::report::html::axes::time_axis;
-use crate::report::html::chart::Chart;
-use crate::report::html::chart::ChartLine;
+use crate::report::html::axes::{linear_axis, log_axis, time_axis};
+use crate::report::html::chart::{Chart, ChartLine};
 use crate::report::html::format::ValueUnit;
-use crate::report::html::quantiles::by_quantile;
-use crate::report::html::quantiles::distribution;
+use crate::report::html::quantiles::{by_quantile, distribution};
 use crate::report::html::rivals;
-use crate::schema::Report;
-use crate::schema::Sample;
-use crate::schema::Second;
-use crate::schema::Usage;
+use crate::schema::{Report, Sample, Second, Usage};
 
 /// The kernel counts CPU time in steps of 10 ms, so rates over shorter intervals than this are inaccurate.
 const SHORTEST_S: f64 = 0.3;

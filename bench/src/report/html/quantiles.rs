@@ -3,9 +3,7 @@
 use crate::error::BenchError;
 use crate::histogram::Latencies;
 use crate::report::html::axes::log_axis;
-use crate::report::html::chart::Axis;
-use crate::report::html::chart::Chart;
-use crate::report::html::chart::ChartLine;
+use crate::report::html::chart::{Axis, Chart, ChartLine};
 use crate::report::html::format::ValueUnit;
 use crate::report::html::scale::Scale;
 use crate::schema::Latency;

@@ -1,17 +1,11 @@
 //! Charts that compare Quorate with other brokers.
 
 use crate::error::BenchError;
-use crate::report::html::axes::log_axis;
-use crate::report::html::axes::time_axis;
-use crate::report::html::chart::Chart;
-use crate::report::html::chart::ChartLine;
+use crate::report::html::axes::{log_axis, time_axis};
+use crate::report::html::chart::{Chart, ChartLine};
 use crate::report::html::format::ValueUnit;
-use crate::report::html::quantiles::by_quantile;
-use crate::report::html::quantiles::distribution;
-use crate::schema::Latency;
-use crate::schema::Report;
-use crate::schema::Results;
-use crate::schema::Second;
+use crate::report::html::quantiles::{by_quantile, distribution};
+use crate::schema::{Latency, Report, Results, Second};
 
 /// Latency by quantile, to the delivery if messages are delivered. Empty for a closed loop, where latency is only the
 /// length of the queue.

@@ -1,11 +1,7 @@
 //! The tables of the page.
 
-use crate::report::html::format::ValueUnit;
-use crate::report::html::format::escape;
-use crate::schema::MetricChange;
-use crate::schema::Report;
-use crate::schema::RivalReport;
-use crate::schema::Spread;
+use crate::report::html::format::{ValueUnit, escape};
+use crate::schema::{MetricChange, Report, RivalReport, Spread};
 
 /// All tables for which the report has values.
 pub(super) fn all(report: &Report) -> String {

@@ -2,23 +2,16 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ChangeGroup;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Generation;
-use quorate_protocol::GroupChangeKind;
-use quorate_protocol::GroupChanged;
-use quorate_protocol::MovedPosition;
-use quorate_protocol::Offset;
-use quorate_protocol::Start;
+use quorate_protocol::{
+    Bounded, ChangeGroup, ErrorCode, Generation, GroupChangeKind, GroupChanged, MovedPosition,
+    Offset, Start,
+};
 use tokio::sync::oneshot;
 
 use crate::consumer_groups::admin::describe::position;
 use crate::consumer_groups::runtime::dispatcher::Input;
-use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::runtime::service::GroupError;
-use crate::metadata::ConsumerGroup;
-use crate::metadata::Metadata;
+use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
+use crate::metadata::{ConsumerGroup, Metadata};
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
 

@@ -1,38 +1,20 @@
 //! Lists and describes consumer groups, for the partitions that this broker leads.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::DescribeGroup;
-use quorate_protocol::GroupDescription;
-use quorate_protocol::GroupList;
-use quorate_protocol::GroupMember;
-use quorate_protocol::GroupMembers;
-use quorate_protocol::GroupPartition;
-use quorate_protocol::GroupSummary;
-use quorate_protocol::GroupWork;
-use quorate_protocol::ListGroupMembers;
-use quorate_protocol::ListGroups;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::PartitionWork;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Bounded, ConsumerGroupId, DescribeGroup, GroupDescription, GroupList, GroupMember,
+    GroupMembers, GroupPartition, GroupSummary, GroupWork, ListGroupMembers, ListGroups, Offset,
+    PartitionId, PartitionWork, Text,
+};
 use tokio::sync::oneshot;
 
 use crate::consumer_groups::admin::viewer::Viewer;
-use crate::consumer_groups::admin::work_counts::OpenRecords;
-use crate::consumer_groups::admin::work_counts::is_queue;
-use crate::consumer_groups::log::lag::GroupPosition;
-use crate::consumer_groups::log::lag::appended;
-use crate::consumer_groups::log::lag::positions;
-use crate::consumer_groups::log::lag::range;
-use crate::consumer_groups::runtime::dispatcher::Input;
-use crate::consumer_groups::runtime::dispatcher::KnownMember;
-use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::runtime::service::GroupError;
+use crate::consumer_groups::admin::work_counts::{OpenRecords, is_queue};
+use crate::consumer_groups::log::lag::{GroupPosition, appended, positions, range};
+use crate::consumer_groups::runtime::dispatcher::{Input, KnownMember};
+use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
 

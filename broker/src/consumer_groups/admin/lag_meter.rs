@@ -9,19 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::GroupId;
-use quorate_protocol::Offset;
-use quorate_protocol::TopicName;
+use quorate_protocol::{ConsumerGroupId, GroupId, Offset, TopicName};
 
-use crate::consumer_groups::admin::work_counts::OpenRecords;
-use crate::consumer_groups::admin::work_counts::is_queue;
-use crate::consumer_groups::log::lag::appended;
-use crate::consumer_groups::log::lag::positions;
-use crate::consumer_groups::log::lag::range;
+use crate::consumer_groups::admin::work_counts::{OpenRecords, is_queue};
+use crate::consumer_groups::log::lag::{appended, positions, range};
 use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::consumer_groups::strategy::events::{PartitionKey, WorkCounts};
 use crate::metadata::ConsumerGroup;
 use crate::metrics::GroupGauges;
 use crate::partition::Partition;

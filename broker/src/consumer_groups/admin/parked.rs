@@ -5,32 +5,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_protocol::AsideList;
-use quorate_protocol::Bounded;
-use quorate_protocol::ChangeGroup;
-use quorate_protocol::DropParked;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupChanged;
-use quorate_protocol::ListAside;
-use quorate_protocol::ListParked;
-use quorate_protocol::Offset;
-use quorate_protocol::ParkedList;
-use quorate_protocol::ParkedRecord;
-use quorate_protocol::PartitionCursor;
-use quorate_protocol::Text;
-use quorate_protocol::offset_runs;
+use quorate_protocol::{
+    AsideList, Bounded, ChangeGroup, DropParked, ErrorCode, GroupChanged, ListAside, ListParked,
+    Offset, ParkedList, ParkedRecord, PartitionCursor, Text, offset_runs,
+};
 
-use crate::consumer_groups::admin::describe::PAGE;
-use crate::consumer_groups::admin::describe::place;
-use crate::consumer_groups::admin::describe::position;
+use crate::consumer_groups::admin::describe::{PAGE, place, position};
 use crate::consumer_groups::admin::viewer::Viewer;
 use crate::consumer_groups::log::lag::range;
-use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::runtime::service::GroupError;
+use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::GroupCursor;
+use crate::partition::cursors::{CursorChange, GroupCursor};
 
 impl ConsumerGroups {
     /// The first page of [`Self::list_parked`], without reasons.

@@ -1,15 +1,11 @@
 //! Reports which partitions this broker leads, so that a client can detect those that no broker has
 //! covered.
 
-use quorate_protocol::Bounded;
-use quorate_protocol::GroupSurvey;
-use quorate_protocol::SurveyGroup;
-use quorate_protocol::TopicSurvey;
+use quorate_protocol::{Bounded, GroupSurvey, SurveyGroup, TopicSurvey};
 
 use crate::consumer_groups::admin::describe::place;
 use crate::consumer_groups::admin::viewer::Viewer;
-use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::runtime::service::GroupError;
+use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
 
 /// A page ends once it has this many topics and led partitions together.
 const ENTRIES_MAX: usize = 4_096;

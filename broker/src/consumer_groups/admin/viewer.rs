@@ -3,15 +3,11 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Permission;
+use quorate_protocol::{ErrorCode, Permission};
 
-use crate::auth::AccessRules;
-use crate::auth::Principal;
-use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::runtime::service::GroupError;
-use crate::metadata::ConsumerGroup;
-use crate::metadata::Topic;
+use crate::auth::{AccessRules, Principal};
+use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
+use crate::metadata::{ConsumerGroup, Topic};
 
 /// The principal that asks about consumer groups.
 #[derive(Debug)]

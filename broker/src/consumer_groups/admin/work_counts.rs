@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_protocol::GroupOrder;
-use quorate_protocol::Offset;
+use quorate_protocol::{GroupOrder, Offset};
 use tokio::sync::oneshot;
 
 use crate::consumer_groups::runtime::dispatcher::Input;
 use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::consumer_groups::strategy::events::{PartitionKey, WorkCounts};
 use crate::metadata::ConsumerGroup;
 
 /// The records of one partition that a group has not settled. The three numbers add up to its lag.

@@ -1,14 +1,9 @@
 //! Reads the delivery times of work queue records before they are leased.
 
-use quorate_protocol::DELIVER_AT_HEADER;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::records;
+use quorate_protocol::{DELIVER_AT_HEADER, Offset, RecordBatch, records};
 
-use crate::consumer_groups::log::lease_reads::refused;
-use crate::consumer_groups::log::lease_reads::report_missing;
-use crate::consumer_groups::strategy::events::LeaseResult;
-use crate::consumer_groups::strategy::events::TimesRead;
+use crate::consumer_groups::log::lease_reads::{refused, report_missing};
+use crate::consumer_groups::strategy::events::{LeaseResult, TimesRead};
 use crate::partition::Partition;
 
 /// How many bytes of records are read at once.

@@ -1,7 +1,6 @@
 //! Computes the lag of consumer groups, counting only records that the partition still stores.
 
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::Offset;
+use quorate_protocol::{ConsumerGroupId, Offset};
 
 use crate::partition::Partition;
 use crate::partition::cursors::GroupCursor;
@@ -77,9 +76,7 @@ pub(crate) fn positions(partition: &Partition) -> Vec<(ConsumerGroupId, GroupPos
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::cursors::CursorChange;
-    use crate::partition::cursors::Cursors;
-    use crate::partition::cursors::encode_changes;
+    use crate::partition::cursors::{CursorChange, Cursors, encode_changes};
 
     #[test]
     fn lag_leaves_out_records_that_retention_removed() {

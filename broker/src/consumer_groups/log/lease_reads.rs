@@ -1,28 +1,16 @@
 //! Reads the records of a lease and encodes the frames that deliver them. Also reads keys for key
 //! order.
 
-use std::hash::DefaultHasher;
-use std::hash::Hash;
-use std::hash::Hasher;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroU64;
 
-use bytes::Bytes;
-use bytes::BytesMut;
-use quorate_protocol::Bounded;
-use quorate_protocol::Lend;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::offset_runs;
-use quorate_protocol::records;
-use quorate_protocol::records_header;
+use bytes::{Bytes, BytesMut};
+use quorate_protocol::{
+    Bounded, Lend, Message, Offset, RecordBatch, offset_runs, records, records_header,
+};
 
-use crate::consumer_groups::strategy::events::KeyHash;
-use crate::consumer_groups::strategy::events::KeysRead;
-use crate::consumer_groups::strategy::events::Lease;
-use crate::consumer_groups::strategy::events::LeaseResult;
-use crate::partition::Partition;
-use crate::partition::PartitionReadError;
+use crate::consumer_groups::strategy::events::{KeyHash, KeysRead, Lease, LeaseResult};
+use crate::partition::{Partition, PartitionReadError};
 
 /// Maximum bytes in one lease, unless its first record is larger.
 const LEASE_BYTES_MAX: u64 = 1 << 20;

@@ -2,18 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Generation;
-use quorate_protocol::GroupStart;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::Start;
-use quorate_protocol::StorageMode;
+use quorate_protocol::{ErrorCode, Generation, GroupStart, MemberId, Offset, Start, StorageMode};
 
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
-use crate::partition::cursors::CURSORS_MAX;
-use crate::partition::cursors::CursorChange;
+use crate::partition::cursors::{CURSORS_MAX, CursorChange};
 
 /// Records appended up to this long before a group was created still count as new, to allow for
 /// clock skew between brokers.

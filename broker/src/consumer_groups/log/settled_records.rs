@@ -2,11 +2,9 @@
 
 use quorate_protocol::Offset;
 
-use crate::consumer_groups::log::lag::GroupPosition;
-use crate::consumer_groups::log::lag::range;
+use crate::consumer_groups::log::lag::{GroupPosition, range};
 use crate::metadata::ConsumerGroup;
-use crate::metrics::GroupMeter;
-use crate::metrics::Metrics;
+use crate::metrics::{GroupMeter, Metrics};
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;
 

@@ -1,19 +1,11 @@
 //! Applies the acks and failures of a partition's owner, and counts its crashes.
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::LentRecord;
-use quorate_protocol::Offset;
-use quorate_protocol::Settle;
-use quorate_protocol::offset_ranges;
+use quorate_protocol::{ErrorCode, LentRecord, Offset, Settle, offset_ranges};
 
 use crate::consumer_groups::partitioned::PartitionedGroup;
-use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::StreamNumber;
-use crate::consumer_groups::strategy::members::CRASH_REASON;
-use crate::consumer_groups::strategy::members::MemberAssignment;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::RetryDelay;
+use crate::consumer_groups::strategy::events::{Action, PartitionKey, StreamNumber};
+use crate::consumer_groups::strategy::members::{CRASH_REASON, MemberAssignment};
+use crate::partition::cursors::{CursorChange, RetryDelay};
 
 /// Maximum records that one request may skip without settling them. The cursor stores a bit for
 /// each.

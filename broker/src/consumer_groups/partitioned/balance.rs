@@ -82,8 +82,7 @@ fn mix((topic, partition): PartitionKey, member: u128) -> u64 {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use quorate_protocol::PartitionId;
-    use quorate_protocol::TopicId;
+    use quorate_protocol::{PartitionId, TopicId};
 
     use super::*;
 

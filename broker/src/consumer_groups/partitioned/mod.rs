@@ -8,39 +8,21 @@
 mod answers;
 mod balance;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Generation;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::Settle;
+use quorate_protocol::{ErrorCode, Generation, GroupSettings, MemberId, Offset, Settle};
 
-use crate::consumer_groups::partitioned::balance::Candidate;
-use crate::consumer_groups::partitioned::balance::choose_owners;
-use crate::consumer_groups::strategy::RETRY_DELAY;
-use crate::consumer_groups::strategy::Strategy;
-use crate::consumer_groups::strategy::attempts_max;
-use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::GroupPartitions;
-use crate::consumer_groups::strategy::events::JoinRefusal;
-use crate::consumer_groups::strategy::events::Joining;
-use crate::consumer_groups::strategy::events::Led;
-use crate::consumer_groups::strategy::events::Ownership;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::QueueEvent;
-use crate::consumer_groups::strategy::events::ReceiptAnswers;
-use crate::consumer_groups::strategy::events::StreamNumber;
-use crate::consumer_groups::strategy::events::UnusedAnswers;
-use crate::consumer_groups::strategy::events::WorkCounts;
-use crate::consumer_groups::strategy::members::MemberAssignment;
-use crate::consumer_groups::strategy::members::Members;
-use crate::consumer_groups::strategy::session_remainder::next_persist_time;
-use crate::consumer_groups::strategy::session_remainder::remainder_to_persist;
-use crate::consumer_groups::strategy::session_remainder::stored_ms;
+use crate::consumer_groups::partitioned::balance::{Candidate, choose_owners};
+use crate::consumer_groups::strategy::events::{
+    Action, GroupPartitions, JoinRefusal, Joining, Led, Ownership, PartitionKey, QueueEvent,
+    ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
+};
+use crate::consumer_groups::strategy::members::{MemberAssignment, Members};
+use crate::consumer_groups::strategy::session_remainder::{
+    next_persist_time, remainder_to_persist, stored_ms,
+};
+use crate::consumer_groups::strategy::{RETRY_DELAY, Strategy, attempts_max};
 use crate::partition::cursors::CursorChange;
 
 /// How long membership must be stable before partitions move between live members.

@@ -3,19 +3,14 @@
 
 use proptest::prelude::*;
 use proptest::strategy::Strategy as Generator;
-use quorate_protocol::Bounded;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicPatterns;
+use quorate_protocol::{
+    Bounded, ConsumerGroupId, PartitionId, ProducerEpoch, TopicId, TopicPatterns,
+};
 
 use super::*;
 use crate::auth::PrincipalKey;
 use crate::consumer_groups::strategy::Strategy;
-use crate::partition::cursors::Cursors;
-use crate::partition::cursors::RetryDelay;
-use crate::partition::cursors::encode_changes;
+use crate::partition::cursors::{Cursors, RetryDelay, encode_changes};
 
 const SESSION: Duration = Duration::from_secs(6);
 /// How long an isolated leader keeps answering.

@@ -3,26 +3,16 @@
 
 use std::time::Duration;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FailedLoan;
-use quorate_protocol::FailedRecord;
-use quorate_protocol::LentRecord;
-use quorate_protocol::LoansAnswered;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
-use quorate_protocol::Settle;
-use quorate_protocol::offset_runs;
-use quorate_protocol::retry_wait;
+use quorate_protocol::{
+    Bounded, ErrorCode, FailedLoan, FailedRecord, LentRecord, LoansAnswered, MemberId, Offset,
+    RangeSet, Settle, offset_runs, retry_wait,
+};
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::DeadLetterWriter;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::ReceiptAnswers;
-use crate::consumer_groups::strategy::events::UnusedAnswers;
+use crate::consumer_groups::strategy::events::{
+    Action, DeadLetterWriter, PartitionKey, ReceiptAnswers, UnusedAnswers,
+};
 use crate::partition::cursors::RetryDelay;
 
 /// Maximum failed records in one `LoansAnswered` frame.

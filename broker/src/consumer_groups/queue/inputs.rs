@@ -6,10 +6,7 @@ use quorate_protocol::Offset;
 
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::strategy::events::Lease;
-use crate::consumer_groups::strategy::events::LeaseResult;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::QueueEvent;
+use crate::consumer_groups::strategy::events::{Lease, LeaseResult, PartitionKey, QueueEvent};
 
 impl WorkQueue {
     pub(super) fn handle_event(&mut self, now: Duration, event: QueueEvent) {

@@ -4,12 +4,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use crate::consumer_groups::queue::WorkQueue;
-use crate::consumer_groups::queue::member_load::LeaseLimits;
-use crate::consumer_groups::queue::member_load::Pick;
-use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::Lease;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::queue::member_load::{LeaseLimits, Pick};
+use crate::consumer_groups::strategy::events::{Action, Lease, PartitionKey, StreamNumber};
 
 impl WorkQueue {
     /// Leases ready records to the members that have capacity.

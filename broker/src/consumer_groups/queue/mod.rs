@@ -12,35 +12,21 @@ mod member_load;
 mod partition;
 mod sessions;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::Settle;
-use quorate_protocol::offset_ranges;
+use quorate_protocol::{
+    ErrorCode, GroupOrder, GroupSettings, MemberId, Offset, Settle, offset_ranges,
+};
 
 use crate::consumer_groups::queue::member_load::MemberLoad;
-use crate::consumer_groups::queue::partition::OpenWork;
-use crate::consumer_groups::queue::partition::QueuePartition;
-use crate::consumer_groups::strategy::Strategy;
-use crate::consumer_groups::strategy::attempts_max;
-use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::GroupPartitions;
-use crate::consumer_groups::strategy::events::JoinRefusal;
-use crate::consumer_groups::strategy::events::Joining;
-use crate::consumer_groups::strategy::events::Ownership;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::QueueEvent;
-use crate::consumer_groups::strategy::events::ReceiptAnswers;
-use crate::consumer_groups::strategy::events::StreamNumber;
-use crate::consumer_groups::strategy::events::UnusedAnswers;
-use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::consumer_groups::queue::partition::{OpenWork, QueuePartition};
+use crate::consumer_groups::strategy::events::{
+    Action, GroupPartitions, JoinRefusal, Joining, Ownership, PartitionKey, QueueEvent,
+    ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
+};
 use crate::consumer_groups::strategy::members::Members;
+use crate::consumer_groups::strategy::{Strategy, attempts_max};
 use crate::partition::cursors::CursorChange;
 
 /// Smaller changes of the offset between wall clock and monotonic clock are ignored as jitter.

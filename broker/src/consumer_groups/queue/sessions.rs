@@ -8,8 +8,7 @@ use quorate_protocol::MemberId;
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::attempts_max;
-use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::{Action, PartitionKey};
 
 impl WorkQueue {
     /// Assigns to a connected member the partitions in which it may hold leases.

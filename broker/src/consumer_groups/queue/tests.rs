@@ -10,29 +10,18 @@ mod sessions;
 mod steps;
 
 use proptest::prelude::*;
-use quorate_protocol::Bounded;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::Demand;
-use quorate_protocol::FailedRecord;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::Text;
-use quorate_protocol::TopicPatterns;
+use quorate_protocol::{
+    Bounded, ConsumerGroupId, Demand, FailedRecord, ProducerEpoch, Text, TopicPatterns,
+};
 
 use super::*;
 use crate::auth::PrincipalKey;
 use crate::consumer_groups::queue::tests::member::FakeMember;
-use crate::consumer_groups::queue::tests::records::Place;
-use crate::consumer_groups::queue::tests::records::are_ordered;
-use crate::consumer_groups::queue::tests::records::key;
-use crate::consumer_groups::queue::tests::records::key_of;
-use crate::consumer_groups::queue::tests::steps::ModelStep;
-use crate::consumer_groups::queue::tests::steps::event;
+use crate::consumer_groups::queue::tests::records::{Place, are_ordered, key, key_of};
+use crate::consumer_groups::queue::tests::steps::{ModelStep, event};
 use crate::consumer_groups::strategy::Strategy;
-use crate::consumer_groups::strategy::events::KeyHash;
-use crate::consumer_groups::strategy::events::Lease;
-use crate::consumer_groups::strategy::events::Led;
-use crate::partition::cursors::Cursors;
-use crate::partition::cursors::encode_changes;
+use crate::consumer_groups::strategy::events::{KeyHash, Lease, Led};
+use crate::partition::cursors::{Cursors, encode_changes};
 
 const SESSION: Duration = Duration::from_secs(6);
 /// How long an isolated leader keeps answering.

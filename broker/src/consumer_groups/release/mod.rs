@@ -11,28 +11,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::DELIVER_AT_HEADER;
-use quorate_protocol::Offset;
-use quorate_protocol::Start;
-use quorate_protocol::TopicId;
-use quorate_protocol::records;
+use quorate_protocol::{ConsumerGroupId, DELIVER_AT_HEADER, Offset, Start, TopicId, records};
 use tokio::time::timeout;
 
 use crate::clock::Clock;
-use crate::consumer_groups::release::blocked::Blockage;
-use crate::consumer_groups::release::blocked::BlockageAlarms;
-use crate::consumer_groups::release::blocked::BlockageCause;
-use crate::consumer_groups::release::side_effects::MemberHistory;
-use crate::consumer_groups::release::side_effects::NoRelease;
-use crate::metadata::ConsumerGroup;
-use crate::metadata::Metadata;
-use crate::metadata::TopicConsumers;
-use crate::metrics::Metrics;
-use crate::metrics::float;
-use crate::partition::Partition;
-use crate::partition::PartitionStatus;
+use crate::consumer_groups::release::blocked::{Blockage, BlockageAlarms, BlockageCause};
+use crate::consumer_groups::release::side_effects::{MemberHistory, NoRelease};
+use crate::metadata::{ConsumerGroup, Metadata, TopicConsumers};
+use crate::metrics::{Metrics, float};
 use crate::partition::cursors::GroupCursor;
+use crate::partition::{Partition, PartitionStatus};
 
 /// Time between two rounds over the partitions, unless a disk is low.
 const INTERVAL: Duration = Duration::from_secs(10);

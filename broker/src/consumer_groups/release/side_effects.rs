@@ -8,18 +8,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::GroupSetting;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::Inherited;
-use quorate_protocol::InheritedSetting;
-use quorate_protocol::Permission;
-use quorate_protocol::Text;
-use quorate_protocol::TopicPatterns;
+use quorate_protocol::{
+    Bounded, ConsumerGroupId, GroupSetting, GroupSettings, Inherited, InheritedSetting, Permission,
+    Text, TopicPatterns,
+};
 
-use crate::auth::AccessRules;
-use crate::auth::Principal;
+use crate::auth::{AccessRules, Principal};
 use crate::metadata::ConsumerGroup;
 
 /// A member's principal, and the topics and settings that it joined with.
@@ -211,9 +205,7 @@ impl MemberHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::AccessRule;
-    use crate::auth::Actions;
-    use crate::auth::TrustDomain;
+    use crate::auth::{AccessRule, Actions, TrustDomain};
     use crate::metadata::GroupAuthors;
 
     fn rules() -> AccessRules {

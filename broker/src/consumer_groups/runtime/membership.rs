@@ -4,30 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Announce;
-use quorate_protocol::Claim;
-use quorate_protocol::Demand;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupJoin;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::GroupParams;
-use quorate_protocol::Settle;
-use quorate_protocol::TopicPatterns;
-use quorate_protocol::offset_ranges;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot;
+use quorate_protocol::{
+    Announce, Claim, Demand, ErrorCode, GroupJoin, GroupOrder, GroupParams, Settle, TopicPatterns,
+    offset_ranges,
+};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::auth::Principal;
 use crate::consumer_groups::release::side_effects::MemberProfile;
 use crate::consumer_groups::runtime::dispatcher::Input;
-use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::runtime::service::GroupError;
-use crate::consumer_groups::strategy::events::JoinRefusal;
-use crate::consumer_groups::strategy::events::Joining;
-use crate::consumer_groups::strategy::events::QueueEvent;
-use crate::consumer_groups::strategy::events::StreamNumber;
-use crate::metadata::ConsumerGroup;
-use crate::metadata::Topic;
+use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
+use crate::consumer_groups::strategy::events::{JoinRefusal, Joining, QueueEvent, StreamNumber};
+use crate::metadata::{ConsumerGroup, Topic};
 use crate::partition::Partition;
 use crate::partition::cursors::CURSORS_MAX;
 use crate::quotas::Throttle;

@@ -3,25 +3,17 @@
 
 use std::time::Duration;
 
-use quorate_protocol::AnswerLeases;
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::LeasesAnswered;
-use quorate_protocol::LoansSettled;
-use quorate_protocol::SettleLoans;
-use quorate_protocol::Text;
-use quorate_protocol::TopicPatterns;
+use quorate_protocol::{
+    AnswerLeases, Bounded, ErrorCode, GroupOrder, LeasesAnswered, LoansSettled, SettleLoans, Text,
+    TopicPatterns,
+};
 use tokio::sync::oneshot;
 
 use crate::auth::Principal;
 use crate::consumer_groups::release::side_effects::MemberProfile;
 use crate::consumer_groups::runtime::dispatcher::Input;
-use crate::consumer_groups::runtime::service::ConsumerGroups;
-use crate::consumer_groups::runtime::service::GroupError;
-use crate::consumer_groups::strategy::events::DeadLetterWriter;
-use crate::consumer_groups::strategy::events::ReceiptAnswers;
-use crate::consumer_groups::strategy::events::UnusedAnswers;
+use crate::consumer_groups::runtime::service::{ConsumerGroups, GroupError};
+use crate::consumer_groups::strategy::events::{DeadLetterWriter, ReceiptAnswers, UnusedAnswers};
 use crate::partition::cursors::GroupCursor;
 
 /// Maximum duration of a receipt lease.

@@ -1,34 +1,25 @@
 //! The consumer groups of one broker: starts and retires their dispatchers, and removes the
 //! positions of deleted groups.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupId;
-use quorate_protocol::Permission;
+use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId, Permission};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::auth::Principal;
-use crate::auth::TrustDomain;
+use crate::auth::{Principal, TrustDomain};
 use crate::clock::Clock;
 use crate::consumer_groups::release::side_effects::MemberHistory;
-use crate::consumer_groups::runtime::dispatcher::Dispatcher;
-use crate::consumer_groups::runtime::dispatcher::Input;
-use crate::metadata::ConsumerGroup;
-use crate::metadata::Metadata;
-use crate::metadata::MetadataError;
+use crate::consumer_groups::runtime::dispatcher::{Dispatcher, Input};
+use crate::metadata::{ConsumerGroup, Metadata, MetadataError};
 use crate::metrics::Metrics;
-use crate::partition::Partition;
-use crate::partition::Registry;
 use crate::partition::cursors::CursorChange;
+use crate::partition::{Partition, Registry};
 
 /// Capacity of a dispatcher's input queue.
 const INPUTS_MAX: usize = 1_024;

@@ -4,11 +4,7 @@
 //! one in progress. Without an announcement, every record that it may have held becomes a suspect:
 //! the next member announces each suspect, and after a second crash handles them one at a time.
 
-use quorate_protocol::Bounded;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
-use quorate_protocol::Suspects;
-use quorate_protocol::offset_runs;
+use quorate_protocol::{Bounded, Offset, RangeSet, Suspects, offset_runs};
 
 /// How long a member may pause its application for the suspects of one crash, in milliseconds. Each
 /// further crash multiplies it by four, so that slow handlers are covered too.

@@ -4,25 +4,13 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use quorate_protocol::Demand;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Generation;
-use quorate_protocol::LentRecord;
-use quorate_protocol::LoansAnswered;
-use quorate_protocol::MemberId;
-use quorate_protocol::Missed;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::RangeSet;
-use quorate_protocol::SettleLoans;
-use quorate_protocol::Suspects;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicPatterns;
+use quorate_protocol::{
+    Demand, ErrorCode, Generation, LentRecord, LoansAnswered, MemberId, Missed, Offset,
+    PartitionId, ProducerEpoch, RangeSet, SettleLoans, Suspects, TopicId, TopicPatterns,
+};
 
 use crate::auth::PrincipalKey;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::GroupCursor;
+use crate::partition::cursors::{CursorChange, GroupCursor};
 
 /// A partition of any topic.
 pub(crate) type PartitionKey = (TopicId, PartitionId);

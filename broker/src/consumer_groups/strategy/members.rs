@@ -3,18 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::Announce;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::LentRecord;
-use quorate_protocol::MemberId;
-use quorate_protocol::Settle;
-use quorate_protocol::offset_ranges;
+use quorate_protocol::{Announce, ErrorCode, LentRecord, MemberId, Settle, offset_ranges};
 
-use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::JoinRefusal;
-use crate::consumer_groups::strategy::events::Joining;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::events::{
+    Action, JoinRefusal, Joining, PartitionKey, StreamNumber,
+};
 
 /// Maximum members of one group on one broker.
 const MEMBERS_MAX: usize = 4_096;
@@ -337,8 +330,7 @@ impl Members {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::ProducerEpoch;
-    use quorate_protocol::TopicPatterns;
+    use quorate_protocol::{ProducerEpoch, TopicPatterns};
 
     use super::*;
     use crate::auth::PrincipalKey;

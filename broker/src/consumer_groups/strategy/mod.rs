@@ -9,22 +9,12 @@ pub(super) mod session_remainder;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::Offset;
-use quorate_protocol::Settle;
+use quorate_protocol::{ErrorCode, GroupSettings, Offset, Settle};
 
-use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::GroupPartitions;
-use crate::consumer_groups::strategy::events::JoinRefusal;
-use crate::consumer_groups::strategy::events::Joining;
-use crate::consumer_groups::strategy::events::Ownership;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::QueueEvent;
-use crate::consumer_groups::strategy::events::ReceiptAnswers;
-use crate::consumer_groups::strategy::events::StreamNumber;
-use crate::consumer_groups::strategy::events::UnusedAnswers;
-use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::consumer_groups::strategy::events::{
+    Action, GroupPartitions, JoinRefusal, Joining, Ownership, PartitionKey, QueueEvent,
+    ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
+};
 use crate::consumer_groups::strategy::members::Members;
 use crate::partition::cursors::CursorChange;
 

@@ -8,12 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::ByteSize;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupId;
-use quorate_storage::LogConfig;
-use quorate_storage::Storage;
-use quorate_storage::log_exists;
+use quorate_protocol::{ByteSize, ErrorCode, GroupId};
+use quorate_storage::{LogConfig, Storage, log_exists};
 use tokio::time::timeout;
 
 use crate::auth::AccessRules;
@@ -21,17 +17,14 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::directory::BrokerDirectory;
 use crate::metadata::quorum::discovery::request_members_from_any;
 use crate::metadata::quorum::propose::Proposer;
-use crate::metadata::settings::Config;
-use crate::metadata::settings::Environment;
-use crate::metadata::settings::MetadataStartError;
+use crate::metadata::settings::{Config, Environment, MetadataStartError};
 use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::origin::ClusterOrigin;
 use crate::partition::group_dir;
 use crate::peers::Peers;
-use crate::replication::Durability;
-use crate::replication::GroupSpec;
+use crate::replication::{Durability, GroupSpec};
 
 /// The Raft group of the metadata.
 pub(crate) const METADATA_GROUP: GroupId = GroupId::new(0);

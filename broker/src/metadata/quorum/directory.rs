@@ -9,24 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
-use quorate_protocol::PeerJoined;
-use quorate_protocol::PeerMember;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{Body, BrokerId, ErrorCode, Op, PeerJoined, PeerMember, ReplicaId};
 
 use crate::config::PeerSeed;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::machine::AppliedMetadata;
 use crate::metadata::state::origin::ClusterOrigin;
 use crate::metadata::state::topology::BrokerRecord;
-use crate::peers::Member;
-use crate::peers::PeerError;
-use crate::peers::PeerState;
-use crate::peers::Peers;
-use crate::peers::Reach;
+use crate::peers::{Member, PeerError, PeerState, Peers, Reach};
 
 /// How long a broker may take to return the members.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
@@ -215,8 +205,7 @@ pub(crate) fn members_from_seeds(seeds: &[PeerSeed]) -> Vec<Member> {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_protocol::ReplicaId;
-    use quorate_protocol::Text;
+    use quorate_protocol::{ReplicaId, Text};
 
     use super::*;
     use crate::metadata::state::topology::Topology;

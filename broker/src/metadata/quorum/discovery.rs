@@ -10,12 +10,10 @@ use std::time::Duration;
 
 use quorate_protocol::PeerJoined;
 
-use crate::metadata::quorum::directory::BrokerDirectory;
-use crate::metadata::quorum::directory::request_members;
+use crate::metadata::quorum::directory::{BrokerDirectory, request_members};
 use crate::metadata::state::machine::MetadataMachine;
 use crate::peers::Peers;
-use crate::replication::Group;
-use crate::replication::Replication;
+use crate::replication::{Group, Replication};
 
 /// Interval between checks for a leader of group 0.
 const ROUND: Duration = Duration::from_secs(1);

@@ -10,27 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
-use quorate_protocol::PeerBootstrap;
-use quorate_protocol::PeerJoined;
+use quorate_protocol::{Body, Bounded, BrokerId, ErrorCode, Op, PeerBootstrap, PeerJoined};
 
 use crate::config::PeerSeed;
 use crate::metadata::quorum::bootstrap::log_while_waiting;
 use crate::metadata::quorum::directory::request_members;
 use crate::metadata::quorum::propose::Proposer;
-use crate::metadata::settings::Config;
-use crate::metadata::settings::FirstStart;
-use crate::metadata::settings::MetadataStartError;
+use crate::metadata::settings::{Config, FirstStart, MetadataStartError};
 use crate::metadata::state::apply::not_member;
 use crate::metadata::state::origin::ClusterOrigin;
-use crate::peers::BoxFuture;
-use crate::peers::PeerError;
-use crate::peers::Peers;
-use crate::peers::RequestHandler;
+use crate::peers::{BoxFuture, PeerError, Peers, RequestHandler};
 use crate::replication::FIRST_CHECKPOINT;
 
 /// Backoff between rounds of requests to the peers.

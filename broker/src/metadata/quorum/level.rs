@@ -8,10 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_storage::IoPool;
-use quorate_storage::Storage;
+use quorate_protocol::{BrokerId, ErrorCode};
+use quorate_storage::{IoPool, Storage};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -21,8 +19,7 @@ use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::level_file::save_feature_level;
 use crate::metadata::state::topology::BrokerRecord;
-use crate::peers::PeerState;
-use crate::peers::Reach;
+use crate::peers::{PeerState, Reach};
 
 /// Interval between checks of a cluster without topics.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -181,8 +178,7 @@ pub(crate) async fn publish_level(
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::ReplicaId;
-    use quorate_protocol::StorageId;
+    use quorate_protocol::{ReplicaId, StorageId};
 
     use super::*;
 

@@ -5,32 +5,20 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupTag;
-use quorate_protocol::Op;
-use quorate_protocol::PeerForward;
-use quorate_protocol::PeerForwarded;
+use quorate_protocol::{Blob, Body, BrokerId, ErrorCode, GroupTag, Op, PeerForward, PeerForwarded};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::directory::BrokerDirectory;
 use crate::metadata::state::apply::State;
-use crate::metadata::state::command::Command;
-use crate::metadata::state::command::CommandId;
-use crate::metadata::state::command::LoggedCommand;
+use crate::metadata::state::command::{Command, CommandId, LoggedCommand};
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::encoding::decode_outcome;
-use crate::metadata::state::machine::MetadataMachine;
-use crate::metadata::state::machine::Proposal;
+use crate::metadata::state::machine::{MetadataMachine, Proposal};
 use crate::partition::codec::Reader;
 use crate::peers::PeerError;
-use crate::replication::Group;
-use crate::replication::GroupError;
-use crate::replication::RaftRole;
+use crate::replication::{Group, GroupError, RaftRole};
 
 /// The deadline for a command, over all attempts.
 const PROPOSE_TIME_MAX: Duration = Duration::from_secs(10);

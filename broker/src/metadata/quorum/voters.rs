@@ -13,10 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::state::origin::voters_wanted;
-use crate::replication::Change;
-use crate::replication::Inspection;
-use crate::replication::Membership;
-use crate::replication::RaftRole;
+use crate::replication::{Change, Inspection, Membership, RaftRole};
 
 /// Interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);

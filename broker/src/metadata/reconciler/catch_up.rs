@@ -3,11 +3,9 @@
 //!
 //! Unlike a lag limit in entries or bytes, this works for both idle and busy logs.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{LogIndex, ReplicaId};
 
 use crate::replication::MemberProgress;
 

@@ -4,18 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ClusterChange;
-use quorate_protocol::ClusterChangeKind;
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupId;
-use quorate_protocol::Op;
-use quorate_protocol::PeerTransfer;
-use quorate_protocol::Text;
-use quorate_protocol::TopicName;
 use quorate_protocol::quantity::counted;
+use quorate_protocol::{
+    Body, BrokerId, ClusterChange, ClusterChangeKind, ClusterChanged, ErrorCode, GroupId, Op,
+    PeerTransfer, Text, TopicName,
+};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::reconciler::context::ReconcilerContext;
@@ -24,9 +17,7 @@ use crate::metadata::state::apply::State;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::history::HistoryEntry;
 use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::PartitionRef;
-use crate::metadata::state::topology::Topology;
+use crate::metadata::state::topology::{Assignment, PartitionRef, Topology};
 
 /// The longest name of a broker.
 const NAME_BYTES_MAX: usize = 128;

@@ -16,8 +16,7 @@ use crate::metadata::state::command::Command;
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::machine::AppliedMetadata;
 use crate::metadata::state::topology::Topology;
-use crate::partition::Members;
-use crate::partition::Registry;
+use crate::partition::{Members, Registry};
 
 /// Access to the metadata, the partitions and the other brokers.
 #[derive(Debug, Clone)]

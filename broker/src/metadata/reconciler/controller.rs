@@ -4,36 +4,25 @@
 //! One task serves all Raft groups. It is stateless: after an election the new leader continues
 //! each move from the current membership.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_protocol::GroupId;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{GroupId, ReplicaId};
 use tokio_util::sync::CancellationToken;
 
-use crate::metadata::reconciler::catch_up::CatchUpTracker;
-use crate::metadata::reconciler::catch_up::complete_members;
+use crate::metadata::reconciler::catch_up::{CatchUpTracker, complete_members};
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reconciler::join_all::join_all;
 use crate::metadata::reconciler::liveness::eligible_leaders;
-use crate::metadata::reconciler::pending_moves::PendingMove;
-use crate::metadata::reconciler::pending_moves::pending_moves;
+use crate::metadata::reconciler::pending_moves::{PendingMove, pending_moves};
 use crate::metadata::reconciler::repair::RepairState;
-use crate::metadata::reconciler::step::GroupView;
-use crate::metadata::reconciler::step::Step;
-use crate::metadata::reconciler::step::TargetMembers;
-use crate::metadata::reconciler::step::next_step;
+use crate::metadata::reconciler::step::{GroupView, Step, TargetMembers, next_step};
 use crate::metadata::state::command::Command;
 use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::PartitionRef;
-use crate::metadata::state::topology::Topology;
+use crate::metadata::state::topology::{Assignment, PartitionRef, Topology};
 use crate::partition::Partition;
-use crate::replication::Change;
-use crate::replication::Inspection;
-use crate::replication::RaftRole;
+use crate::replication::{Change, Inspection, RaftRole};
 
 /// Interval between rounds.
 const ROUND: Duration = Duration::from_secs(1);

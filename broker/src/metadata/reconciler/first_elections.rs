@@ -12,8 +12,7 @@ use parking_lot::Mutex;
 use quorate_protocol::GroupId;
 use tokio::sync::Notify;
 
-use crate::partition::Partition;
-use crate::partition::PartitionSpec;
+use crate::partition::{Partition, PartitionSpec};
 
 /// Interval between rounds.
 const ROUND: Duration = Duration::from_millis(50);

@@ -1,7 +1,6 @@
 //! Runs several futures concurrently within one task.
 
-use std::future::Future;
-use std::future::poll_fn;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
 

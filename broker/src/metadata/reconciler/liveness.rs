@@ -3,9 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{BrokerId, GroupId, ReplicaId};
 
 use crate::metadata::quorum::directory::BrokerDirectory;
 use crate::metadata::reports::leaders::Leaders;
@@ -116,13 +114,10 @@ pub(crate) fn successor(
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::LogIndex;
-    use quorate_protocol::Term;
+    use quorate_protocol::{LogIndex, Term};
 
     use super::*;
-    use crate::replication::MemberProgress;
-    use crate::replication::Membership;
-    use crate::replication::RaftRole;
+    use crate::replication::{MemberProgress, Membership, RaftRole};
 
     fn choose(matched: &[(u64, bool)], eligible: &[u16], tried: &[u64]) -> Option<u64> {
         let ids: Vec<_> = (1..).take(matched.len()).collect();

@@ -3,32 +3,23 @@
 //! A new replica is reported as created before clients can publish to it. If its directory is missing
 //! later, the broker therefore knows that records were lost.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{BrokerId, GroupId, LogIndex, ReplicaId};
 use quorate_storage::SegmentInfo;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::metadata::quorum::bootstrap::METADATA_GROUP;
 use crate::metadata::quorum::propose::Proposer;
-use crate::metadata::reconciler::first_elections::FirstElections;
-use crate::metadata::reconciler::first_elections::is_first_of_new_group;
+use crate::metadata::reconciler::first_elections::{FirstElections, is_first_of_new_group};
 use crate::metadata::reconciler::join_all::join_all;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::limits::GROUPS_PER_REPORT_MAX;
-use crate::metadata::state::machine::AppliedMetadata;
-use crate::metadata::state::machine::Proposal;
-use crate::partition::DeletedReplica;
-use crate::partition::Partition;
-use crate::partition::PartitionSpec;
-use crate::partition::Registry;
+use crate::metadata::state::machine::{AppliedMetadata, Proposal};
+use crate::partition::{DeletedReplica, Partition, PartitionSpec, Registry};
 
 /// Backoff before a failed operation is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -303,9 +294,7 @@ fn trim_point(segments: &[SegmentInfo], applied: LogIndex) -> Option<LogIndex> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::ByteSize;
-    use quorate_protocol::HybridTime;
-    use quorate_protocol::Offset;
+    use quorate_protocol::{ByteSize, HybridTime, Offset};
 
     use super::*;
 

@@ -2,13 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{BrokerId, GroupId, ReplicaId};
 
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::PartitionRef;
-use crate::metadata::state::topology::Topology;
+use crate::metadata::state::topology::{Assignment, PartitionRef, Topology};
 
 /// Maximum number of concurrent moves to one broker.
 const MOVES_PER_BROKER_MAX: usize = 32;

@@ -6,8 +6,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::metadata::reconciler::context::ReconcilerContext;
-use crate::metadata::reconciler::liveness::Liveness;
-use crate::metadata::reconciler::liveness::MembershipDenial;
+use crate::metadata::reconciler::liveness::{Liveness, MembershipDenial};
 
 /// Interval between checks.
 const INTERVAL: Duration = Duration::from_secs(1);

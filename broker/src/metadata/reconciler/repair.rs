@@ -1,24 +1,19 @@
 //! Rebuilds this broker's lost or damaged replicas from their peers. A rebuilt replica has a new
 //! replica id, so that it never votes twice under the old id.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_protocol::GroupId;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{GroupId, ReplicaId};
 use tokio::time::timeout;
 
 use crate::metadata::reconciler::context::ReconcilerContext;
-use crate::metadata::reconciler::liveness::eligible_leaders;
-use crate::metadata::reconciler::liveness::successor;
+use crate::metadata::reconciler::liveness::{eligible_leaders, successor};
 use crate::metadata::reconciler::safety;
 use crate::metadata::reconciler::transfer::TRANSFER_TIME_MAX;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topology::PartitionRef;
-use crate::partition::Damage;
-use crate::partition::Leadership;
-use crate::partition::Partition;
+use crate::partition::{Damage, Leadership, Partition};
 
 /// Rounds without a leader after which a replica that may have lost records is opened as it is, if
 /// a majority of the group's brokers is reachable.

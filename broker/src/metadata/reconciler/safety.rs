@@ -6,17 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupId;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{BrokerId, ErrorCode, GroupId, ReplicaId};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::topology::AssignedReplica;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::PartitionRef;
-use crate::metadata::state::topology::Topology;
+use crate::metadata::state::topology::{AssignedReplica, Assignment, PartitionRef, Topology};
 
 /// The largest number of voters in group 0.
 const METADATA_VOTERS_MAX: usize = 5;
@@ -277,22 +271,15 @@ fn refused(detail: String) -> MetadataError {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_protocol::ByteSize;
-    use quorate_protocol::GroupTag;
-    use quorate_protocol::PartitionId;
-    use quorate_protocol::StorageId;
-    use quorate_protocol::TopicId;
-    use quorate_protocol::TopicName;
-    use quorate_protocol::TopicSettings;
+    use quorate_protocol::{
+        ByteSize, GroupTag, PartitionId, StorageId, TopicId, TopicName, TopicSettings,
+    };
 
     use super::*;
     use crate::config::PeerSeed;
-    use crate::metadata::state::apply::State;
-    use crate::metadata::state::apply::initial_replica;
+    use crate::metadata::state::apply::{State, initial_replica};
     use crate::metadata::state::command::Command;
-    use crate::metadata::state::topology::BrokerRecord;
-    use crate::metadata::state::topology::Registration;
-    use crate::metadata::state::topology::Topic;
+    use crate::metadata::state::topology::{BrokerRecord, Registration, Topic};
 
     const PARTITION: PartitionRef = PartitionRef {
         topic: TopicId::new(1),

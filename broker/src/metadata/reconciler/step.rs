@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 
 use quorate_protocol::ReplicaId;
 
-use crate::replication::Change;
-use crate::replication::Membership;
+use crate::replication::{Change, Membership};
 
 /// The planned members of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -1,15 +1,12 @@
 //! Transfers this broker's leaderships to other brokers when it shuts down or must not lead.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_protocol::GroupId;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{GroupId, ReplicaId};
 
 use crate::metadata::reconciler::context::ReconcilerContext;
-use crate::metadata::reconciler::liveness::eligible_leaders;
-use crate::metadata::reconciler::liveness::successor;
+use crate::metadata::reconciler::liveness::{eligible_leaders, successor};
 use crate::partition::Partition;
 use crate::replication::RaftRole;
 

@@ -1,12 +1,9 @@
 //! Alarms that a broker raises about its own machine and about the metadata.
 
-use quorate_protocol::Alarm;
-use quorate_protocol::BrokerId;
-use quorate_protocol::Text;
 use quorate_protocol::quantity::counted;
+use quorate_protocol::{Alarm, BrokerId, Text};
 
-use crate::clock::Clock;
-use crate::clock::difference;
+use crate::clock::{Clock, difference};
 use crate::metadata::settings::LocalStatus;
 use crate::metadata::state::topology::Topology;
 use crate::partition::Registry;

@@ -3,42 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_protocol::Alarm;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerState;
-use quorate_protocol::BrokerStatus;
-use quorate_protocol::ClusterHealth;
-use quorate_protocol::ClusterStatus;
-use quorate_protocol::ClusterStatusRequest;
-use quorate_protocol::FEATURE_LEVELS;
-use quorate_protocol::PartitionCursor;
-use quorate_protocol::PartitionHealth;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Alarm, Bounded, BrokerId, BrokerState, BrokerStatus, ClusterHealth, ClusterStatus,
+    ClusterStatusRequest, FEATURE_LEVELS, PartitionCursor, PartitionHealth, PartitionId, Text,
+};
 
-use crate::clock::Clock;
-use crate::clock::offset_of;
+use crate::clock::{Clock, offset_of};
 use crate::metadata::quorum::propose::Proposer;
-use crate::metadata::reports::alarms::CLOCK_SKEW_US_MAX;
-use crate::metadata::reports::alarms::alarm;
-use crate::metadata::reports::alarms::clock_skew;
-use crate::metadata::reports::alarms::few_replicas;
-use crate::metadata::reports::alarms::own_alarms;
-use crate::metadata::reports::describe::holders;
-use crate::metadata::reports::describe::partition_reports;
-use crate::metadata::reports::leaders::BrokerReport;
-use crate::metadata::reports::leaders::Leaders;
-use crate::metadata::reports::leaders::PartitionReport;
-use crate::metadata::settings::CertificateState;
-use crate::metadata::settings::LocalStatus;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::BrokerRecord;
-use crate::metadata::state::topology::Topic;
-use crate::metadata::state::topology::Topology;
-use crate::peers::PeerState;
-use crate::peers::PeerStates;
-use crate::peers::Reach;
+use crate::metadata::reports::alarms::{
+    CLOCK_SKEW_US_MAX, alarm, clock_skew, few_replicas, own_alarms,
+};
+use crate::metadata::reports::describe::{holders, partition_reports};
+use crate::metadata::reports::leaders::{BrokerReport, Leaders, PartitionReport};
+use crate::metadata::settings::{CertificateState, LocalStatus};
+use crate::metadata::state::topology::{Assignment, BrokerRecord, Topic, Topology};
+use crate::peers::{PeerState, PeerStates, Reach};
 
 /// The remaining lifetime of a certificate at which an alarm is raised.
 const CERTIFICATE_DAYS_MIN: u64 = 7;

@@ -1,19 +1,13 @@
 //! Finds the consumer groups of topics. Only the partitions' logs record them, and a broker may not
 //! have a replica of every partition.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::GroupId;
-use quorate_protocol::Op;
-use quorate_protocol::PartitionId;
-use quorate_protocol::PeerConsumers;
-use quorate_protocol::PeerConsumersReply;
+use quorate_protocol::{
+    Body, Bounded, BrokerId, ConsumerGroupId, GroupId, Op, PartitionId, PeerConsumers,
+    PeerConsumersReply,
+};
 
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::state::topology::Topic;

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::Body;
-use quorate_protocol::Op;
-use quorate_protocol::PeerDelayed;
+use quorate_protocol::{Body, Op, PeerDelayed};
 use tokio::sync::watch;
 
 use crate::auth::PrincipalKey;

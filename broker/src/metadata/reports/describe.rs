@@ -2,24 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerInfo;
-use quorate_protocol::PartitionDescription;
-use quorate_protocol::PartitionId;
-use quorate_protocol::PartitionInfo;
-use quorate_protocol::Term;
-use quorate_protocol::Text;
-use quorate_protocol::TopicDescription;
-use quorate_protocol::TopicInfo;
-use quorate_protocol::TopicList;
-use quorate_protocol::TopicSummary;
+use quorate_protocol::{
+    Bounded, BrokerId, BrokerInfo, PartitionDescription, PartitionId, PartitionInfo, Term, Text,
+    TopicDescription, TopicInfo, TopicList, TopicSummary,
+};
 
-use crate::metadata::reports::leaders::Leaders;
-use crate::metadata::reports::leaders::PartitionReport;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::Topic;
-use crate::metadata::state::topology::Topology;
+use crate::metadata::reports::leaders::{Leaders, PartitionReport};
+use crate::metadata::state::topology::{Assignment, Topic, Topology};
 
 /// The brokers that a client can connect to.
 #[must_use]

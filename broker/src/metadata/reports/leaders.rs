@@ -3,28 +3,19 @@
 //! The report with the higher term wins. The table is not persisted: after a restart the reports
 //! arrive again.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use quorate_protocol::Alarm;
-use quorate_protocol::BrokerId;
-use quorate_protocol::FollowerState;
-use quorate_protocol::GroupId;
-use quorate_protocol::LedPartition;
-use quorate_protocol::LedRange;
-use quorate_protocol::Offset;
-use quorate_protocol::PeerAlarms;
-use quorate_protocol::PeerStatus;
-use quorate_protocol::Term;
+use quorate_protocol::{
+    Alarm, BrokerId, FollowerState, GroupId, LedPartition, LedRange, Offset, PeerAlarms,
+    PeerStatus, Term,
+};
 use tokio::sync::watch;
 
 use crate::metadata::reports::alarms::CLOCK_SKEW;
-use crate::partition::PartitionStatus;
-use crate::partition::Registry;
-use crate::peers::Peers;
-use crate::peers::Reach;
+use crate::partition::{PartitionStatus, Registry};
+use crate::peers::{Peers, Reach};
 
 /// Partitions for which a report is kept.
 const LED_MAX: usize = 250_000;
@@ -353,8 +344,7 @@ impl ReportTable {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::Bounded;
-    use quorate_protocol::Text;
+    use quorate_protocol::{Bounded, Text};
 
     use super::*;
 

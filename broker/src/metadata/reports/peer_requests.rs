@@ -1,30 +1,15 @@
 //! Handles the requests of other brokers about metadata, status and leadership.
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
-use quorate_protocol::PeerAlarms;
-use quorate_protocol::PeerConsumers;
-use quorate_protocol::PeerDelayed;
-use quorate_protocol::PeerExpired;
-use quorate_protocol::PeerExpiredReply;
-use quorate_protocol::PeerForward;
-use quorate_protocol::PeerForwarded;
-use quorate_protocol::PeerJoined;
-use quorate_protocol::PeerMember;
-use quorate_protocol::PeerRanges;
-use quorate_protocol::PeerStatus;
-use quorate_protocol::PeerTransfer;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Blob, Body, Bounded, BrokerId, ErrorCode, Op, PeerAlarms, PeerConsumers, PeerDelayed,
+    PeerExpired, PeerExpiredReply, PeerForward, PeerForwarded, PeerJoined, PeerMember, PeerRanges,
+    PeerStatus, PeerTransfer, Text,
+};
 use tokio::sync::watch;
 
 use crate::auth::PrincipalKey;
@@ -40,9 +25,7 @@ use crate::metadata::state::encoding::encode_outcome;
 use crate::metadata::state::topology::BrokerRecord;
 use crate::metrics::Metrics;
 use crate::partition::codec::Writer;
-use crate::peers::BoxFuture;
-use crate::peers::PeerError;
-use crate::peers::RequestHandler;
+use crate::peers::{BoxFuture, PeerError, RequestHandler};
 use crate::replication::GroupError;
 
 /// How long the leader may take to return the members.

@@ -5,14 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
-use quorate_protocol::LedRange;
-use quorate_protocol::Op;
-use quorate_protocol::PeerRanges;
-use quorate_protocol::PeerRangesReply;
+use quorate_protocol::{
+    Body, Bounded, BrokerId, GroupId, LedRange, Op, PeerRanges, PeerRangesReply,
+};
 
 use crate::metadata::reports::leaders::Leaders;
 

@@ -3,25 +3,16 @@
 //!
 //! Each report inspects all Raft groups with a single request.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Body;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::FollowerState;
-use quorate_protocol::GroupId;
-use quorate_protocol::LedPartition;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Op;
-use quorate_protocol::PeerAlarms;
-use quorate_protocol::PeerStatus;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Body, Bounded, BrokerId, FollowerState, GroupId, LedPartition, LogIndex, Op, PeerAlarms,
+    PeerStatus, Text,
+};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -29,9 +20,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
 use crate::metadata::quorum::propose::Proposer;
-use crate::metadata::reports::alarms::DISK_FULL;
-use crate::metadata::reports::alarms::DISK_LOW;
-use crate::metadata::reports::alarms::own_alarms;
+use crate::metadata::reports::alarms::{DISK_FULL, DISK_LOW, own_alarms};
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::settings::LocalStatus;
 use crate::partition::Partition;
@@ -311,8 +300,7 @@ fn led_partition(
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::Offset;
-    use quorate_protocol::Term;
+    use quorate_protocol::{Offset, Term};
 
     use super::*;
 

@@ -1,12 +1,7 @@
 //! The command that changes access rules: its encoding and its effect.
 
-use crate::auth::ACCESS_RULES_MAX;
-use crate::auth::AccessRule;
-use crate::auth::AccessRules;
-use crate::auth::Actions;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::auth::{ACCESS_RULES_MAX, AccessRule, AccessRules, Actions};
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 const TEXT_BYTES_MAX: usize = 256;
 

@@ -4,12 +4,8 @@
 use std::sync::Arc;
 
 use crate::auth::AccessRules;
-use crate::metadata::state::access_rules::AccessCommand;
-use crate::metadata::state::access_rules::decode_rules;
-use crate::metadata::state::access_rules::encode_rules;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::metadata::state::access_rules::{AccessCommand, decode_rules, encode_rules};
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// The rules before the trial, and when they are restored.
 #[derive(Debug, Clone, PartialEq, Eq)]

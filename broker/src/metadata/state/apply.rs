@@ -3,52 +3,33 @@
 //! Invariants: the state depends only on the applied commands and their order; the ids of Raft
 //! groups and replicas are never reused.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::ClusterId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FEATURE_LEVELS;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
 use quorate_protocol::quantity::counted;
+use quorate_protocol::{
+    BrokerId, ByteSize, ClusterId, ErrorCode, FEATURE_LEVELS, GroupId, GroupTag, ProducerEpoch,
+    ProducerId, ReplicaId, TopicId, TopicName, TopicSettings,
+};
 
 use crate::auth::PrincipalKey;
 use crate::config::PeerSeed;
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::access_trial::AccessTrial;
-use crate::metadata::state::command::Command;
-use crate::metadata::state::command::LoggedCommand;
+use crate::metadata::state::command::{Command, LoggedCommand};
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::encoding::clipped;
 use crate::metadata::state::history::History;
 use crate::metadata::state::join_tokens::JoinTokens;
-use crate::metadata::state::limits::DELETED_MAX;
-use crate::metadata::state::limits::PARTITIONS_TOTAL_MAX;
-use crate::metadata::state::limits::PROPOSERS_MAX;
-use crate::metadata::state::limits::REPLICAS_DEFAULT;
-use crate::metadata::state::limits::TOPICS_MAX;
-use crate::metadata::state::limits::to_usize;
+use crate::metadata::state::limits::{
+    DELETED_MAX, PARTITIONS_TOTAL_MAX, PROPOSERS_MAX, REPLICAS_DEFAULT, TOPICS_MAX, to_usize,
+};
 use crate::metadata::state::placement::Placement;
-use crate::metadata::state::producers::IdsExhausted;
-use crate::metadata::state::producers::NamedProducer;
-use crate::metadata::state::producers::ProducerIds;
-use crate::metadata::state::topology::AssignedReplica;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::BrokerRecord;
-use crate::metadata::state::topology::Registration;
-use crate::metadata::state::topology::Topic;
-use crate::metadata::state::topology::Topology;
+use crate::metadata::state::producers::{IdsExhausted, NamedProducer, ProducerIds};
+use crate::metadata::state::topology::{
+    AssignedReplica, Assignment, BrokerRecord, Registration, Topic, Topology,
+};
 
 /// The first replica id to allocate. Lower ids are reserved for the replicas of group 0 on the
 /// bootstrap brokers, which use their broker ids.

@@ -2,17 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupId;
+use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::apply::State;
-use crate::metadata::state::consumer_groups::CONSUMER_GROUPS_MAX;
-use crate::metadata::state::consumer_groups::ConsumerGroup;
-use crate::metadata::state::consumer_groups::GroupAuthors;
-use crate::metadata::state::consumer_groups::GroupCommand;
-use crate::metadata::state::consumer_groups::unknown_group;
+use crate::metadata::state::consumer_groups::{
+    CONSUMER_GROUPS_MAX, ConsumerGroup, GroupAuthors, GroupCommand, unknown_group,
+};
 use crate::metadata::state::effect::Effect;
 
 impl State {

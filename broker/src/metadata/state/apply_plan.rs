@@ -4,30 +4,22 @@
 //! its number of replicas, unless too few brokers remain; an old replica stays in the metadata
 //! until the group's leader has reported the new members.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::ReplicaId;
 use quorate_protocol::quantity::counted;
+use quorate_protocol::{BrokerId, ErrorCode, ReplicaId};
 
 use crate::metadata::error::MetadataError;
-use crate::metadata::state::apply::DeletedGroup;
-use crate::metadata::state::apply::State;
-use crate::metadata::state::apply::initial_replica;
-use crate::metadata::state::apply::not_member;
+use crate::metadata::state::apply::{DeletedGroup, State, initial_replica, not_member};
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::limits::BROKERS_MAX;
 use crate::metadata::state::placement::Placement;
 use crate::metadata::state::plan_command::PlanCommand;
-use crate::metadata::state::topology::AssignedReplica;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::BrokerRecord;
-use crate::metadata::state::topology::PartitionRef;
-use crate::metadata::state::topology::PlannedMove;
+use crate::metadata::state::topology::{
+    AssignedReplica, Assignment, BrokerRecord, PartitionRef, PlannedMove,
+};
 
 type Applied = Result<Effect, MetadataError>;
 

@@ -4,26 +4,17 @@ use std::sync::Arc;
 
 use quorate_protocol::ErrorCode;
 
-use crate::auth::ACCESS_RULES_MAX;
-use crate::auth::AccessRule;
-use crate::auth::AccessRules;
-use crate::auth::Revocation;
-use crate::auth::Revocations;
+use crate::auth::{ACCESS_RULES_MAX, AccessRule, AccessRules, Revocation, Revocations};
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::access_rules::AccessCommand;
-use crate::metadata::state::access_trial::AccessTrial;
-use crate::metadata::state::access_trial::TrialCommand;
+use crate::metadata::state::access_trial::{AccessTrial, TrialCommand};
 use crate::metadata::state::apply::State;
-use crate::metadata::state::credentials::CredentialCommand;
-use crate::metadata::state::credentials::covering;
+use crate::metadata::state::credentials::{CredentialCommand, covering};
 use crate::metadata::state::effect::Effect;
-use crate::metadata::state::gateway_tokens::GatewayCommand;
-use crate::metadata::state::gateway_tokens::GatewayTokens;
+use crate::metadata::state::gateway_tokens::{GatewayCommand, GatewayTokens};
 use crate::metadata::state::join_tokens::JoinTokenCommand;
 use crate::metadata::state::quotas::QuotaCommand;
-use crate::metadata::state::revocations::REVOCATIONS_MAX;
-use crate::metadata::state::revocations::RevocationCommand;
-use crate::metadata::state::revocations::key;
+use crate::metadata::state::revocations::{REVOCATIONS_MAX, RevocationCommand, key};
 
 impl State {
     pub(crate) fn change_access(&mut self, change: AccessCommand) -> Result<Effect, MetadataError> {

@@ -3,24 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::TopicId;
+use quorate_protocol::{BrokerId, ErrorCode, TopicId};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::apply::State;
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::effect::Effect;
-use crate::metadata::state::limits::PARTITIONS_MAX;
-use crate::metadata::state::limits::PARTITIONS_TOTAL_MAX;
-use crate::metadata::state::limits::to_usize;
+use crate::metadata::state::limits::{PARTITIONS_MAX, PARTITIONS_TOTAL_MAX, to_usize};
 use crate::metadata::state::placement::Placement;
 use crate::metadata::state::topic_change::TopicChange;
-use crate::metadata::state::topology::AssignedReplica;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::PartitionRef;
-use crate::metadata::state::topology::PlannedMove;
-use crate::metadata::state::topology::Topic;
+use crate::metadata::state::topology::{
+    AssignedReplica, Assignment, PartitionRef, PlannedMove, Topic,
+};
 
 /// What a change does to the partitions of a topic.
 #[derive(Default)]

@@ -7,59 +7,30 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::ClusterId;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{BrokerId, ByteSize, ClusterId, GroupId, GroupTag, ReplicaId, TopicId};
 
-use crate::metadata::state::access_rules::decode_rules;
-use crate::metadata::state::access_rules::encode_rules;
+use crate::metadata::state::access_rules::{decode_rules, encode_rules};
 use crate::metadata::state::access_trial::AccessTrial;
-use crate::metadata::state::apply::DeletedGroup;
-use crate::metadata::state::apply::LastCommand;
-use crate::metadata::state::apply::State;
+use crate::metadata::state::apply::{DeletedGroup, LastCommand, State};
 use crate::metadata::state::command::decode_level;
-use crate::metadata::state::consumer_groups::decode_groups;
-use crate::metadata::state::consumer_groups::decode_later_fields;
-use crate::metadata::state::consumer_groups::encode_groups;
-use crate::metadata::state::consumer_groups::encode_later_fields;
-use crate::metadata::state::encoding::decode_broker;
-use crate::metadata::state::encoding::decode_flag;
-use crate::metadata::state::encoding::decode_ids;
-use crate::metadata::state::encoding::decode_name;
-use crate::metadata::state::encoding::decode_outcome;
-use crate::metadata::state::encoding::decode_replicas;
-use crate::metadata::state::encoding::decode_settings;
-use crate::metadata::state::encoding::encode_broker;
-use crate::metadata::state::encoding::encode_ids;
-use crate::metadata::state::encoding::encode_outcome;
-use crate::metadata::state::encoding::encode_replicas;
-use crate::metadata::state::encoding::encode_settings;
+use crate::metadata::state::consumer_groups::{
+    decode_groups, decode_later_fields, encode_groups, encode_later_fields,
+};
+use crate::metadata::state::encoding::{
+    decode_broker, decode_flag, decode_ids, decode_name, decode_outcome, decode_replicas,
+    decode_settings, encode_broker, encode_ids, encode_outcome, encode_replicas, encode_settings,
+};
 use crate::metadata::state::gateway_tokens::GatewayTokens;
 use crate::metadata::state::history::History;
 use crate::metadata::state::join_tokens::JoinTokens;
-use crate::metadata::state::limits::BROKERS_MAX;
-use crate::metadata::state::limits::DELETED_MAX;
-use crate::metadata::state::limits::PARTITIONS_MAX;
-use crate::metadata::state::limits::PROPOSERS_MAX;
-use crate::metadata::state::limits::REPLICAS_MAX;
-use crate::metadata::state::limits::TOPICS_MAX;
-use crate::metadata::state::limits::to_usize;
+use crate::metadata::state::limits::{
+    BROKERS_MAX, DELETED_MAX, PARTITIONS_MAX, PROPOSERS_MAX, REPLICAS_MAX, TOPICS_MAX, to_usize,
+};
 use crate::metadata::state::producers::ProducerIds;
-use crate::metadata::state::quotas::decode_quotas;
-use crate::metadata::state::quotas::encode_quotas;
-use crate::metadata::state::revocations::decode_revocations;
-use crate::metadata::state::revocations::encode_revocations;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::PlannedMove;
-use crate::metadata::state::topology::Topic;
-use crate::metadata::state::topology::Topology;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::metadata::state::quotas::{decode_quotas, encode_quotas};
+use crate::metadata::state::revocations::{decode_revocations, encode_revocations};
+use crate::metadata::state::topology::{Assignment, PlannedMove, Topic, Topology};
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// The format of feature level 1.
 const VERSION_1: u16 = 1;

@@ -3,38 +3,22 @@
 //! A command carries every value that could differ between brokers, random bits included: applying
 //! it needs only the state.
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::ClusterId;
-use quorate_protocol::FEATURE_LEVELS;
-use quorate_protocol::GroupId;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    BrokerId, ByteSize, ClusterId, FEATURE_LEVELS, GroupId, ProducerEpoch, ProducerId, ReplicaId,
+    TopicId, TopicName, TopicSettings,
+};
 
 use crate::auth::PrincipalKey;
 use crate::config::PeerSeed;
 use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::access_trial::TrialCommand;
-use crate::metadata::state::conditions::BrokerConditions;
-use crate::metadata::state::conditions::decode_brokers;
-use crate::metadata::state::conditions::encode_brokers;
+use crate::metadata::state::conditions::{BrokerConditions, decode_brokers, encode_brokers};
 use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::credentials::CredentialCommand;
-use crate::metadata::state::encoding::decode_ids;
-use crate::metadata::state::encoding::decode_name;
-use crate::metadata::state::encoding::decode_registration;
-use crate::metadata::state::encoding::decode_report;
-use crate::metadata::state::encoding::decode_seeds;
-use crate::metadata::state::encoding::decode_settings;
-use crate::metadata::state::encoding::encode_ids;
-use crate::metadata::state::encoding::encode_registration;
-use crate::metadata::state::encoding::encode_report;
-use crate::metadata::state::encoding::encode_seeds;
-use crate::metadata::state::encoding::encode_settings;
+use crate::metadata::state::encoding::{
+    decode_ids, decode_name, decode_registration, decode_report, decode_seeds, decode_settings,
+    encode_ids, encode_registration, encode_report, encode_seeds, encode_settings,
+};
 use crate::metadata::state::gateway_tokens::GatewayCommand;
 use crate::metadata::state::history::HistoryEntry;
 use crate::metadata::state::join_tokens::JoinTokenCommand;
@@ -44,9 +28,7 @@ use crate::metadata::state::quotas::QuotaCommand;
 use crate::metadata::state::revocations::RevocationCommand;
 use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::Registration;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 const REGISTER_BROKER: u8 = 1;
 const CREATE_TOPIC: u8 = 2;
@@ -442,12 +424,10 @@ fn decode_producer_name(reader: &mut Reader<'_>) -> Result<String, CodecError> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::GroupSettings;
-    use quorate_protocol::StorageId;
+    use quorate_protocol::{GroupSettings, StorageId};
 
     use super::*;
-    use crate::auth::AccessRules;
-    use crate::auth::Revocation;
+    use crate::auth::{AccessRules, Revocation};
 
     fn registration() -> Registration {
         Registration {

@@ -4,17 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupSetting;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::Text;
+use quorate_protocol::{ConsumerGroupId, ErrorCode, GroupId, GroupSetting, GroupSettings, Text};
 
 use crate::metadata::error::MetadataError;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 const CREATE: u8 = 1;
 const DELETE: u8 = 2;

@@ -3,11 +3,8 @@
 
 use crate::auth::Revocation;
 use crate::metadata::state::join_tokens::JoinToken;
-use crate::metadata::state::revocations::decode_revocation;
-use crate::metadata::state::revocations::encode_revocation;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::metadata::state::revocations::{decode_revocation, encode_revocation};
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// An issue time that is further ahead came from a wrong clock. It must not keep a principal from
 /// joining again.

@@ -2,8 +2,7 @@
 
 use quorate_protocol::TopicId;
 
-use crate::metadata::state::producers::NamedProducer;
-use crate::metadata::state::producers::ProducerIdBlock;
+use crate::metadata::state::producers::{NamedProducer, ProducerIdBlock};
 
 /// The result of a command that was not refused.
 #[derive(Debug, Clone, PartialEq, Eq)]

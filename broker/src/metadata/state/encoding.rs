@@ -2,34 +2,18 @@
 //!
 //! Every value has exactly one encoding. Lengths are checked before memory is allocated.
 
-use quorate_protocol::AckLevel;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupId;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::StorageId;
-use quorate_protocol::StorageMode;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    AckLevel, BrokerId, ErrorCode, GroupId, ProducerEpoch, ProducerId, ReplicaId, StorageId,
+    StorageMode, TopicId, TopicName, TopicSettings,
+};
 
 use crate::config::PeerSeed;
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::effect::Effect;
-use crate::metadata::state::limits::BROKERS_MAX;
-use crate::metadata::state::limits::GROUPS_PER_REPORT_MAX;
-use crate::metadata::state::limits::REPLICAS_MAX;
-use crate::metadata::state::limits::to_usize;
-use crate::metadata::state::producers::NamedProducer;
-use crate::metadata::state::producers::ProducerIdBlock;
-use crate::metadata::state::topology::AssignedReplica;
-use crate::metadata::state::topology::BrokerRecord;
-use crate::metadata::state::topology::Registration;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::metadata::state::limits::{BROKERS_MAX, GROUPS_PER_REPORT_MAX, REPLICAS_MAX, to_usize};
+use crate::metadata::state::producers::{NamedProducer, ProducerIdBlock};
+use crate::metadata::state::topology::{AssignedReplica, BrokerRecord, Registration};
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// The longest broker name or address.
 pub(crate) const ADDRESS_BYTES_MAX: usize = 256;

@@ -5,12 +5,9 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::ErrorCode;
 
-use crate::auth::Revocation;
-use crate::auth::Revocations;
+use crate::auth::{Revocation, Revocations};
 use crate::metadata::error::MetadataError;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// Maximum number each of bearer tokens, unused login links, and logouts of unexpired cookies in a
 /// cluster.

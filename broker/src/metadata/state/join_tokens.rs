@@ -4,9 +4,7 @@ use quorate_protocol::ErrorCode;
 
 use crate::auth::Revocation;
 use crate::metadata::error::MetadataError;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// Maximum number of tokens that a cluster remembers.
 pub(crate) const JOIN_TOKENS_MAX: usize = 1_000;

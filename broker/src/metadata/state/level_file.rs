@@ -10,9 +10,7 @@ use std::io;
 use std::path::Path;
 
 use quorate_protocol::FEATURE_LEVELS;
-use quorate_storage::Storage;
-use quorate_storage::read_file;
-use quorate_storage::write_file;
+use quorate_storage::{Storage, read_file, write_file};
 
 const FILE: &str = "level";
 const BYTES_MAX: usize = 64;

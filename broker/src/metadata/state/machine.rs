@@ -4,16 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_protocol::ControlRecord;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
-use quorate_protocol::control_batch;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
+use quorate_protocol::{
+    ControlRecord, ErrorCode, LogIndex, Offset, ReplicaId, Stamp, Term, control_batch,
+};
+use quorate_storage::{Entry, EntryKind};
 use tokio::sync::watch;
 
 use crate::metadata::error::MetadataError;
@@ -22,12 +16,7 @@ use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::LoggedCommand;
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::topology::Topology;
-use crate::replication::Admission;
-use crate::replication::Applied;
-use crate::replication::EntrySlot;
-use crate::replication::RaftRole;
-use crate::replication::RestoreError;
-use crate::replication::StateMachine;
+use crate::replication::{Admission, Applied, EntrySlot, RaftRole, RestoreError, StateMachine};
 
 /// An entry proposed to the leader of group 0.
 #[derive(Debug)]

@@ -5,28 +5,18 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::crc32c;
-use quorate_storage::Storage;
-use quorate_storage::read_file;
-use quorate_storage::write_file;
+use quorate_protocol::{BrokerId, GroupTag, ReplicaId, crc32c};
+use quorate_storage::{Storage, read_file, write_file};
 
 use crate::config::PeerSeed;
 use crate::metadata::state::apply::initial_replica;
-use crate::metadata::state::encoding::decode_flag;
-use crate::metadata::state::encoding::decode_ids;
-use crate::metadata::state::encoding::decode_seeds;
-use crate::metadata::state::encoding::encode_ids;
-use crate::metadata::state::encoding::encode_seeds;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::metadata::state::encoding::{
+    decode_flag, decode_ids, decode_seeds, encode_ids, encode_seeds,
+};
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 const FILE: &str = "founding";
 const VERSION: u16 = 1;

@@ -3,17 +3,13 @@
 //! Deterministic, because every broker runs it when it applies the command. For the same reason, the result for a command that
 //! a released version may have logged must never change.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
+use quorate_protocol::{BrokerId, GroupId};
 
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::origin::mix;
-use crate::metadata::state::topology::AssignedReplica;
-use crate::metadata::state::topology::Assignment;
-use crate::metadata::state::topology::Topology;
+use crate::metadata::state::topology::{AssignedReplica, Assignment, Topology};
 
 /// The order in which brokers get replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

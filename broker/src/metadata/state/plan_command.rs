@@ -1,21 +1,11 @@
 //! The commands that change the cluster's brokers and reassign partitions.
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{BrokerId, GroupId, PartitionId, ReplicaId, TopicId};
 
-use crate::metadata::state::encoding::ADDRESS_BYTES_MAX;
-use crate::metadata::state::encoding::decode_flag;
-use crate::metadata::state::encoding::decode_ids;
-use crate::metadata::state::encoding::encode_ids;
-use crate::metadata::state::limits::REPLICAS_MAX;
-use crate::metadata::state::limits::to_usize;
+use crate::metadata::state::encoding::{ADDRESS_BYTES_MAX, decode_flag, decode_ids, encode_ids};
+use crate::metadata::state::limits::{REPLICAS_MAX, to_usize};
 use crate::metadata::state::topology::PartitionRef;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 const ADD_BROKER: u8 = 1;
 const REMOVE_BROKER: u8 = 2;

@@ -5,13 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
+use quorate_protocol::{ProducerEpoch, ProducerId};
 
 use crate::auth::PrincipalKey;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// The number of ids in a block is 2 to this power.
 const BLOCK_BITS: u32 = 10;

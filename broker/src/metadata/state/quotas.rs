@@ -1,14 +1,10 @@
 //! The command that changes quotas: its encoding and its effect.
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::QUOTAS_MAX;
+use quorate_protocol::{ErrorCode, QUOTAS_MAX};
 
 use crate::metadata::error::MetadataError;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
-use crate::quotas::Quota;
-use crate::quotas::QuotaTable;
+use crate::partition::codec::{CodecError, Reader, Writer};
+use crate::quotas::{Quota, QuotaTable};
 
 const NAME_BYTES_MAX: usize = 160;
 

@@ -1,10 +1,7 @@
 //! The command that changes revocations: its encoding and its effect.
 
-use crate::auth::Revocation;
-use crate::auth::Revocations;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::auth::{Revocation, Revocations};
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// Maximum number of revocations of a cluster.
 pub(crate) const REVOCATIONS_MAX: usize = 4_000;

@@ -3,14 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::SettingUpdate;
-use quorate_protocol::TopicSetting;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{SettingUpdate, TopicSetting, TopicSettings};
 
 use crate::metadata::error::MetadataError;
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// The changed properties of a topic. All others keep their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -2,32 +2,20 @@
 //!
 //! Leaders are not part of it.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::ClusterId;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::StorageId;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    BrokerId, ByteSize, ClusterId, ConsumerGroupId, GroupId, GroupTag, PartitionId, ReplicaId,
+    StorageId, TopicId, TopicName, TopicSettings,
+};
 
-use crate::auth::AccessRules;
-use crate::auth::Revocations;
+use crate::auth::{AccessRules, Revocations};
 use crate::metadata::state::consumer_groups::ConsumerGroup;
 use crate::metadata::state::gateway_tokens::GatewayTokens;
-use crate::metadata::state::limits::REPLICAS_DEFAULT;
-use crate::metadata::state::limits::to_usize;
-use crate::partition::Members;
-use crate::partition::PartitionSpec;
+use crate::metadata::state::limits::{REPLICAS_DEFAULT, to_usize};
+use crate::partition::{Members, PartitionSpec};
 use crate::quotas::QuotaTable;
 
 /// All brokers and topics at one epoch.

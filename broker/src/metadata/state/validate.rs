@@ -3,15 +3,11 @@
 //! Runs before a command is proposed. The limits may differ between brokers, so they must not
 //! affect how a command is applied.
 
-use quorate_protocol::AckLevel;
-use quorate_protocol::StorageMode;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{AckLevel, StorageMode, TopicName, TopicSettings};
 
 use crate::config::LimitsConfig;
 use crate::metadata::error::MetadataError;
-use crate::metadata::state::limits::PARTITIONS_MAX;
-use crate::metadata::state::limits::REPLICAS_MAX;
+use crate::metadata::state::limits::{PARTITIONS_MAX, REPLICAS_MAX};
 use crate::partition::DEDUP_IDS_MAX;
 
 /// The configured limits of a broker.

@@ -7,12 +7,7 @@ use quorate_protocol::Offset;
 use quorate_storage::SimulatedStorage;
 
 use crate::clock::Clock;
-use crate::metadata::tests::fixture::TestMachine;
-use crate::metadata::tests::fixture::contents;
-use crate::metadata::tests::fixture::create;
-use crate::metadata::tests::fixture::draft;
-use crate::metadata::tests::fixture::publish;
-use crate::metadata::tests::fixture::run;
+use crate::metadata::tests::fixture::{TestMachine, contents, create, draft, publish, run};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const MINUTE: Duration = Duration::from_secs(60);

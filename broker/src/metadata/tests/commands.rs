@@ -1,29 +1,19 @@
 //! Property tests: after any sequence of commands replicas agree, and no id is used twice.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupId;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::StorageId;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    BrokerId, ByteSize, GroupId, ProducerEpoch, ProducerId, ReplicaId, StorageId, TopicId,
+    TopicName, TopicSettings,
+};
 
 use crate::auth::PrincipalKey;
 use crate::config::PeerSeed;
 use crate::metadata::Registration;
-use crate::metadata::state::apply::State;
-use crate::metadata::state::apply::initial_replica;
+use crate::metadata::state::apply::{State, initial_replica};
 use crate::metadata::state::checkpoint;
-use crate::metadata::state::command::Command;
-use crate::metadata::state::command::CommandId;
-use crate::metadata::state::command::LoggedCommand;
+use crate::metadata::state::command::{Command, CommandId, LoggedCommand};
 use crate::metadata::state::effect::Effect;
 use crate::metadata::state::topic_change::TopicChange;
 

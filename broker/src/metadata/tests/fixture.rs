@@ -1,33 +1,16 @@
 //! A broker without sessions: replication, partitions and metadata on one volume.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::CreateTopic;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::FEATURE_LEVELS;
-use quorate_protocol::HybridTime;
-use quorate_protocol::MessageId;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::Sequence;
-use quorate_protocol::StorageId;
-use quorate_protocol::Text;
-use quorate_protocol::TopicCreated;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    BatchBuilder, BatchIdentity, BrokerId, ByteSize, CreateTopic, DraftBatch, FEATURE_LEVELS,
+    HybridTime, MessageId, Offset, PartitionId, ProducerEpoch, ProducerId, RecordDraft, Sequence,
+    StorageId, Text, TopicCreated, TopicId, TopicSettings,
+};
 use quorate_storage::Storage;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -35,25 +18,13 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
 use crate::config::PeerSeed;
-use crate::metadata::ClusterOrigin;
-use crate::metadata::Config;
-use crate::metadata::Environment;
-use crate::metadata::Limits;
-use crate::metadata::LocalStatus;
-use crate::metadata::Metadata;
-use crate::metadata::MetadataMachine;
-use crate::metadata::MetadataStartError;
-use crate::metadata::Registration;
-use crate::partition;
-use crate::partition::AppendError;
-use crate::partition::Partition;
-use crate::partition::PartitionMachine;
-use crate::partition::Receipt;
-use crate::partition::Registry;
-use crate::replication;
-use crate::replication::Replication;
-use crate::replication::ReplicationConfig;
-use crate::replication::StateMachine;
+use crate::metadata::{
+    ClusterOrigin, Config, Environment, Limits, LocalStatus, Metadata, MetadataMachine,
+    MetadataStartError, Registration,
+};
+use crate::partition::{AppendError, Partition, PartitionMachine, Receipt, Registry};
+use crate::replication::{Replication, ReplicationConfig, StateMachine};
+use crate::{partition, replication};
 
 pub(super) const BROKER: BrokerId = BrokerId::new(1);
 

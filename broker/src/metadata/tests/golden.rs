@@ -5,38 +5,25 @@
 use std::fs;
 use std::path::PathBuf;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupSetting;
-use quorate_protocol::ProducerId;
-use quorate_protocol::StorageId;
-use quorate_protocol::Text;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    BrokerId, ByteSize, GroupSetting, ProducerId, StorageId, Text, TopicId, TopicName,
+    TopicSettings,
+};
 
-use crate::auth::AccessRule;
-use crate::auth::Actions;
-use crate::auth::PrincipalKey;
-use crate::auth::Revocation;
+use crate::auth::{AccessRule, Actions, PrincipalKey, Revocation};
 use crate::config::PeerSeed;
 use crate::metadata::Registration;
 use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::access_trial::TrialCommand;
-use crate::metadata::state::apply::State;
-use crate::metadata::state::apply::initial_replica;
+use crate::metadata::state::apply::{State, initial_replica};
 use crate::metadata::state::checkpoint;
-use crate::metadata::state::command::Command;
-use crate::metadata::state::command::CommandId;
-use crate::metadata::state::command::LoggedCommand;
+use crate::metadata::state::command::{Command, CommandId, LoggedCommand};
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::credentials::CredentialCommand;
-use crate::metadata::state::gateway_tokens::GatewayCommand;
-use crate::metadata::state::gateway_tokens::GatewayToken;
+use crate::metadata::state::gateway_tokens::{GatewayCommand, GatewayToken};
 use crate::metadata::state::history::HistoryEntry;
-use crate::metadata::state::join_tokens::JoinToken;
-use crate::metadata::state::join_tokens::JoinTokenCommand;
+use crate::metadata::state::join_tokens::{JoinToken, JoinTokenCommand};
 use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::quotas::QuotaCommand;
 use crate::metadata::state::revocations::RevocationCommand;

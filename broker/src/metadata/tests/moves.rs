@@ -1,36 +1,24 @@
 //! Property tests of membership changes and moves with changing leaders: each Raft group has one
 //! plan, enough voters, and unique replica ids.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupId;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::StorageId;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{
+    BrokerId, ByteSize, GroupId, ReplicaId, StorageId, TopicId, TopicName, TopicSettings,
+};
 
 use crate::config::PeerSeed;
 use crate::metadata::reconciler::pending_moves::pending_moves;
-use crate::metadata::reconciler::step::GroupView;
-use crate::metadata::reconciler::step::Step;
-use crate::metadata::reconciler::step::TargetMembers;
-use crate::metadata::reconciler::step::next_step;
-use crate::metadata::state::apply::State;
-use crate::metadata::state::apply::initial_replica;
+use crate::metadata::reconciler::step::{GroupView, Step, TargetMembers, next_step};
+use crate::metadata::state::apply::{State, initial_replica};
 use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topic_change::TopicChange;
-use crate::metadata::state::topology::PartitionRef;
-use crate::metadata::state::topology::Registration;
-use crate::replication::Change;
-use crate::replication::Membership;
+use crate::metadata::state::topology::{PartitionRef, Registration};
+use crate::replication::{Change, Membership};
 
 /// A Raft group.
 #[derive(Debug, Clone)]

@@ -3,17 +3,11 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::StorageId;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{BrokerId, ByteSize, StorageId, TopicId, TopicName, TopicSettings};
 
 use crate::config::PeerSeed;
 use crate::metadata::reports::alarms::few_replicas;
-use crate::metadata::state::apply::State;
-use crate::metadata::state::apply::initial_replica;
+use crate::metadata::state::apply::{State, initial_replica};
 use crate::metadata::state::command::Command;
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::plan_command::PlanCommand;

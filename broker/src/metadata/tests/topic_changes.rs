@@ -3,25 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::AlterTopic;
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Text;
-use quorate_protocol::TopicAltered;
-use quorate_protocol::TopicId;
+use quorate_protocol::{
+    AlterTopic, Bounded, ErrorCode, Offset, PartitionId, Text, TopicAltered, TopicId,
+};
 use quorate_storage::SimulatedStorage;
 
 use crate::clock::Clock;
 use crate::metadata::MetadataError;
-use crate::metadata::tests::fixture::TestBroker;
-use crate::metadata::tests::fixture::TestMachine;
-use crate::metadata::tests::fixture::contents;
-use crate::metadata::tests::fixture::create;
-use crate::metadata::tests::fixture::draft;
-use crate::metadata::tests::fixture::publish;
-use crate::metadata::tests::fixture::run;
+use crate::metadata::tests::fixture::{
+    TestBroker, TestMachine, contents, create, draft, publish, run,
+};
 use crate::partition::Partition;
 
 fn machine() -> TestMachine {

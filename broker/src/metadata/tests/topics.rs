@@ -3,36 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::DeleteTopic;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::InitProducer;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Start;
-use quorate_protocol::Text;
-use quorate_protocol::TopicId;
-use quorate_protocol::Until;
-use quorate_storage::Crash;
-use quorate_storage::DiskStorage;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
+use quorate_protocol::{
+    DeleteTopic, ErrorCode, InitProducer, Offset, PartitionId, Start, Text, TopicId, Until,
+};
+use quorate_storage::{Crash, DiskStorage, SimulatedStorage, Storage};
 
 use crate::auth::PrincipalKey;
 use crate::clock::Clock;
 use crate::metadata::MetadataStartError;
 use crate::metadata::reports::describe;
 use crate::metadata::state::command::Command;
-use crate::metadata::tests::fixture::TestBroker;
-use crate::metadata::tests::fixture::TestMachine;
-use crate::metadata::tests::fixture::contents;
-use crate::metadata::tests::fixture::create;
-use crate::metadata::tests::fixture::draft;
-use crate::metadata::tests::fixture::publish;
-use crate::metadata::tests::fixture::run;
-use crate::partition::Partition;
-use crate::partition::PartitionReadError;
-use crate::partition::ReadEnd;
-use crate::partition::group_dir;
+use crate::metadata::tests::fixture::{
+    TestBroker, TestMachine, contents, create, draft, publish, run,
+};
+use crate::partition::{Partition, PartitionReadError, ReadEnd, group_dir};
 
 fn memory() -> (Arc<SimulatedStorage>, TestMachine) {
     let storage = Arc::new(SimulatedStorage::inline());

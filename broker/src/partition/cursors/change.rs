@@ -2,14 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::Generation;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
+use quorate_protocol::{ConsumerGroupId, Generation, MemberId, Offset};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 const VERSION: u8 = 1;
 const BEGIN: u8 = 1;

@@ -2,19 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::Generation;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::offset_ranges;
+use quorate_protocol::{Generation, MemberId, Offset, offset_ranges};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
-use crate::partition::cursors::change::CursorChange;
-use crate::partition::cursors::change::RetryDelay;
-use crate::partition::cursors::details::BLOCK;
-use crate::partition::cursors::details::CursorDetails;
-use crate::partition::cursors::details::ParkReason;
+use crate::partition::codec::{CodecError, Reader, Writer};
+use crate::partition::cursors::change::{CursorChange, RetryDelay};
+use crate::partition::cursors::details::{BLOCK, CursorDetails, ParkReason};
 use crate::partition::cursors::offset_set::OffsetSet;
 
 /// How many failed records a cursor remembers.

@@ -3,12 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
+use quorate_protocol::{MemberId, Offset};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::cursors::change::REASON_BYTES_MAX;
 
 /// Offsets in a block of delayed records.

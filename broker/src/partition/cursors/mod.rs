@@ -12,19 +12,12 @@ mod offset_set;
 use std::collections::BTreeMap;
 
 use parking_lot::RwLock;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::Offset;
+use quorate_protocol::{ConsumerGroupId, Offset};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
-pub(crate) use crate::partition::cursors::change::CursorChange;
-pub(crate) use crate::partition::cursors::change::RetryDelay;
+use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::cursors::change::decode_changes;
-pub(crate) use crate::partition::cursors::change::encode_changes;
-pub(crate) use crate::partition::cursors::cursor::FAILED_MAX;
-pub(crate) use crate::partition::cursors::cursor::GroupCursor;
-pub(crate) use crate::partition::cursors::cursor::HOLDERS_MAX;
+pub(crate) use crate::partition::cursors::change::{CursorChange, RetryDelay, encode_changes};
+pub(crate) use crate::partition::cursors::cursor::{FAILED_MAX, GroupCursor, HOLDERS_MAX};
 pub(crate) use crate::partition::cursors::details::BLOCK;
 use crate::partition::cursors::details::CursorDetails;
 
@@ -134,8 +127,7 @@ impl Cursors {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use quorate_protocol::Generation;
-    use quorate_protocol::MemberId;
+    use quorate_protocol::{Generation, MemberId};
 
     use super::*;
 

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::Offset;
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// Offsets per chunk.
 const SPAN: u64 = 4_096;

@@ -1,10 +1,6 @@
 //! The header fields that identify a producer's batch.
 
-use quorate_protocol::DraftBatch;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::Sequence;
+use quorate_protocol::{DraftBatch, ProducerEpoch, ProducerId, RecordBatch, Sequence};
 
 /// Two batches with equal fingerprints are the same batch, sent twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,22 +8,16 @@ mod position;
 mod producers;
 mod window;
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::MessageId;
+use quorate_protocol::{HybridTime, LogIndex, MessageId};
 
 pub(crate) use fingerprint::BatchFingerprint;
 pub(crate) use position::BatchPosition;
 use producers::Producers;
 pub(crate) use producers::SequenceVerdict;
 pub use window::DEDUP_IDS_MAX;
-pub(crate) use window::IdVerdict;
-pub(crate) use window::IdWindow;
-pub(crate) use window::WindowLimits;
+pub(crate) use window::{IdVerdict, IdWindow, WindowLimits};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// Deduplication of one partition, by producer sequence numbers and by message ids.
 #[derive(Debug)]

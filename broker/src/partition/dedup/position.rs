@@ -1,14 +1,8 @@
 //! The position of a batch in the log.
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
+use quorate_protocol::{HybridTime, Offset, RecordBatch, Stamp, Term};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 
 /// The position of a batch, or of consecutive messages of one term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

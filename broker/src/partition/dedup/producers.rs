@@ -3,21 +3,12 @@
 //! The table is bounded, and only the log decides what is evicted: the producer with the oldest
 //! batch if there are too many, and each producer that wrote nothing for a week of log time.
 
-use std::collections::BTreeMap;
-use std::collections::HashMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::Sequence;
+use quorate_protocol::{HybridTime, LogIndex, ProducerEpoch, ProducerId, Sequence};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
-use crate::partition::dedup::BatchFingerprint;
-use crate::partition::dedup::BatchPosition;
+use crate::partition::codec::{CodecError, Reader, Writer};
+use crate::partition::dedup::{BatchFingerprint, BatchPosition};
 
 /// Batches remembered per producer: as many as a producer may have in flight.
 pub(crate) const BATCHES_REMEMBERED: usize = 16;

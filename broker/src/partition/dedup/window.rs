@@ -4,18 +4,12 @@
 //! Invariants: `ids` holds the ids of all `runs` in order; the last `in_flight.len()` runs are not
 //! applied; nothing depends on the iteration order of the hash map, so that replicas agree.
 
-use std::collections::HashMap;
-use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::MessageId;
-use quorate_protocol::Offset;
+use quorate_protocol::{HybridTime, LogIndex, MessageId, Offset};
 
-use crate::partition::codec::CodecError;
-use crate::partition::codec::Reader;
-use crate::partition::codec::Writer;
+use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::dedup::BatchPosition;
 
 /// The largest number of ids that a topic may remember per partition; bounds memory and checkpoints.

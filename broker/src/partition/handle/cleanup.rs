@@ -3,22 +3,17 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::Start;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{ErrorCode, Offset, Start, TopicSettings};
 
 use crate::partition::append::AppendError;
-use crate::partition::compaction;
 use crate::partition::compaction::CompactableLog;
 use crate::partition::handle::Partition;
 use crate::partition::machine::Proposal;
 use crate::partition::reads::PartitionReadError;
 use crate::partition::receipt::Refusal;
-use crate::partition::retention;
-use crate::partition::retention::Reclaim;
-use crate::partition::retention::RetentionStep;
+use crate::partition::retention::{Reclaim, RetentionStep};
 use crate::partition::segment_ages::SegmentAges;
+use crate::partition::{compaction, retention};
 use crate::replication::GroupError;
 
 impl Partition {

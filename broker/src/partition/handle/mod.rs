@@ -6,58 +6,28 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use parking_lot::RwLock;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Start;
-use quorate_protocol::Term;
-use quorate_protocol::Until;
-use quorate_storage::CompactionOrder;
-use quorate_storage::LogReader;
-use quorate_storage::ReadError;
+use parking_lot::{Mutex, RwLock};
+use quorate_protocol::{
+    BrokerId, ByteSize, ConsumerGroupId, DraftBatch, ErrorCode, HybridTime, Offset, RecordBatch,
+    ReplicaId, Start, Term, Until,
+};
+use quorate_storage::{CompactionOrder, LogReader, ReadError};
 use tokio::sync::watch;
 
-use crate::metrics::Counter;
-use crate::metrics::TopicMeter;
-use crate::metrics::TracedBatches;
-use crate::partition::append::AppendError;
-use crate::partition::append::PendingAppend;
-use crate::partition::condition::Condition;
-use crate::partition::condition::NewestOfKey;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::SharedCursors;
-use crate::partition::cursors::encode_changes;
-use crate::partition::machine::PartitionMachine;
-use crate::partition::machine::Proposal;
-use crate::partition::machine::Reply;
-use crate::partition::progress::Leadership;
-use crate::partition::progress::Progress;
-use crate::partition::reads::CommittedReader;
-use crate::partition::reads::PartitionReadError;
-use crate::partition::reads::ReadEnd;
+use crate::metrics::{Counter, TopicMeter, TracedBatches};
+use crate::partition::append::{AppendError, PendingAppend};
+use crate::partition::condition::{Condition, NewestOfKey};
+use crate::partition::cursors::{CursorChange, SharedCursors, encode_changes};
+use crate::partition::machine::{PartitionMachine, Proposal, Reply};
+use crate::partition::progress::{Leadership, Progress};
+use crate::partition::reads::{CommittedReader, PartitionReadError, ReadEnd};
 use crate::partition::receipt::Refusal;
 use crate::partition::recent_keys::first_key;
 use crate::partition::rules::LiveSettings;
 use crate::partition::segment_ages::SegmentAges;
-use crate::partition::spec::Members;
-use crate::partition::spec::PartitionSpec;
-use crate::partition::subscribers::Lag;
-use crate::partition::subscribers::SubscriberGuard;
-use crate::partition::subscribers::Subscribers;
-use crate::replication::Change;
-use crate::replication::Group;
-use crate::replication::GroupError;
-use crate::replication::Inspection;
-use crate::replication::RaftRole;
-use crate::replication::Ticket;
+use crate::partition::spec::{Members, PartitionSpec};
+use crate::partition::subscribers::{Lag, SubscriberGuard, Subscribers};
+use crate::replication::{Change, Group, GroupError, Inspection, RaftRole, Ticket};
 
 /// Maximum time between the leader timestamping an entry and its status including it.
 const DATING_MICROS_MAX: u64 = 10_000;

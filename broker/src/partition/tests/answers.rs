@@ -1,22 +1,12 @@
 //! Tests of the responses to published batches: receipts, duplicates, refusals.
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
-use quorate_protocol::TopicSettings;
+use quorate_protocol::{ErrorCode, Offset, Term, TopicSettings};
 
-use crate::partition::Proposal;
-use crate::partition::Receipt;
-use crate::partition::Reply;
 use crate::partition::condition::Condition;
-use crate::partition::tests::pair::Answer;
-use crate::partition::tests::pair::Batch;
-use crate::partition::tests::pair::Pair;
-use crate::partition::tests::pair::batch;
-use crate::partition::tests::pair::machine;
-use crate::partition::tests::pair::receipt;
-use crate::partition::tests::pair::refusal;
-use crate::partition::tests::pair::with_ids;
+use crate::partition::tests::pair::{
+    Answer, Batch, Pair, batch, machine, receipt, refusal, with_ids,
+};
+use crate::partition::{Proposal, Receipt, Reply};
 use crate::replication::StateMachine;
 
 #[test]

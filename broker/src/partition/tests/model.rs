@@ -1,23 +1,14 @@
 //! Compares the state machine with a simple model on random histories. The model searches the whole log
 //! for each answer.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::Term;
-use quorate_protocol::TopicSettings;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
+use quorate_protocol::{ErrorCode, Offset, Term, TopicSettings};
+use quorate_storage::{Entry, EntryKind};
 
 use crate::partition::Reply;
-use crate::partition::tests::pair::Answer;
-use crate::partition::tests::pair::Batch;
-use crate::partition::tests::pair::Pair;
-use crate::partition::tests::pair::batch;
-use crate::partition::tests::pair::receipt;
+use crate::partition::tests::pair::{Answer, Batch, Pair, batch, receipt};
 
 const REMEMBERED: usize = 16;
 const IDS_MAX: usize = 12;

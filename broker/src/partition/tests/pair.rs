@@ -2,37 +2,18 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::ByteSize;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupId;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::MessageId;
-use quorate_protocol::Offset;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::Sequence;
-use quorate_protocol::Term;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopicSettings;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
+use quorate_protocol::{
+    BatchBuilder, BatchIdentity, ByteSize, DraftBatch, ErrorCode, GroupId, HybridTime, LogIndex,
+    MessageId, Offset, ProducerEpoch, ProducerId, RecordDraft, Sequence, Term, TopicId,
+    TopicSettings,
+};
+use quorate_storage::{Entry, EntryKind};
 
-use crate::partition::PartitionMachine;
-use crate::partition::Proposal;
-use crate::partition::Receipt;
-use crate::partition::Reply;
 use crate::partition::batch_cache::BatchCache;
 use crate::partition::progress::Progress;
 use crate::partition::rules::Rules;
-use crate::replication::Admission;
-use crate::replication::EntrySlot;
-use crate::replication::RaftRole;
-use crate::replication::StateMachine;
+use crate::partition::{PartitionMachine, Proposal, Receipt, Reply};
+use crate::replication::{Admission, EntrySlot, RaftRole, StateMachine};
 
 const TOPIC: TopicId = TopicId::new(77);
 

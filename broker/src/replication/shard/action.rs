@@ -4,17 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
-use quorate_storage::Entry;
-use quorate_storage::HardState;
+use quorate_protocol::{
+    GroupId, GroupTag, HybridTime, LogIndex, Offset, PeerBody, PeerMessage, ReplicaId, Term,
+};
+use quorate_storage::{Entry, HardState};
 use tokio::sync::watch;
 
 use crate::replication::machine::StateMachine;

@@ -1,22 +1,15 @@
 //! Applies committed entries exactly once and in order, and triggers checkpoints and log trimming.
 
-use quorate_protocol::ControlRecord;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
-use raft::INVALID_ID;
-use raft::StateRole;
+use quorate_protocol::{ControlRecord, LogIndex, Offset};
+use quorate_storage::{Entry, EntryKind};
+use raft::{INVALID_ID, StateRole};
 
-use crate::replication::engine;
 use crate::replication::machine::StateMachine;
-use crate::replication::membership;
-use crate::replication::shard::action::Action;
-use crate::replication::shard::action::CheckpointJob;
-use crate::replication::shard::action::FetchJob;
+use crate::replication::shard::action::{Action, CheckpointJob, FetchJob};
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::replica::Replica;
 use crate::replication::ticket::GroupError;
+use crate::replication::{engine, membership};
 
 impl<M: StateMachine> Replica<M> {
     /// Applies the committed entries, up to the first one that must be read from disk.

@@ -1,21 +1,15 @@
 //! Dispatches each input to its replica.
 
-use quorate_protocol::GroupId;
-use quorate_protocol::HybridTime;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerMessage;
+use quorate_protocol::{GroupId, HybridTime, PeerBody, PeerMessage};
 
 use crate::replication::machine::StateMachine;
 use crate::replication::shard::Shard;
 use crate::replication::shard::action::Action;
 use crate::replication::shard::halt::Halt;
-use crate::replication::shard::input::Completion;
-use crate::replication::shard::input::GroupRequest;
-use crate::replication::shard::input::PeerEvent;
+use crate::replication::shard::input::{Completion, GroupRequest, PeerEvent};
 use crate::replication::shard::replica::Replica;
 use crate::replication::status::Inspection;
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
+use crate::replication::ticket::{GroupError, Responder};
 
 impl<M: StateMachine> Shard<M> {
     pub(super) fn request(

@@ -6,12 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::GroupId;
-use quorate_protocol::LogIndex;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{GroupId, LogIndex, PeerBody, PeerMessage, ReplicaId, Term};
 use quorate_storage::LogIdentity;
 
 /// A replica whose log is committed, durable and applied. Times are in the replica's ticks.

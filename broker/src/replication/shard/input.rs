@@ -2,25 +2,17 @@
 
 use std::fmt;
 
-use quorate_protocol::GroupId;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{GroupId, LogIndex, Offset, PeerMessage, ReplicaId};
 use quorate_storage::Entry;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::replication::config::ElectionWindow;
 use crate::replication::machine::StateMachine;
 use crate::replication::membership::Change;
 use crate::replication::recovered::Recovered;
-use crate::replication::shard::action::Epoch;
-use crate::replication::shard::action::Install;
-use crate::replication::shard::action::ReadyNumber;
+use crate::replication::shard::action::{Epoch, Install, ReadyNumber};
 use crate::replication::shard::halt::Halt;
-use crate::replication::status::GroupStatus;
-use crate::replication::status::Inspection;
+use crate::replication::status::{GroupStatus, Inspection};
 use crate::replication::ticket::Responder;
 
 /// One input of a shard.

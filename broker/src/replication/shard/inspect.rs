@@ -1,15 +1,11 @@
 //! The state that a replica reports on request.
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, ReplicaId, Term};
 
-use crate::replication::machine::RaftRole;
-use crate::replication::machine::StateMachine;
+use crate::replication::machine::{RaftRole, StateMachine};
 use crate::replication::membership::Membership;
 use crate::replication::shard::replica::Replica;
-use crate::replication::status::Inspection;
-use crate::replication::status::MemberProgress;
+use crate::replication::status::{Inspection, MemberProgress};
 
 /// The state of a replica, for tests.
 #[derive(Clone, Debug, PartialEq, Eq)]

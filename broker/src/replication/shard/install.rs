@@ -3,19 +3,13 @@
 //! The engine itself never restores a snapshot. The files are staged next to the old ones, and the
 //! replica is reopened on them, as after a restart.
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, PeerBody, PeerMessage, ReplicaId, Term};
 use quorate_storage::HardState;
 use raft::SnapshotStatus;
 
 use crate::replication::machine::StateMachine;
 use crate::replication::shard::Shard;
-use crate::replication::shard::action::Action;
-use crate::replication::shard::action::Install;
-use crate::replication::shard::action::Swap;
+use crate::replication::shard::action::{Action, Install, Swap};
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::replica::Replica;
 

@@ -1,7 +1,6 @@
 //! Tracks the role last announced to a replica's state machine, and the end of a leadership.
 
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{ReplicaId, Term};
 
 use crate::replication::machine::RaftRole;
 use crate::replication::shard::halt::Halt;

@@ -30,25 +30,17 @@ mod screen;
 mod step_down;
 mod tickets;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::panic::AssertUnwindSafe;
-use std::panic::catch_unwind;
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupId;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Term;
+use quorate_protocol::{ByteSize, GroupId, HybridTime, LogIndex, Term};
 
 use crate::replication::config::ReplicationConfig;
 use crate::replication::machine::StateMachine;
-use crate::replication::shard::action::Action;
-use crate::replication::shard::action::Epoch;
+use crate::replication::shard::action::{Action, Epoch};
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::idle::IdleReplicas;
-use crate::replication::shard::input::Input;
-use crate::replication::shard::input::ReplicaSetup;
+use crate::replication::shard::input::{Input, ReplicaSetup};
 use crate::replication::shard::inspect::ReplicaView;
 use crate::replication::shard::replica::Replica;
 use crate::replication::ticket::GroupError;

@@ -2,12 +2,9 @@
 //! [table of idle replicas](super::idle), and resumes it.
 
 use quorate_protocol::ReplicaId;
-use raft::INVALID_ID;
-use raft::Progress;
-use raft::ProgressState;
+use raft::{INVALID_ID, Progress, ProgressState};
 
-use crate::replication::machine::RaftRole;
-use crate::replication::machine::StateMachine;
+use crate::replication::machine::{RaftRole, StateMachine};
 use crate::replication::shard::idle::IdleReplica;
 use crate::replication::shard::replica::Replica;
 

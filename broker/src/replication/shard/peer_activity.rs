@@ -1,7 +1,6 @@
 //! Tracks a replica's contact with each of its peers.
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{LogIndex, ReplicaId};
 
 use crate::replication::membership::Membership;
 

@@ -2,9 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, ReplicaId, Term};
 use quorate_storage::HardState;
 use raft::eraftpb;
 

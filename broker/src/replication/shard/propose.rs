@@ -1,26 +1,16 @@
 //! Turns proposals into entries: one message to the engine per Raft group and turn.
 
-use quorate_protocol::ControlRecord;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::control_batch;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
+use quorate_protocol::{ControlRecord, HybridTime, LogIndex, control_batch};
+use quorate_storage::{Entry, EntryKind};
 use raft::eraftpb;
 
-use crate::replication::engine;
-use crate::replication::log_end;
-use crate::replication::machine::Admission;
-use crate::replication::machine::EntrySlot;
-use crate::replication::machine::RaftRole;
-use crate::replication::machine::StateMachine;
-use crate::replication::membership::Change;
-use crate::replication::membership::encode_changes;
+use crate::replication::machine::{Admission, EntrySlot, RaftRole, StateMachine};
+use crate::replication::membership::{Change, encode_changes};
 use crate::replication::shard::action::Action;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::replica::Replica;
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
+use crate::replication::ticket::{GroupError, Responder};
+use crate::replication::{engine, log_end};
 
 impl<M: StateMachine> Replica<M> {
     /// Queues a proposal, or refuses it if it cannot be appended here.

@@ -1,10 +1,8 @@
 //! Publishes a replica's role and progress to its state machine and to other modules.
 
-use quorate_protocol::Offset;
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{Offset, ReplicaId};
 
-use crate::replication::machine::RaftRole;
-use crate::replication::machine::StateMachine;
+use crate::replication::machine::{RaftRole, StateMachine};
 use crate::replication::shard::leadership::AnnouncedRole;
 use crate::replication::shard::replica::Replica;
 use crate::replication::status::GroupStatus;

@@ -5,11 +5,9 @@
 
 use quorate_protocol::LogIndex;
 
-use crate::replication::machine::RaftRole;
-use crate::replication::machine::StateMachine;
+use crate::replication::machine::{RaftRole, StateMachine};
 use crate::replication::shard::replica::Replica;
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
+use crate::replication::ticket::{GroupError, Responder};
 
 impl<M: StateMachine> Replica<M> {
     /// Queues a reader. It waits while a new leader is not ready, but is refused where there is no leader.

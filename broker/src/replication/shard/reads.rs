@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 
 use quorate_protocol::LogIndex;
 
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
+use crate::replication::ticket::{GroupError, Responder};
 
 /// Readers of one replica, by what they wait for.
 #[derive(Debug, Default)]

@@ -2,27 +2,16 @@
 
 use std::time::Duration;
 
-use quorate_protocol::ControlRecord;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerEntry;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
-use quorate_protocol::control_batch;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
-use quorate_storage::HardState;
-use raft::ProgressState;
-use raft::eraftpb;
+use quorate_protocol::{
+    ControlRecord, HybridTime, LogIndex, PeerBody, PeerEntry, PeerMessage, ReplicaId, Stamp, Term,
+    control_batch,
+};
+use quorate_storage::{Entry, EntryKind, HardState};
+use raft::{ProgressState, eraftpb};
 
 use crate::replication::engine;
 use crate::replication::machine::StateMachine;
-use crate::replication::shard::action::Action;
-use crate::replication::shard::action::ReadyNumber;
-use crate::replication::shard::action::WriteJob;
+use crate::replication::shard::action::{Action, ReadyNumber, WriteJob};
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::peer_activity::Probe;
 use crate::replication::shard::persistence::UnpersistedReady;

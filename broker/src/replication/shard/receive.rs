@@ -1,10 +1,7 @@
 //! Passes messages from other replicas to the engine.
 
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerEntry;
-use quorate_protocol::PeerMessage;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
+use quorate_protocol::{PeerBody, PeerEntry, PeerMessage};
+use quorate_storage::{Entry, EntryKind};
 use raft::eraftpb;
 
 use crate::replication::engine;
@@ -12,8 +9,7 @@ use crate::replication::machine::StateMachine;
 use crate::replication::shard::action::Action;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::replica::Replica;
-use crate::replication::shard::screen::ScreenResult;
-use crate::replication::shard::screen::screen;
+use crate::replication::shard::screen::{ScreenResult, screen};
 
 impl<M: StateMachine> Replica<M> {
     /// Handles one message. One that contradicts the replica's durable state halts it.

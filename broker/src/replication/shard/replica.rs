@@ -1,29 +1,18 @@
 //! One replica of one Raft group: the engine, its log, the state machine, and the queues between
 //! them.
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use quorate_protocol::GroupId;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
-use quorate_storage::Entry;
-use quorate_storage::LogIdentity;
-use raft::INVALID_ID;
-use raft::RawNode;
-use raft::StateRole;
+use quorate_protocol::{GroupId, LogIndex, Offset, ReplicaId, Term};
+use quorate_storage::{Entry, LogIdentity};
+use raft::{INVALID_ID, RawNode, StateRole};
 use tokio::sync::watch;
 
-use crate::replication::config::ElectionWindow;
-use crate::replication::config::ReplicationConfig;
+use crate::replication::config::{ElectionWindow, ReplicationConfig};
 use crate::replication::log_time::LogTime;
-use crate::replication::machine::RaftRole;
-use crate::replication::machine::StateMachine;
+use crate::replication::machine::{RaftRole, StateMachine};
 use crate::replication::membership::Membership;
-use crate::replication::shard::action::Action;
-use crate::replication::shard::action::Epoch;
+use crate::replication::shard::action::{Action, Epoch};
 use crate::replication::shard::applying::Applying;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::ReplicaSetup;
@@ -36,8 +25,7 @@ use crate::replication::shard::retention::Retention;
 use crate::replication::shard::tickets::Tickets;
 use crate::replication::status::GroupStatus;
 use crate::replication::store::Store;
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
+use crate::replication::ticket::{GroupError, Responder};
 
 pub(super) struct Replica<M: StateMachine> {
     pub(super) identity: LogIdentity,

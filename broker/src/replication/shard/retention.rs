@@ -1,7 +1,6 @@
 //! Tracks where a replica's log starts, and which checkpoints allow old segments to be removed.
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
+use quorate_protocol::{LogIndex, Offset};
 
 /// The checkpoints and the start of one replica's log.
 #[derive(Debug)]

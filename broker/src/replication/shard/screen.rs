@@ -3,10 +3,7 @@
 //! The engine panics on messages that contradict its durable state. Here they halt the replica: such a
 //! message means that the replica has lost state.
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, PeerBody, PeerMessage, Term};
 use quorate_storage::Entry;
 use raft::RawNode;
 

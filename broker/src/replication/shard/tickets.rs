@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 use quorate_protocol::LogIndex;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
+use crate::replication::ticket::{GroupError, Responder};
 
 /// The open tickets of one replica.
 #[derive(Debug)]
@@ -123,9 +122,7 @@ impl<R> Tickets<R> {
 mod tests {
     use std::future::Future as _;
     use std::pin::pin;
-    use std::task::Context;
-    use std::task::Poll;
-    use std::task::Waker;
+    use std::task::{Context, Poll, Waker};
 
     use super::*;
     use crate::replication::ticket::Ticket;

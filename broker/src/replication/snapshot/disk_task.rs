@@ -1,8 +1,6 @@
 //! Runs work on the I/O threads, and moves values to that work and back.
 
-use quorate_storage::IoPool;
-use quorate_storage::SnapshotImportError;
-use quorate_storage::Storage;
+use quorate_storage::{IoPool, SnapshotImportError, Storage};
 use tokio::sync::oneshot;
 
 /// The work did not complete because its thread panicked.

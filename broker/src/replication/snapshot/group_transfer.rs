@@ -3,17 +3,12 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_storage::CheckpointStore;
-use quorate_storage::LogIdentity;
-use quorate_storage::LogReader;
-use quorate_storage::VerifiedSnapshot;
-use tokio::sync::OwnedMutexGuard;
-use tokio::sync::watch;
+use quorate_storage::{CheckpointStore, LogIdentity, LogReader, VerifiedSnapshot};
+use tokio::sync::{OwnedMutexGuard, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::replication::config::ElectionWindow;
-use crate::replication::config::GroupSpec;
+use crate::replication::config::{ElectionWindow, GroupSpec};
 use crate::replication::shard::action::Install;
 use crate::replication::status::GroupStatus;
 

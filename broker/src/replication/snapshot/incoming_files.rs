@@ -7,16 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_protocol::SnapshotFile;
-use quorate_storage::IoPool;
-use quorate_storage::SnapshotImport;
-use quorate_storage::SnapshotVerifier;
-use quorate_storage::Storage;
-use quorate_storage::VerifiedSnapshot;
+use quorate_storage::{IoPool, SnapshotImport, SnapshotVerifier, Storage, VerifiedSnapshot};
 
 use crate::replication::snapshot::disk_task;
-use crate::replication::snapshot::disk_task::Offloaded;
-use crate::replication::snapshot::disk_task::StagingFailure;
-use crate::replication::snapshot::disk_task::WorkerPanicked;
+use crate::replication::snapshot::disk_task::{Offloaded, StagingFailure, WorkerPanicked};
 
 /// The staged files of one incoming transfer.
 #[derive(Debug)]

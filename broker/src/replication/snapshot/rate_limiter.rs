@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_protocol::ByteSize;
-use quorate_protocol::HybridTime;
+use quorate_protocol::{ByteSize, HybridTime};
 
 const SECOND: u64 = 1_000_000;
 
@@ -60,8 +59,7 @@ impl fmt::Debug for RateLimiter {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicU64;
-    use std::sync::atomic::Ordering;
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
 

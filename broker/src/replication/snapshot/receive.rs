@@ -2,36 +2,22 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::DecodeError;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::Message;
-use quorate_protocol::SnapshotChunk;
-use quorate_protocol::SnapshotDone;
-use quorate_protocol::SnapshotFile;
-use quorate_protocol::SnapshotManifest;
-use quorate_protocol::SnapshotOpen;
-use quorate_protocol::SnapshotResume;
-use quorate_protocol::StreamReject;
-use quorate_storage::IoPool;
-use quorate_storage::SnapshotImport;
-use quorate_storage::SnapshotImportError;
-use quorate_storage::SnapshotVerifier;
-use quorate_storage::VerifiedSnapshot;
+use quorate_protocol::{
+    Bounded, DecodeError, ErrorCode, Kind, Message, SnapshotChunk, SnapshotDone, SnapshotFile,
+    SnapshotManifest, SnapshotOpen, SnapshotResume, StreamReject,
+};
+use quorate_storage::{
+    IoPool, SnapshotImport, SnapshotImportError, SnapshotVerifier, VerifiedSnapshot,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Counter;
 use crate::replication::shard::action::Install;
-use crate::replication::snapshot::disk_task;
-use crate::replication::snapshot::disk_task::StagingFailure;
-use crate::replication::snapshot::disk_task::WorkerPanicked;
+use crate::replication::snapshot::disk_task::{StagingFailure, WorkerPanicked};
 use crate::replication::snapshot::group_transfer::GroupTransfer;
 use crate::replication::snapshot::incoming_files::IncomingFiles;
-use crate::replication::snapshot::stream;
-use crate::replication::snapshot::stream::ReceivedFrame;
-use crate::replication::snapshot::stream::SnapshotStream;
-use crate::replication::snapshot::stream::StreamError;
+use crate::replication::snapshot::stream::{ReceivedFrame, SnapshotStream, StreamError};
+use crate::replication::snapshot::{disk_task, stream};
 
 /// The files of a snapshot.
 type Files = Bounded<SnapshotFile, 65_536>;

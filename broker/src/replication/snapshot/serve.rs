@@ -3,32 +3,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Bounded;
-use quorate_protocol::DecodeError;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Message;
-use quorate_protocol::SNAPSHOT_CHUNK_BYTES_MAX;
-use quorate_protocol::SnapshotChunk;
-use quorate_protocol::SnapshotDone;
-use quorate_protocol::SnapshotManifest;
-use quorate_protocol::SnapshotOpen;
-use quorate_protocol::SnapshotResume;
-use quorate_storage::IoPool;
-use quorate_storage::SnapshotExport;
-use quorate_storage::SnapshotExportError;
-use quorate_storage::Storage;
-use tokio::sync::Semaphore;
-use tokio::sync::oneshot;
+use quorate_protocol::{
+    Bounded, DecodeError, ErrorCode, LogIndex, Message, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotChunk,
+    SnapshotDone, SnapshotManifest, SnapshotOpen, SnapshotResume,
+};
+use quorate_storage::{IoPool, SnapshotExport, SnapshotExportError, Storage};
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::metrics;
-use crate::replication::snapshot::disk_task;
 use crate::replication::snapshot::disk_task::WorkerPanicked;
 use crate::replication::snapshot::group_transfer::GroupTransfer;
 use crate::replication::snapshot::rate_limiter::RateLimiter;
-use crate::replication::snapshot::stream;
-use crate::replication::snapshot::stream::SnapshotStream;
-use crate::replication::snapshot::stream::StreamError;
+use crate::replication::snapshot::stream::{SnapshotStream, StreamError};
+use crate::replication::snapshot::{disk_task, stream};
 
 /// A transfer is refused if it waits longer than this for others to end.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,18 +6,10 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Message;
-use quorate_protocol::StreamReject;
-use quorate_protocol::Text;
+use quorate_protocol::{BrokerId, ErrorCode, FrameHeader, Message, StreamReject, Text};
 
-use crate::peers::BoxFuture;
-use crate::peers::Channel;
-use crate::peers::Peers;
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
+use crate::peers::{BoxFuture, Channel, Peers};
+use crate::transport::{FrameReceiver, FrameSender};
 
 /// A transfer ends after this time without progress.
 pub(super) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,21 +7,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_protocol::LogIndex;
-use quorate_storage::HardState;
-use quorate_storage::InstallError;
-use quorate_storage::IoPool;
-use quorate_storage::OpenError;
-use quorate_storage::OpenedLog;
-use quorate_storage::VerifiedSnapshot;
-use quorate_storage::WriteError;
-use quorate_storage::install_snapshot;
-use quorate_storage::reopen_log;
+use quorate_storage::{
+    HardState, InstallError, IoPool, OpenError, OpenedLog, VerifiedSnapshot, WriteError,
+    install_snapshot, reopen_log,
+};
 
 use crate::replication::io_scheduler::IoScheduler;
 use crate::replication::machine::StateMachine;
 use crate::replication::poison::Poison;
-use crate::replication::recovered::Recovered;
-use crate::replication::recovered::ReplicaFiles;
+use crate::replication::recovered::{Recovered, ReplicaFiles};
 use crate::replication::recovery::restore;
 use crate::replication::shard::halt::Halt;
 use crate::replication::snapshot::disk_task;

@@ -1,10 +1,8 @@
 //! Random faults. The environment variable `SEEDS` sets the number of runs, `SEED` the first seed.
 
-use std::panic::AssertUnwindSafe;
-use std::panic::catch_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::replication::tests::sim::Sim;
-use crate::replication::tests::sim::Stats;
+use crate::replication::tests::sim::{Sim, Stats};
 
 fn add(total: &mut Stats, stats: Stats) {
     total.crashes += stats.crashes;

@@ -1,14 +1,12 @@
 //! Convergence: without faults, all replicas end with the same log and state, which match the outcomes of proposals.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_protocol::Offset;
 use quorate_storage::EntryKind;
 
 use crate::replication::tests::node::replica;
-use crate::replication::tests::sim::Fate;
-use crate::replication::tests::sim::Sim;
+use crate::replication::tests::sim::{Fate, Sim};
 
 impl Sim {
     /// Runs rounds without faults until all replicas have applied the same entries, then compares their logs and states.

@@ -1,20 +1,13 @@
 //! Tests of idle Raft groups, whose heartbeats the shard sends and answers without their replicas.
 
-use quorate_protocol::Offset;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::Term;
+use quorate_protocol::{Offset, PeerBody, PeerMessage, Term};
 
 use crate::replication::machine::RaftRole;
-use crate::replication::shard::input::GroupRequest;
-use crate::replication::shard::input::Input;
-use crate::replication::shard::input::PeerEvent;
+use crate::replication::shard::input::{GroupRequest, Input, PeerEvent};
 use crate::replication::tests::Rng;
-use crate::replication::tests::node::TAG;
-use crate::replication::tests::node::replica;
+use crate::replication::tests::node::{TAG, replica};
 use crate::replication::tests::sim::Sim;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::TestMachine;
+use crate::replication::tests::test_machine::{GROUP, TestMachine};
 
 const VOTERS: [u64; 3] = [1, 2, 3];
 

@@ -1,48 +1,26 @@
 //! One replica of a simulated Raft group, with its disk.
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
-use std::path::Path;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, VecDeque};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupTag;
-use quorate_protocol::LogIndex;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Term;
-use quorate_storage::Crash;
-use quorate_storage::IoPool;
-use quorate_storage::LogConfig;
-use quorate_storage::LogReader;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::StateLog;
-use quorate_storage::Storage;
+use quorate_protocol::{ByteSize, GroupTag, LogIndex, ReplicaId, Term};
+use quorate_storage::{Crash, IoPool, LogConfig, LogReader, SimulatedStorage, StateLog, Storage};
 use tokio::sync::watch;
 
-use crate::replication::config::Durability;
-use crate::replication::config::ElectionWindow;
-use crate::replication::config::GroupSpec;
-use crate::replication::config::ReplicationConfig;
+use crate::replication::config::{Durability, ElectionWindow, GroupSpec, ReplicationConfig};
 use crate::replication::inbox::Inbox;
 use crate::replication::io_scheduler::IoScheduler;
 use crate::replication::recovered::Recovered;
 use crate::replication::recovery::recover;
 use crate::replication::shard::Shard;
-use crate::replication::shard::action::Action;
-use crate::replication::shard::action::ReadyNumber;
-use crate::replication::shard::action::WriteJob;
-use crate::replication::shard::input::Completion;
-use crate::replication::shard::input::GroupRequest;
-use crate::replication::shard::input::Input;
-use crate::replication::shard::input::ReplicaSetup;
+use crate::replication::shard::action::{Action, ReadyNumber, WriteJob};
+use crate::replication::shard::input::{Completion, GroupRequest, Input, ReplicaSetup};
 use crate::replication::shard::inspect::ReplicaView;
 use crate::replication::status::GroupStatus;
 use crate::replication::tests::Rng;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::TestMachine;
-use crate::replication::tests::test_machine::time;
+use crate::replication::tests::test_machine::{GROUP, TestMachine, time};
 
 pub(super) fn replica(id: u64) -> ReplicaId {
     ReplicaId::new(id)

@@ -1,19 +1,13 @@
 //! Tests of linearizable reads, and of replies before the commit.
 
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 
-use crate::replication::shard::input::GroupRequest;
-use crate::replication::shard::input::Input;
+use crate::replication::shard::input::{GroupRequest, Input};
 use crate::replication::tests::node::replica;
-use crate::replication::tests::sim::Fate;
-use crate::replication::tests::sim::Sim;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::TestProposal;
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
+use crate::replication::tests::sim::{Fate, Sim};
+use crate::replication::tests::test_machine::{GROUP, TestProposal};
+use crate::replication::ticket::{GroupError, Responder};
 
 impl Sim {
     fn committed_anywhere(&self) -> u64 {

@@ -1,41 +1,23 @@
 //! Tests of individual rules that the design of replication depends on.
 
 use std::future::Future as _;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 
-use quorate_protocol::ControlRecord;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerEntry;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
-use quorate_protocol::control_batch;
+use quorate_protocol::{
+    ControlRecord, LogIndex, Offset, PeerBody, PeerEntry, PeerMessage, Stamp, Term, control_batch,
+};
 use quorate_storage::EntryKind;
 
 use crate::peers::Lane;
 use crate::replication::machine::RaftRole;
 use crate::replication::membership::Change;
-use crate::replication::shard::action::Action;
-use crate::replication::shard::action::Epoch;
+use crate::replication::shard::action::{Action, Epoch};
 use crate::replication::shard::halt::Halt;
-use crate::replication::shard::input::Completion;
-use crate::replication::shard::input::GroupRequest;
-use crate::replication::shard::input::Input;
-use crate::replication::shard::input::PeerEvent;
-use crate::replication::tests::node::TAG;
-use crate::replication::tests::node::replica;
-use crate::replication::tests::sim::Fate;
-use crate::replication::tests::sim::Sim;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::TestProposal;
-use crate::replication::tests::test_machine::time;
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
-use crate::replication::ticket::Ticket;
+use crate::replication::shard::input::{Completion, GroupRequest, Input, PeerEvent};
+use crate::replication::tests::node::{TAG, replica};
+use crate::replication::tests::sim::{Fate, Sim};
+use crate::replication::tests::test_machine::{GROUP, TestProposal, time};
+use crate::replication::ticket::{GroupError, Responder, Ticket};
 
 fn message(from: u64, to: u64, term: u64, body: PeerBody) -> PeerMessage {
     let from = replica(from);

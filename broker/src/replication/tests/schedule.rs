@@ -6,13 +6,10 @@ use quorate_storage::IoPool as Work;
 
 use crate::peers::Lane;
 use crate::replication::membership::Change;
-use crate::replication::shard::input::GroupRequest;
-use crate::replication::shard::input::Input;
-use crate::replication::tests::node::Node;
-use crate::replication::tests::node::replica;
+use crate::replication::shard::input::{GroupRequest, Input};
+use crate::replication::tests::node::{Node, replica};
 use crate::replication::tests::sim::Sim;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::TestProposal;
+use crate::replication::tests::test_machine::{GROUP, TestProposal};
 use crate::replication::ticket::Responder;
 
 impl Sim {

@@ -1,47 +1,24 @@
 //! A simulated Raft group: its replicas, the ordered lanes between them, and the invariants.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use quorate_protocol::Envelope;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::Term;
-use quorate_storage::CheckpointStore;
-use quorate_storage::IoPool as Work;
-use quorate_storage::StateLog;
-use quorate_storage::create_log;
-use quorate_storage::open_log;
+use quorate_protocol::{Envelope, FRAME_HEADER_LEN, PeerBody, PeerMessage, Term};
+use quorate_storage::{CheckpointStore, IoPool as Work, StateLog, create_log, open_log};
 
 use crate::peers::Lane;
 use crate::replication::machine::RaftRole;
 use crate::replication::membership::Membership;
 use crate::replication::outbox::lane_of;
-use crate::replication::shard::action::Action;
-use crate::replication::shard::action::Install;
-use crate::replication::shard::action::Swap;
-use crate::replication::shard::input::Completion;
-use crate::replication::shard::input::GroupRequest;
-use crate::replication::shard::input::Input;
-use crate::replication::shard::input::PeerEvent;
+use crate::replication::shard::action::{Action, Install, Swap};
+use crate::replication::shard::input::{Completion, GroupRequest, Input, PeerEvent};
 use crate::replication::tests::Rng;
-use crate::replication::tests::node::Node;
-use crate::replication::tests::node::replica;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::Receipt;
-use crate::replication::tests::test_machine::TestMachine;
-use crate::replication::tests::test_machine::TestProposal;
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Responder;
-use crate::replication::ticket::Ticket;
+use crate::replication::tests::node::{Node, replica};
+use crate::replication::tests::test_machine::{GROUP, Receipt, TestMachine, TestProposal};
+use crate::replication::ticket::{GroupError, Responder, Ticket};
 
 /// How often each kind of event happened.
 #[derive(Clone, Copy, Debug, Default)]

@@ -4,34 +4,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::ByteSize;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::ReplicaId;
-use quorate_storage::Crash;
-use quorate_storage::DiskStorage;
-use quorate_storage::IoPool;
-use quorate_storage::LogConfig;
-use quorate_storage::ReadMode;
-use quorate_storage::ReadOutcome;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
+use quorate_protocol::{ByteSize, GroupId, GroupTag, LogIndex, Offset, ReplicaId};
+use quorate_storage::{
+    Crash, DiskStorage, IoPool, LogConfig, ReadMode, ReadOutcome, SimulatedStorage, Storage,
+};
 use tokio_util::task::TaskTracker;
 
-use crate::replication::Durability;
-use crate::replication::Environment;
-use crate::replication::Group;
-use crate::replication::GroupError;
-use crate::replication::GroupSpec;
-use crate::replication::OpenError;
-use crate::replication::Replication;
-use crate::replication::ReplicationConfig;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::TestMachine;
-use crate::replication::tests::test_machine::TestProposal;
-use crate::replication::tests::test_machine::time;
+use crate::replication::tests::test_machine::{GROUP, TestMachine, TestProposal, time};
+use crate::replication::{
+    Durability, Environment, Group, GroupError, GroupSpec, OpenError, Replication,
+    ReplicationConfig,
+};
 
 fn spec(dir: &str, segment_bytes: u64) -> GroupSpec {
     GroupSpec {

@@ -1,32 +1,17 @@
 //! A state machine for tests. The number of a batch decides its content, and the state is a hash of all entries.
 
 use bytes::Bytes;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::ControlRecord;
-use quorate_protocol::GroupId;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::ProducerEpoch;
-use quorate_protocol::ProducerId;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::Sequence;
-use quorate_protocol::Term;
-use quorate_protocol::control_batch;
-use quorate_protocol::records;
-use quorate_storage::Entry;
-use quorate_storage::EntryKind;
+use quorate_protocol::{
+    BatchBuilder, BatchIdentity, ControlRecord, GroupId, HybridTime, LogIndex, Offset,
+    ProducerEpoch, ProducerId, RecordBatch, RecordDraft, ReplicaId, Sequence, Term, control_batch,
+    records,
+};
+use quorate_storage::{Entry, EntryKind};
 use std::collections::BTreeMap;
 
-use crate::replication::machine::Admission;
-use crate::replication::machine::Applied;
-use crate::replication::machine::EntrySlot;
-use crate::replication::machine::RaftRole;
-use crate::replication::machine::RestoreError;
-use crate::replication::machine::StateMachine;
+use crate::replication::machine::{
+    Admission, Applied, EntrySlot, RaftRole, RestoreError, StateMachine,
+};
 use crate::replication::tests::mix;
 
 /// A proposal.

@@ -1,63 +1,33 @@
 //! Snapshot transfers between brokers, over simulated streams that can fail.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::Envelope;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::SnapshotOpen;
-use quorate_protocol::StreamReject;
-use quorate_protocol::Term;
-use quorate_storage::DiskStorage;
-use quorate_storage::LogConfig;
-use quorate_storage::ReadMode;
-use quorate_storage::ReadOutcome;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
+use quorate_protocol::{
+    BrokerId, ByteSize, Envelope, ErrorCode, FRAME_HEADER_LEN, FrameHeader, Kind, Limits, LogIndex,
+    Message, Offset, PeerMessage, SnapshotOpen, StreamReject, Term,
+};
+use quorate_storage::{DiskStorage, LogConfig, ReadMode, ReadOutcome, SimulatedStorage, Storage};
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
-use crate::peers::BoxFuture;
-use crate::peers::Lane;
-use crate::peers::MessageReceiver;
-use crate::replication::config::Durability;
-use crate::replication::config::GroupSpec;
-use crate::replication::config::ReplicationConfig;
+use crate::peers::{BoxFuture, Lane, MessageReceiver};
+use crate::replication::config::{Durability, GroupSpec, ReplicationConfig};
 use crate::replication::group::Group;
 use crate::replication::outbox::PeerSender;
 use crate::replication::peer_inbox::PeerInbox;
-use crate::replication::service::Environment;
-use crate::replication::service::PeerLinks;
-use crate::replication::service::Replication;
-use crate::replication::snapshot::stream::ReceivedFrame;
-use crate::replication::snapshot::stream::SnapshotDialer;
-use crate::replication::snapshot::stream::SnapshotStream;
-use crate::replication::snapshot::stream::StreamError;
-use crate::replication::snapshot::stream::StreamFuture;
+use crate::replication::service::{Environment, PeerLinks, Replication};
+use crate::replication::snapshot::stream::{
+    ReceivedFrame, SnapshotDialer, SnapshotStream, StreamError, StreamFuture,
+};
 use crate::replication::snapshot::transfers::SnapshotTransfers;
-use crate::replication::tests::node::TAG;
-use crate::replication::tests::node::replica;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::TestMachine;
-use crate::replication::tests::test_machine::TestProposal;
-use crate::replication::tests::test_machine::time;
+use crate::replication::tests::node::{TAG, replica};
+use crate::replication::tests::test_machine::{GROUP, TestMachine, TestProposal, time};
 
 const LIMITS: Limits = Limits {
     batch_bytes_max: 1 << 20,

@@ -1,48 +1,30 @@
 //! Several brokers through the public interface, with a simulated network.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ByteSize;
-use quorate_protocol::Envelope;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::GroupId;
-use quorate_protocol::LogIndex;
-use quorate_protocol::PeerMessage;
-use quorate_storage::Crash;
-use quorate_storage::LogConfig;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::Storage;
+use quorate_protocol::{
+    BrokerId, ByteSize, Envelope, FRAME_HEADER_LEN, GroupId, LogIndex, PeerMessage,
+};
+use quorate_storage::{Crash, LogConfig, SimulatedStorage, Storage};
 use tokio_util::task::TaskTracker;
 
-use crate::peers::Lane;
-use crate::peers::MessageReceiver;
-use crate::replication::config::Durability;
-use crate::replication::config::GroupSpec;
-use crate::replication::config::ReplicationConfig;
+use crate::peers::{Lane, MessageReceiver};
+use crate::replication::config::{Durability, GroupSpec, ReplicationConfig};
 use crate::replication::group::Group;
 use crate::replication::machine::RaftRole;
 use crate::replication::membership::Change;
 use crate::replication::open_error::OpenError;
 use crate::replication::outbox::PeerSender;
 use crate::replication::peer_inbox::PeerInbox;
-use crate::replication::service::Environment;
-use crate::replication::service::Replication;
-use crate::replication::tests::node::TAG;
-use crate::replication::tests::node::replica;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::Receipt;
-use crate::replication::tests::test_machine::TestMachine;
-use crate::replication::tests::test_machine::TestProposal;
-use crate::replication::tests::test_machine::time;
-use crate::replication::ticket::GroupError;
-use crate::replication::ticket::Ticket;
+use crate::replication::service::{Environment, Replication};
+use crate::replication::tests::node::{TAG, replica};
+use crate::replication::tests::test_machine::{GROUP, Receipt, TestMachine, TestProposal, time};
+use crate::replication::ticket::{GroupError, Ticket};
 
 #[derive(Debug, Default)]
 pub(super) struct Net {

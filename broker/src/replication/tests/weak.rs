@@ -2,24 +2,16 @@
 
 use std::time::Duration;
 
-use quorate_protocol::ControlRecord;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_storage::Crash;
-use quorate_storage::EntryKind;
+use quorate_protocol::{ControlRecord, LogIndex, Offset};
+use quorate_storage::{Crash, EntryKind};
 
-use crate::replication::config::Durability;
-use crate::replication::config::GroupSpec;
+use crate::replication::config::{Durability, GroupSpec};
 use crate::replication::group::Group;
 use crate::replication::membership::Change;
 use crate::replication::open_error::OpenError;
 use crate::replication::tests::node::replica;
-use crate::replication::tests::test_machine::GROUP;
-use crate::replication::tests::test_machine::TestMachine;
-use crate::replication::tests::trio::ThreeBrokers;
-use crate::replication::tests::trio::broker;
-use crate::replication::tests::trio::run;
-use crate::replication::tests::trio::spec;
+use crate::replication::tests::test_machine::{GROUP, TestMachine};
+use crate::replication::tests::trio::{ThreeBrokers, broker, run, spec};
 
 /// Longer than any test.
 const HOURLY: Durability = Durability::Interval(Duration::from_secs(3600));

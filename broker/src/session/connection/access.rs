@@ -5,15 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_protocol::Access;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Permission;
+use quorate_protocol::{Access, ErrorCode, Permission};
 
-use crate::auth::AccessDenied;
-use crate::auth::Principal;
-use crate::auth::Role;
-use crate::metadata::Topic;
-use crate::metadata::Topology;
+use crate::auth::{AccessDenied, Principal, Role};
+use crate::metadata::{Topic, Topology};
 use crate::session::connection::Session;
 use crate::session::stream::Refusal;
 

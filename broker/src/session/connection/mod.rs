@@ -11,29 +11,18 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GoAway;
-use quorate_protocol::GoAwayReason;
-use quorate_protocol::ProducerId;
-use quorate_protocol::SessionId;
+use quorate_protocol::{Bounded, BrokerId, ErrorCode, GoAway, GoAwayReason, ProducerId, SessionId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::auth::Principal;
-use crate::auth::PrincipalKey;
-use crate::auth::Requester;
+use crate::auth::{Principal, PrincipalKey, Requester};
 use crate::session::connection::access::GrantedAccess;
 use crate::session::connection::lifetime::Lifetime;
 use crate::session::service::Service;
-use crate::session::stream::Refusal;
-use crate::session::stream::Stream;
-use crate::session::stream::credit::CreditBudget;
-use crate::session::stream::credit::CreditLease;
-use crate::transport::Connection;
-use crate::transport::ConnectionLost;
+use crate::session::stream::credit::{CreditBudget, CreditLease};
+use crate::session::stream::{Refusal, Stream};
+use crate::transport::{Connection, ConnectionLost};
 
 /// A producer id may have been assigned through another broker a moment ago. This broker looks it
 /// up every `OWNER_LOOKUP_INTERVAL`, at most `OWNER_LOOKUPS_MAX` times, until its metadata has

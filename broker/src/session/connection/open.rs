@@ -2,17 +2,11 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Access;
-use quorate_protocol::Body;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Permission;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::TopicId;
+use quorate_protocol::{
+    Access, Body, BrokerId, ErrorCode, PartitionId, Permission, StreamOpen, TopicId,
+};
 
-use crate::partition::Leadership;
-use crate::partition::Partition;
+use crate::partition::{Leadership, Partition};
 use crate::replication::RaftRole;
 use crate::session::connection::Session;
 use crate::session::stream::Refusal;

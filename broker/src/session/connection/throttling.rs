@@ -5,13 +5,10 @@ use std::sync::Arc;
 use quorate_protocol::FEATURE_QUOTAS;
 
 use crate::auth::Role;
-use crate::quotas::Delay;
-use crate::quotas::Direction;
-use crate::quotas::Throttle;
+use crate::quotas::{Delay, Direction, Throttle};
 use crate::session::connection::Session;
 use crate::session::service::Service;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
+use crate::session::stream::{Stream, StreamError};
 
 impl Service {
     /// Exchanges the delayed identities with the other brokers, which write to the same disks.

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use quorate_protocol::Offset;
 
-use crate::session::stream::credit::SlowAction;
-use crate::session::stream::credit::SubscriberCredit;
+use crate::session::stream::credit::{SlowAction, SubscriberCredit};
 
 /// How long a caught-up subscriber may be without credit before its slow policy applies.
 pub(super) const SLOW_AFTER: Duration = Duration::from_secs(1);

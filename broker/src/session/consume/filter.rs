@@ -6,13 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Codec;
-use quorate_protocol::Gap;
-use quorate_protocol::GapReason;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordFilter;
+use quorate_protocol::{Codec, Gap, GapReason, Message, Offset, RecordBatch, RecordFilter};
 
 use crate::session::consume::page;
 use crate::session::consume::page::PageSize;
@@ -175,19 +169,10 @@ impl SubscriptionFilter {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::BatchBuilder;
-    use quorate_protocol::BatchIdentity;
-    use quorate_protocol::Blob;
-    use quorate_protocol::FRAME_HEADER_LEN;
-    use quorate_protocol::FrameHeader;
-    use quorate_protocol::GroupId;
-    use quorate_protocol::HybridTime;
-    use quorate_protocol::Kind;
-    use quorate_protocol::Limits;
-    use quorate_protocol::RecordDraft;
-    use quorate_protocol::Stamp;
-    use quorate_protocol::Term;
-    use quorate_protocol::compress;
+    use quorate_protocol::{
+        BatchBuilder, BatchIdentity, Blob, FRAME_HEADER_LEN, FrameHeader, GroupId, HybridTime,
+        Kind, Limits, RecordDraft, Stamp, Term, compress,
+    };
 
     use super::*;
 

@@ -4,44 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Access;
-use quorate_protocol::Announce;
-use quorate_protocol::Capacity;
-use quorate_protocol::Claim;
-use quorate_protocol::Credit;
-use quorate_protocol::Demand;
-use quorate_protocol::End;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FEATURE_CALLERS;
-use quorate_protocol::FEATURE_FAILING_JOBS;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::GroupJoin;
-use quorate_protocol::GroupJoined;
-use quorate_protocol::GroupParams;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::Kind;
-use quorate_protocol::Limits;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::Permission;
-use quorate_protocol::Ping;
-use quorate_protocol::Pong;
-use quorate_protocol::ProducerId;
-use quorate_protocol::Settle;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Access, Announce, Capacity, Claim, Credit, Demand, End, ErrorCode, FEATURE_CALLERS,
+    FEATURE_FAILING_JOBS, FRAME_HEADER_LEN, FrameHeader, GroupJoin, GroupJoined, GroupParams,
+    GroupSettings, Kind, Limits, Message, Offset, Permission, Ping, Pong, ProducerId, Settle,
+    StreamAccept, StreamOpen, Text,
+};
 use tokio::sync::mpsc;
 
-use crate::consumer_groups::GroupError;
-use crate::consumer_groups::Membership;
+use crate::consumer_groups::{GroupError, Membership};
 use crate::quotas::Direction;
-use crate::session::connection::Session;
-use crate::session::connection::open;
-use crate::session::stream::Refusal;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
+use crate::session::connection::{Session, open};
+use crate::session::stream::{Refusal, Stream, StreamError};
 use crate::transport::ReceivedFrame;
 
 /// How long a client may take to send its join request.

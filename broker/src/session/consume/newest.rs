@@ -4,29 +4,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::Blob;
-use quorate_protocol::Credit;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FindNewest;
-use quorate_protocol::Message;
-use quorate_protocol::NewestFound;
-use quorate_protocol::NewestParams;
-use quorate_protocol::ReadEnd;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::StreamType;
+use quorate_protocol::{
+    Blob, Credit, ErrorCode, FindNewest, Message, NewestFound, NewestParams, ReadEnd, RecordBatch,
+    StreamAccept, StreamOpen, StreamType,
+};
 
 use crate::auth::Permission;
-use crate::partition::Partition;
-use crate::partition::PartitionStatus;
+use crate::partition::{Partition, PartitionStatus};
 use crate::quotas::Direction;
-use crate::session::connection::Session;
-use crate::session::connection::open;
+use crate::session::connection::{Session, open};
 use crate::session::consume::page;
-use crate::session::stream::Refusal;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
+use crate::session::stream::{Refusal, Stream, StreamError};
 
 /// How long a request waits while this broker is not ready to lead the partition.
 const LEADER_WAIT_MS: u32 = 1_000;

@@ -1,15 +1,9 @@
 //! Frames stored batches for sending, without copying their bytes.
 
 use bytes::Bytes;
-use quorate_protocol::Gap;
-use quorate_protocol::GapReason;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::records_header;
+use quorate_protocol::{Gap, GapReason, Message, Offset, RecordBatch, records_header};
 
-use crate::partition::Partition;
-use crate::partition::PartitionReadError;
+use crate::partition::{Partition, PartitionReadError};
 use crate::session::connection::Session;
 
 /// The size of one page.

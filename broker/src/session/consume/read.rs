@@ -2,30 +2,18 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Credit;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::ReadEnd;
-use quorate_protocol::ReadParams;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::Start;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::Until;
+use quorate_protocol::{
+    Credit, ErrorCode, Message, Offset, ReadEnd, ReadParams, RecordBatch, Start, StreamAccept,
+    StreamOpen, Until,
+};
 
 use crate::auth::Permission;
 use crate::partition;
-use crate::partition::Partition;
-use crate::partition::PartitionReadError;
-use crate::partition::PartitionStatus;
+use crate::partition::{Partition, PartitionReadError, PartitionStatus};
 use crate::quotas::Direction;
-use crate::session::connection::Session;
-use crate::session::connection::open;
+use crate::session::connection::{Session, open};
 use crate::session::consume::page;
-use crate::session::stream::Refusal;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
+use crate::session::stream::{Refusal, Stream, StreamError};
 
 /// The part of the range that was not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,52 +7,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Audience;
-use quorate_protocol::CreditGrant;
-use quorate_protocol::End;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Gap;
-use quorate_protocol::GapReason;
-use quorate_protocol::Kind;
-use quorate_protocol::MarkTimes;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::Progress;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordFilter;
-use quorate_protocol::SlowPolicy;
-use quorate_protocol::Start;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::SubscribeParams;
-use quorate_protocol::Text;
-use quorate_protocol::TimeMark;
+use quorate_protocol::{
+    Audience, CreditGrant, End, ErrorCode, Gap, GapReason, Kind, MarkTimes, Message, Offset,
+    Progress, RecordBatch, RecordFilter, SlowPolicy, Start, StreamAccept, StreamOpen,
+    SubscribeParams, Text, TimeMark,
+};
 use tokio::sync::watch;
 
 use crate::auth::Permission;
 use crate::metrics::Trace;
-use crate::partition::Leadership;
-use crate::partition::Partition;
-use crate::partition::PartitionReadError;
-use crate::partition::PartitionStatus;
-use crate::partition::SubscriberGuard;
-use crate::quotas::Direction;
-use crate::quotas::Throttle;
-use crate::session::connection::Session;
-use crate::session::connection::open;
-use crate::session::consume::cursor::NextStep;
-use crate::session::consume::cursor::SubscriptionCursor;
-use crate::session::consume::filter;
+use crate::partition::{
+    Leadership, Partition, PartitionReadError, PartitionStatus, SubscriberGuard,
+};
+use crate::quotas::{Direction, Throttle};
+use crate::session::connection::{Session, open};
+use crate::session::consume::cursor::{NextStep, SubscriptionCursor};
 use crate::session::consume::filter::SubscriptionFilter;
-use crate::session::consume::page;
 use crate::session::consume::page::PageSize;
 use crate::session::consume::time_marks::TimeMarks;
-use crate::session::stream::Refusal;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
-use crate::session::stream::credit::SlowAction;
-use crate::session::stream::credit::SubscriberCredit;
-use crate::session::stream::trace;
+use crate::session::consume::{filter, page};
+use crate::session::stream::credit::{SlowAction, SubscriberCredit};
+use crate::session::stream::{Refusal, Stream, StreamError, trace};
 use crate::transport::ReceivedFrame;
 
 /// Serves one subscription until either side ends it.

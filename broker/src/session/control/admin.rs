@@ -2,16 +2,11 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Credit;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::Request;
-use quorate_protocol::StreamAccept;
+use quorate_protocol::{Credit, Message, Offset, Request, StreamAccept};
 
 use crate::session::connection::Session;
 use crate::session::requests;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
+use crate::session::stream::{Stream, StreamError};
 
 /// Serves one ADMIN stream.
 pub(crate) async fn serve(session: &Arc<Session>, stream: &mut Stream) -> Result<(), StreamError> {

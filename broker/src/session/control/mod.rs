@@ -8,30 +8,17 @@ mod topology_updates;
 
 use std::sync::Arc;
 
-use quorate_protocol::Body;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GoAway;
-use quorate_protocol::Kind;
-use quorate_protocol::Message;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::Op;
-use quorate_protocol::Ping;
-use quorate_protocol::Pong;
-use quorate_protocol::Reply;
-use quorate_protocol::Request;
-use tokio::sync::mpsc;
-use tokio::sync::watch;
+use quorate_protocol::{
+    Body, ErrorCode, GoAway, Kind, Message, MetadataRequest, Op, Ping, Pong, Reply, Request,
+};
+use tokio::sync::{mpsc, watch};
 
-use crate::metadata::Topic;
-use crate::metadata::Topology;
-use crate::session::connection::Session;
-use crate::session::connection::SessionEnd;
+use crate::metadata::{Topic, Topology};
+use crate::session::connection::{Session, SessionEnd};
 use crate::session::control::topology_updates::Interest;
 use crate::session::requests;
 use crate::session::service::leader_changes::LeaderChanges;
-use crate::session::stream::Refusal;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
+use crate::session::stream::{Refusal, Stream, StreamError};
 use crate::transport::ReceivedFrame;
 
 /// Maximum concurrent requests of one connection.

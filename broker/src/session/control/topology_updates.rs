@@ -3,17 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::TopicId;
-use quorate_protocol::TopologyUpdate;
-use quorate_protocol::is_pattern;
-use quorate_protocol::matches_pattern;
+use quorate_protocol::{
+    Bounded, MetadataRequest, TopicId, TopologyUpdate, is_pattern, matches_pattern,
+};
 
-use crate::metadata::Leaders;
-use crate::metadata::Topic;
-use crate::metadata::Topology;
 use crate::metadata::describe::topic_info;
+use crate::metadata::{Leaders, Topic, Topology};
 
 /// Maximum topics in one update. Updates stay below the frame limit even if each topic is as large
 /// as possible.

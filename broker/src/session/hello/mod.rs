@@ -6,36 +6,21 @@ mod negotiation;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::ClusterIdentity;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FEATURE_CALLERS;
-use quorate_protocol::FEATURE_CERTIFICATES;
-use quorate_protocol::FEATURE_CLUSTER_ID;
-use quorate_protocol::FEATURE_FAILING_JOBS;
-use quorate_protocol::FEATURE_PATTERNS;
-use quorate_protocol::FEATURE_QUOTAS;
-use quorate_protocol::Hello;
-use quorate_protocol::HelloAck;
-use quorate_protocol::HelloReject;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Limits;
-use quorate_protocol::Message;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
+    FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, Hello, HelloAck, HelloReject,
+    HybridTime, Limits, Message, Text,
+};
 
-use crate::auth::Requester;
-use crate::auth::Role;
+use crate::auth::{Requester, Role};
 use crate::metadata;
 use crate::quotas::CountedConnection;
-use crate::session::connection::Session;
-use crate::session::connection::SessionParams;
 use crate::session::connection::lifetime::Lifetime;
-use crate::session::connection::printable;
+use crate::session::connection::{Session, SessionParams, printable};
 use crate::session::control::Control;
-use crate::session::hello::negotiation::Agreement;
-use crate::session::hello::negotiation::BrokerOffer;
+use crate::session::hello::negotiation::{Agreement, BrokerOffer};
 use crate::session::service::Service;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
+use crate::session::stream::{Stream, StreamError};
 use crate::transport::Connection;
 
 /// How long a client may take to send its Hello after the handshake.

@@ -1,12 +1,6 @@
 //! Negotiates version, features, frame kinds and batch size from a client's Hello. No I/O.
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Hello;
-use quorate_protocol::HelloReject;
-use quorate_protocol::Kind;
-use quorate_protocol::PROTOCOL_VERSION;
-use quorate_protocol::Text;
+use quorate_protocol::{Bounded, ErrorCode, Hello, HelloReject, Kind, PROTOCOL_VERSION, Text};
 
 /// The smallest `max_frame` that a client may state, in bytes.
 const BATCH_BYTES_MIN: u32 = 64 * 1024;

@@ -4,19 +4,11 @@
 //! range of the Nack that the producer has to send again. The answer to that second copy says
 //! whether the first is in the log.
 
-use quorate_protocol::Ack;
-use quorate_protocol::AckLevel;
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorClass;
-use quorate_protocol::HybridTime;
-use quorate_protocol::Nack;
-use quorate_protocol::Outcome;
-use quorate_protocol::Sequence;
-use quorate_protocol::Term;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Ack, AckLevel, Bounded, ErrorClass, HybridTime, Nack, Outcome, Sequence, Term, Text,
+};
 
-use crate::partition::AppendError;
-use crate::partition::Receipt;
+use crate::partition::{AppendError, Receipt};
 
 /// Maximum acks in one frame.
 const ACKS_MAX: usize = 64;
@@ -159,8 +151,7 @@ fn retry_after_ms(class: ErrorClass) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::ErrorCode;
-    use quorate_protocol::Offset;
+    use quorate_protocol::{ErrorCode, Offset};
 
     use super::*;
     use crate::session::produce::in_flight::failed;

@@ -6,17 +6,13 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate_protocol::AckLevel;
-use quorate_protocol::ErrorCode;
+use quorate_protocol::{AckLevel, ErrorCode};
 
 use crate::metrics::Trace;
-use crate::partition::AppendError;
-use crate::partition::PendingAppend;
-use crate::partition::Receipt;
+use crate::partition::{AppendError, PendingAppend, Receipt};
 use crate::session::produce::ack_queue::SequenceRange;
 
 /// Resolves when a batch has entered the partition's queue.

@@ -14,44 +14,22 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use quorate_protocol::AckLevel;
-use quorate_protocol::Bounded;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::ErrorClass;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::Message;
-use quorate_protocol::Nack;
-use quorate_protocol::PUBLISH_HEADER_LEN;
-use quorate_protocol::ProduceParams;
-use quorate_protocol::PublishHeader;
-use quorate_protocol::Rewind;
-use quorate_protocol::Sequence;
-use quorate_protocol::StreamAccept;
-use quorate_protocol::StreamOpen;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    AckLevel, Bounded, DraftBatch, ErrorClass, ErrorCode, Kind, Message, Nack, PUBLISH_HEADER_LEN,
+    ProduceParams, PublishHeader, Rewind, Sequence, StreamAccept, StreamOpen, Text,
+};
 
 use crate::auth::Permission;
 use crate::metrics::Trace;
-use crate::partition::AppendError;
-use crate::partition::Partition;
-use crate::partition::PartitionStatus;
+use crate::partition::{AppendError, Partition, PartitionStatus};
 use crate::quotas::Direction;
 use crate::replication::RaftRole;
-use crate::session::connection::Session;
-use crate::session::connection::open;
+use crate::session::connection::{Session, open};
 use crate::session::produce::ack_queue::SequenceRange;
-use crate::session::produce::in_flight::BatchContext;
-use crate::session::produce::in_flight::failed;
-use crate::session::produce::producer_state::BatchEvent;
-use crate::session::produce::producer_state::BatchRecorder;
-use crate::session::produce::producer_state::ProducerState;
-use crate::session::stream::Refusal;
-use crate::session::stream::Stream;
-use crate::session::stream::StreamError;
-use crate::session::stream::deadline::DeadlineTimer;
-use crate::session::stream::deadline::limited;
-use crate::session::stream::trace;
+use crate::session::produce::in_flight::{BatchContext, failed};
+use crate::session::produce::producer_state::{BatchEvent, BatchRecorder, ProducerState};
+use crate::session::stream::deadline::{DeadlineTimer, limited};
+use crate::session::stream::{Refusal, Stream, StreamError, trace};
 use crate::transport::ReceivedFrame;
 
 /// Maximum batches in flight on one stream. The partition remembers as many batches per producer to

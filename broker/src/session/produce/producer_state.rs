@@ -1,25 +1,18 @@
 //! The state of one PRODUCE stream: batches in flight, pending acks, and the producer's credit.
 
 use std::sync::Arc;
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate_protocol::AckLevel;
-use quorate_protocol::Acks;
-use quorate_protocol::Bounded;
-use quorate_protocol::Credit;
+use quorate_protocol::{AckLevel, Acks, Bounded, Credit};
 
 use crate::partition::Partition;
 use crate::quotas::Throttle;
 use crate::session::produce::ack_queue::AckQueue;
-use crate::session::produce::in_flight::InFlight;
-use crate::session::produce::in_flight::SettledBatch;
+use crate::session::produce::in_flight::{InFlight, SettledBatch};
 use crate::session::service::Service;
 use crate::session::service::metrics::AnsweredBatch;
-use crate::session::stream::credit::CreditExceeded;
-use crate::session::stream::credit::CreditLease;
-use crate::session::stream::credit::ProducerCredit;
+use crate::session::stream::credit::{CreditExceeded, CreditLease, ProducerCredit};
 use crate::session::stream::trace;
 
 /// A step of one or more batches.

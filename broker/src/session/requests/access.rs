@@ -1,33 +1,15 @@
 //! Executes requests about access rules and revocations.
 
-use quorate_protocol::AccessRuleList;
-use quorate_protocol::AccessRulesChanged;
-use quorate_protocol::AccessTested;
-use quorate_protocol::AccessTrial;
-use quorate_protocol::AccessTrialEnded;
-use quorate_protocol::Bounded;
-use quorate_protocol::ChangeAccessRules;
-use quorate_protocol::ChangeRevocation;
-use quorate_protocol::EndAccessTrial;
-use quorate_protocol::ListAccessRules;
-use quorate_protocol::ListRevocations;
-use quorate_protocol::ListUsedAccess;
-use quorate_protocol::Permission;
-use quorate_protocol::RevocationChanged;
-use quorate_protocol::RevocationList;
-use quorate_protocol::ShowAccessTrial;
-use quorate_protocol::TestAccess;
-use quorate_protocol::Text;
-use quorate_protocol::TryAccessRules;
-use quorate_protocol::UsedAccessList;
-use quorate_protocol::UsedAccessText;
+use quorate_protocol::{
+    AccessRuleList, AccessRulesChanged, AccessTested, AccessTrial, AccessTrialEnded, Bounded,
+    ChangeAccessRules, ChangeRevocation, EndAccessTrial, ListAccessRules, ListRevocations,
+    ListUsedAccess, Permission, RevocationChanged, RevocationList, ShowAccessTrial, TestAccess,
+    Text, TryAccessRules, UsedAccessList, UsedAccessText,
+};
 
-use crate::auth::GROUP_PREFIX;
-use crate::auth::Principal;
-use crate::auth::Use;
+use crate::auth::{GROUP_PREFIX, Principal, Use};
 use crate::session::connection::Session;
-use crate::session::requests::running::Running;
-use crate::session::requests::running::invalid;
+use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
 
 /// Maximum entries in one reply about used access.

@@ -1,13 +1,9 @@
 //! Describes requests for the cluster's history and the audit log.
 
-use quorate_protocol::Access;
-use quorate_protocol::ChangeAccessRules;
-use quorate_protocol::ClientRequest;
-use quorate_protocol::ClusterChange;
-use quorate_protocol::ClusterChangeKind;
-use quorate_protocol::OpEffect;
 use quorate_protocol::quantity::counted;
-use quorate_protocol::rpc;
+use quorate_protocol::{
+    Access, ChangeAccessRules, ClientRequest, ClusterChange, ClusterChangeKind, OpEffect, rpc,
+};
 
 use crate::audit::AuditedAction;
 use crate::metadata::GATEWAY_TOKEN_ID_DIGITS;
@@ -159,12 +155,7 @@ fn rules(wanted: &ChangeAccessRules) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_protocol::AccessRuleText;
-    use quorate_protocol::Bounded;
-    use quorate_protocol::DeleteTopic;
-    use quorate_protocol::ListTopics;
-    use quorate_protocol::Permission;
-    use quorate_protocol::Text;
+    use quorate_protocol::{AccessRuleText, Bounded, DeleteTopic, ListTopics, Permission, Text};
 
     use super::*;
 

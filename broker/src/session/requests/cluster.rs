@@ -1,19 +1,12 @@
 //! Executes requests about the cluster: its status, its history, its brokers, their debug reports, and producer ids.
 
-use quorate_protocol::ClusterChange;
-use quorate_protocol::ClusterChanged;
-use quorate_protocol::ClusterStatus;
-use quorate_protocol::ClusterStatusRequest;
-use quorate_protocol::DebugText;
-use quorate_protocol::GetDebugReport;
-use quorate_protocol::HistoryList;
-use quorate_protocol::InitProducer;
-use quorate_protocol::ListHistory;
-use quorate_protocol::ProducerGranted;
+use quorate_protocol::{
+    ClusterChange, ClusterChanged, ClusterStatus, ClusterStatusRequest, DebugText, GetDebugReport,
+    HistoryList, InitProducer, ListHistory, ProducerGranted,
+};
 
 use crate::session::connection::Session;
-use crate::session::requests::running::Running;
-use crate::session::requests::running::invalid;
+use crate::session::requests::running::{Running, invalid};
 use crate::session::requests::topics::refresh;
 use crate::session::stream::Refusal;
 

@@ -1,14 +1,9 @@
 //! Requests about the HTTP gateways: their tokens, login links and ports.
 
-use quorate_protocol::CreateGatewayToken;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FindGateway;
-use quorate_protocol::GatewayFound;
-use quorate_protocol::GatewayTokenCreated;
-use quorate_protocol::GatewayTokenInfo;
-use quorate_protocol::GatewayTokenList;
-use quorate_protocol::ListGatewayTokens;
-use quorate_protocol::WithdrawGatewayToken;
+use quorate_protocol::{
+    CreateGatewayToken, ErrorCode, FindGateway, GatewayFound, GatewayTokenCreated,
+    GatewayTokenInfo, GatewayTokenList, ListGatewayTokens, WithdrawGatewayToken,
+};
 
 use crate::session::connection::Session;
 use crate::session::requests::running::Running;

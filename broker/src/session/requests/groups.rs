@@ -5,42 +5,18 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Access;
-use quorate_protocol::AnswerLeases;
-use quorate_protocol::AsideList;
-use quorate_protocol::ChangeGroup;
-use quorate_protocol::DescribeGroup;
-use quorate_protocol::DropParked;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupChangeKind;
-use quorate_protocol::GroupChanged;
-use quorate_protocol::GroupDescription;
-use quorate_protocol::GroupList;
-use quorate_protocol::GroupMembers;
-use quorate_protocol::GroupSet;
-use quorate_protocol::GroupSettings;
-use quorate_protocol::GroupSurvey;
-use quorate_protocol::GroupWork;
-use quorate_protocol::LeasesAnswered;
-use quorate_protocol::ListAside;
-use quorate_protocol::ListGroupMembers;
-use quorate_protocol::ListGroups;
-use quorate_protocol::ListParked;
-use quorate_protocol::LoansSettled;
-use quorate_protocol::ParkedList;
-use quorate_protocol::Permission;
-use quorate_protocol::SetGroup;
-use quorate_protocol::SettleLoans;
-use quorate_protocol::Start;
-use quorate_protocol::SurveyGroup;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Access, AnswerLeases, AsideList, ChangeGroup, DescribeGroup, DropParked, ErrorCode,
+    GroupChangeKind, GroupChanged, GroupDescription, GroupList, GroupMembers, GroupSet,
+    GroupSettings, GroupSurvey, GroupWork, LeasesAnswered, ListAside, ListGroupMembers, ListGroups,
+    ListParked, LoansSettled, ParkedList, Permission, SetGroup, SettleLoans, Start, SurveyGroup,
+    Text,
+};
 
-use crate::consumer_groups::ConsumerGroups;
-use crate::consumer_groups::Viewer;
+use crate::consumer_groups::{ConsumerGroups, Viewer};
 use crate::metadata::ConsumerGroup;
 use crate::session::connection::Session;
-use crate::session::requests::running::Running;
-use crate::session::requests::running::invalid;
+use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
 
 fn groups(session: &Session) -> &ConsumerGroups {

@@ -2,40 +2,17 @@
 
 use std::time::Duration;
 
-use quorate_protocol::AuthorityFile;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::BrokerJoined;
-use quorate_protocol::CertificateRenewed;
-use quorate_protocol::ClusterChange;
-use quorate_protocol::ClusterChangeKind;
-use quorate_protocol::ClusterJoined;
-use quorate_protocol::CreateJoinToken;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::JoinAsBroker;
-use quorate_protocol::JoinCluster;
-use quorate_protocol::JoinTokenCreated;
-use quorate_protocol::JoinTokenInfo;
-use quorate_protocol::JoinTokenList;
-use quorate_protocol::JoinTokenWithdrawn;
-use quorate_protocol::JoinedMember;
-use quorate_protocol::ListJoinTokens;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RenewCertificate;
-use quorate_protocol::Text;
-use quorate_protocol::WithdrawJoinToken;
+use quorate_protocol::{
+    AuthorityFile, Bounded, BrokerId, BrokerJoined, CertificateRenewed, ClusterChange,
+    ClusterChangeKind, ClusterJoined, CreateJoinToken, ErrorCode, JoinAsBroker, JoinCluster,
+    JoinTokenCreated, JoinTokenInfo, JoinTokenList, JoinTokenWithdrawn, JoinedMember,
+    ListJoinTokens, PartitionId, RenewCertificate, Text, WithdrawJoinToken,
+};
 
-use crate::auth::CertificateAuthority;
-use crate::auth::Principal;
-use crate::auth::Role;
-use crate::auth::requested_key;
-use crate::metadata::BrokerRecord;
-use crate::metadata::JOIN_TOKEN_USES_MAX;
-use crate::metadata::JoinToken;
-use crate::metadata::Metadata;
+use crate::auth::{CertificateAuthority, Principal, Role, requested_key};
+use crate::metadata::{BrokerRecord, JOIN_TOKEN_USES_MAX, JoinToken, Metadata};
 use crate::session::connection::Session;
-use crate::session::requests::running::Running;
-use crate::session::requests::running::invalid;
+use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
 
 /// Maximum lifetime of a token.

@@ -13,24 +13,15 @@ mod topics;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::Access;
-use quorate_protocol::Blob;
-use quorate_protocol::Body;
-use quorate_protocol::ClientRequest;
-use quorate_protocol::DecodeError;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::ForCaller;
-use quorate_protocol::Op;
-use quorate_protocol::OpEffect;
-use quorate_protocol::Reply;
-use quorate_protocol::Request;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    Access, Blob, Body, ClientRequest, DecodeError, ErrorCode, ForCaller, Op, OpEffect, Reply,
+    Request, Text,
+};
 
 use crate::metadata::HistoryEntry;
 use crate::session::connection::Session;
 use crate::session::consume::newest;
-use crate::session::requests::running::Running;
-use crate::session::requests::running::invalid;
+use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
 use crate::session::stream::deadline::limited;
 

@@ -1,9 +1,6 @@
 //! Requests about quotas.
 
-use quorate_protocol::ChangeQuota;
-use quorate_protocol::ListQuotas;
-use quorate_protocol::QuotaList;
-use quorate_protocol::QuotaText;
+use quorate_protocol::{ChangeQuota, ListQuotas, QuotaList, QuotaText};
 
 use crate::session::connection::Session;
 use crate::session::requests::running::Running;

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use quorate_protocol::ErrorCode;
 
 use crate::consumer_groups::GroupError;
-use crate::metadata::Metadata;
-use crate::metadata::MetadataError;
+use crate::metadata::{Metadata, MetadataError};
 use crate::session::connection::Session;
 use crate::session::stream::Refusal;
 

@@ -2,37 +2,17 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::Access;
-use quorate_protocol::AlterTopic;
-use quorate_protocol::Bounded;
-use quorate_protocol::CreateTopic;
-use quorate_protocol::DeleteRecords;
-use quorate_protocol::DeleteTopic;
-use quorate_protocol::DeletedRange;
-use quorate_protocol::DescribeTopic;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::MetadataReply;
-use quorate_protocol::MetadataRequest;
-use quorate_protocol::PartitionId;
-use quorate_protocol::Permission;
-use quorate_protocol::RecordsDeleted;
-use quorate_protocol::Start;
-use quorate_protocol::Text;
-use quorate_protocol::TopicAltered;
-use quorate_protocol::TopicCreated;
-use quorate_protocol::TopicDeleted;
-use quorate_protocol::TopicDescription;
-use quorate_protocol::TopicList;
-use quorate_protocol::TopicName;
-use quorate_protocol::TopicPatterns;
-use quorate_protocol::is_pattern;
-use quorate_protocol::similar_names;
+use quorate_protocol::{
+    Access, AlterTopic, Bounded, CreateTopic, DeleteRecords, DeleteTopic, DeletedRange,
+    DescribeTopic, ErrorCode, MetadataReply, MetadataRequest, PartitionId, Permission,
+    RecordsDeleted, Start, Text, TopicAltered, TopicCreated, TopicDeleted, TopicDescription,
+    TopicList, TopicName, TopicPatterns, is_pattern, similar_names,
+};
 
 use crate::metadata;
 use crate::metadata::Topic;
 use crate::session::connection::Session;
-use crate::session::requests::running::Running;
-use crate::session::requests::running::invalid;
+use crate::session::requests::running::{Running, invalid};
 use crate::session::stream::Refusal;
 
 /// The prefix of topic names that are reserved for internal use.

@@ -4,9 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::Term;
-use quorate_protocol::TopicId;
+use quorate_protocol::{BrokerId, Term, TopicId};
 
 /// For each topic, the number of the last change that gave one of its partitions a new leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

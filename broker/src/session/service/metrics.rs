@@ -5,15 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Outcome;
-use quorate_protocol::StreamType;
+use quorate_protocol::{ErrorCode, Outcome, StreamType};
 
-use crate::metrics::Counter;
-use crate::metrics::Metrics;
-use crate::metrics::TopicMeter;
-use crate::partition::AppendError;
-use crate::partition::Receipt;
+use crate::metrics::{Counter, Metrics, TopicMeter};
+use crate::partition::{AppendError, Receipt};
 use crate::session::stream::credit::SlowAction;
 
 /// The metrics of all sessions.

@@ -5,8 +5,7 @@
 //! of the broker. One identity cannot exhaust the broker's budget, however many connections it has.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_protocol::Credit;
 

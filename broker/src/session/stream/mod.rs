@@ -6,20 +6,12 @@ pub(super) mod trace;
 
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::DecodeError;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Kind;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::StreamReject;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    BrokerId, DecodeError, ErrorCode, Kind, Message, Offset, StreamReject, Text,
+};
 
 use crate::partition::PartitionReadError;
-use crate::transport::FrameReceiver;
-use crate::transport::FrameSender;
-use crate::transport::ReceiveError;
-use crate::transport::SendError;
+use crate::transport::{FrameReceiver, FrameSender, ReceiveError, SendError};
 
 /// How long the client may take to receive the last frames of a stream.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);

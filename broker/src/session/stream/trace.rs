@@ -4,18 +4,10 @@
 use std::time::Duration;
 
 use quorate_net::TraceContext;
-use quorate_protocol::Codec;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::SessionId;
-use quorate_protocol::records;
+use quorate_protocol::{Codec, DraftBatch, RecordBatch, SessionId, records};
 
-use crate::metrics::Span;
-use crate::metrics::Trace;
-use crate::metrics::Tracer;
-use crate::partition::AppendError;
-use crate::partition::Partition;
-use crate::partition::Receipt;
+use crate::metrics::{Span, Trace, Tracer};
+use crate::partition::{AppendError, Partition, Receipt};
 
 /// The record header with the trace context.
 const CONTEXT: &str = "traceparent";

@@ -2,12 +2,10 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::transport::admission::sources::SourceKey;
-use crate::transport::admission::sources::SourceRates;
+use crate::transport::admission::sources::{SourceKey, SourceRates};
 use crate::transport::settings::Limits;
 
 /// What to do with a connection attempt.

@@ -1,21 +1,11 @@
 //! Invalid frames of a broken broker end only its own connection.
 
-use quorate_broker::peers::Channel;
-use quorate_broker::peers::Lane;
-use quorate_protocol::BrokerId;
-use quorate_protocol::Envelope;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Flags;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Kind;
-use quorate_protocol::LaneOpen;
-use quorate_protocol::Message;
-use quorate_protocol::Ping;
+use quorate_broker::peers::{Channel, Lane};
+use quorate_protocol::{
+    BrokerId, Envelope, ErrorCode, Flags, FrameHeader, Kind, LaneOpen, Message, Ping,
+};
 
-use crate::peers::world::Cluster;
-use crate::peers::world::Node;
-use crate::peers::world::noise;
-use crate::peers::world::numbered;
+use crate::peers::world::{Cluster, Node, noise, numbered};
 
 fn frame(kind: Kind, body: &[u8]) -> Vec<u8> {
     let header = FrameHeader {

@@ -3,22 +3,11 @@
 use std::time::Duration;
 
 use quorate_broker::peers::Timings;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::HelloReject;
-use quorate_protocol::PeerHello;
-use quorate_protocol::PeerHelloAck;
-use quorate_protocol::StorageId;
-use quorate_protocol::Text;
+use quorate_protocol::{ErrorCode, HelloReject, PeerHello, PeerHelloAck, StorageId, Text};
 
-use crate::authority::Authority;
-use crate::authority::Identity;
-use crate::peers::world::Cluster;
-use crate::peers::world::Setup;
-use crate::peers::world::broker_identity;
-use crate::peers::world::hello;
-use crate::world::Refusal;
-use crate::world::dial_from;
-use crate::world::within;
+use crate::authority::{Authority, Identity};
+use crate::peers::world::{Cluster, Setup, broker_identity, hello};
+use crate::world::{Refusal, dial_from, within};
 
 /// Connects to broker 1 with a certificate that must be refused, and returns the refusal.
 async fn refusal_of(cluster: &Cluster, identity: Option<&Identity>) -> Refusal {

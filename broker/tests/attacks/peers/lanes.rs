@@ -2,28 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use quorate_broker::peers::Channel;
-use quorate_broker::peers::Lane;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::BrokerId;
-use quorate_protocol::GroupId;
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerEntry;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::RecordBatch;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
+use quorate_broker::peers::{Channel, Lane};
+use quorate_protocol::{
+    BatchBuilder, BatchIdentity, BrokerId, GroupId, HybridTime, LogIndex, Offset, PeerBody,
+    PeerEntry, PeerMessage, RecordBatch, RecordDraft, Stamp, Term,
+};
 
-use crate::peers::world::Cluster;
-use crate::peers::world::Node;
-use crate::peers::world::noise;
-use crate::peers::world::number;
-use crate::peers::world::numbered;
+use crate::peers::world::{Cluster, Node, noise, number, numbered};
 
 fn batch(seed: u64, len: usize) -> RecordBatch {
     let value = noise(seed, len);

@@ -3,19 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_broker::peers::Channel;
-use quorate_broker::peers::Lane;
-use quorate_broker::peers::Reach;
-use quorate_broker::peers::Timings;
-use quorate_protocol::BrokerId;
-use quorate_protocol::Message;
+use quorate_broker::peers::{Channel, Lane, Reach, Timings};
+use quorate_protocol::{BrokerId, Message};
 use tokio::sync::oneshot;
 
-use crate::peers::world::Cluster;
-use crate::peers::world::Setup;
-use crate::peers::world::ack;
-use crate::peers::world::number;
-use crate::peers::world::numbered;
+use crate::peers::world::{Cluster, Setup, ack, number, numbered};
 use crate::world::within;
 
 #[tokio::test]

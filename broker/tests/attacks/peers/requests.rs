@@ -4,19 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_broker::peers::BoxFuture;
-use quorate_broker::peers::PeerError;
-use quorate_broker::peers::Peers;
-use quorate_broker::peers::RequestHandler;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Op;
+use quorate_broker::peers::{BoxFuture, PeerError, Peers, RequestHandler};
+use quorate_protocol::{BrokerId, ErrorCode, Op};
 use tokio::sync::Notify;
 
-use crate::peers::world::Cluster;
-use crate::peers::world::Node;
-use crate::peers::world::PATIENCE;
-use crate::peers::world::noise;
+use crate::peers::world::{Cluster, Node, PATIENCE, noise};
 use crate::world::within;
 
 /// Returns the body of each request. Does not answer `PEER_STATUS`, and refuses `PEER_TRANSFER`.

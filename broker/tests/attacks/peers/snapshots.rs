@@ -4,24 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_broker::peers::BoxFuture;
-use quorate_broker::peers::Channel;
-use quorate_broker::peers::SnapshotServer;
-use quorate_broker::peers::Timings;
-use quorate_broker::transport::FrameReceiver;
-use quorate_broker::transport::FrameSender;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Flags;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::Kind;
-use quorate_protocol::Message;
-use quorate_protocol::SnapshotDone;
+use quorate_broker::peers::{BoxFuture, Channel, SnapshotServer, Timings};
+use quorate_broker::transport::{FrameReceiver, FrameSender};
+use quorate_protocol::{BrokerId, ErrorCode, Flags, FrameHeader, Kind, Message, SnapshotDone};
 use tokio::sync::Notify;
 
-use crate::peers::world::Cluster;
-use crate::peers::world::Setup;
-use crate::peers::world::noise;
+use crate::peers::world::{Cluster, Setup, noise};
 use crate::world::within;
 
 const CHUNK: usize = 1024 * 1024;

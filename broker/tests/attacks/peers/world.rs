@@ -1,14 +1,10 @@
 //! The peer planes of brokers, and plain QUIC programs with certificates of brokers.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,61 +12,28 @@ use parking_lot::Mutex;
 use quinn::Endpoint;
 use quinn::crypto::rustls::QuicServerConfig;
 use quorate_broker::auth::TrustDomain;
-use quorate_broker::clock::Clock;
-use quorate_broker::clock::HybridClock;
-use quorate_broker::peers::BoxFuture;
-use quorate_broker::peers::Channel;
-use quorate_broker::peers::Config;
-use quorate_broker::peers::Environment;
-use quorate_broker::peers::Member;
-use quorate_broker::peers::MessageReceiver;
-use quorate_broker::peers::PeerState;
-use quorate_broker::peers::Peers;
-use quorate_broker::peers::Reach;
-use quorate_broker::peers::Timings;
+use quorate_broker::clock::{Clock, HybridClock};
+use quorate_broker::peers::{
+    BoxFuture, Channel, Config, Environment, Member, MessageReceiver, PeerState, Peers, Reach,
+    Timings,
+};
 use quorate_broker::transport;
-use quorate_broker::transport::BrokerTls;
-use quorate_broker::transport::Crypto;
-use quorate_broker::transport::EndpointParts;
-use quorate_broker::transport::Limits;
-use quorate_broker::transport::PeerConfig;
-use quorate_broker::transport::PeerEndpoint;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FRAME_HEADER_LEN;
-use quorate_protocol::FrameHeader;
-use quorate_protocol::GroupId;
-use quorate_protocol::GroupTag;
-use quorate_protocol::LogIndex;
-use quorate_protocol::Message;
-use quorate_protocol::PeerBody;
-use quorate_protocol::PeerHello;
-use quorate_protocol::PeerHelloAck;
-use quorate_protocol::PeerMessage;
-use quorate_protocol::PeerPurpose;
-use quorate_protocol::ReplicaId;
-use quorate_protocol::StorageId;
-use quorate_protocol::Term;
-use quorate_storage::KnownStarts;
-use quorate_storage::SimulatedStorage;
-use quorate_storage::StartHistory;
-use quorate_storage::Storage;
-use rustls::ClientConfig;
-use rustls::RootCertStore;
+use quorate_broker::transport::{
+    BrokerTls, Crypto, EndpointParts, Limits, PeerConfig, PeerEndpoint,
+};
+use quorate_protocol::{
+    BrokerId, ErrorCode, FRAME_HEADER_LEN, FrameHeader, GroupId, GroupTag, LogIndex, Message,
+    PeerBody, PeerHello, PeerHelloAck, PeerMessage, PeerPurpose, ReplicaId, StorageId, Term,
+};
+use quorate_storage::{KnownStarts, SimulatedStorage, StartHistory, Storage};
 use rustls::crypto::aws_lc_rs;
+use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::authority::Authority;
-use crate::authority::Identity;
-use crate::authority::Leaf;
-use crate::world::Client;
-use crate::world::Refusal;
-use crate::world::ShiftedClock;
-use crate::world::dial_from;
-use crate::world::material;
-use crate::world::within;
+use crate::authority::{Authority, Identity, Leaf};
+use crate::world::{Client, Refusal, ShiftedClock, dial_from, material, within};
 
 /// The CAs and the broker addresses of a cluster.
 pub(super) struct Cluster {

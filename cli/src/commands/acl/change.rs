@@ -2,18 +2,14 @@
 
 use std::time::Duration;
 
-use quorate::AccessRule;
-use quorate::ChangeAccess;
+use quorate::{AccessRule, ChangeAccess};
 use quorate_json::RuleView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Target};
 use crate::commands::acl::open_cluster::OpenCluster;
-use crate::commands::acl::rule::RuleLine;
-use crate::commands::acl::rule::RulesOutput;
+use crate::commands::acl::rule::{RuleLine, RulesOutput};
 use crate::commands::acl::scope;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;

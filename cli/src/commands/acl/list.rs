@@ -2,13 +2,10 @@
 
 use quorate::AccessRule;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Target};
 use crate::commands::acl::change;
-use crate::commands::acl::rule::FileRule;
-use crate::commands::acl::rule::RulesFile;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::commands::acl::rule::{FileRule, RulesFile};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::process::runtime;
 

@@ -11,8 +11,7 @@ mod test;
 mod trial;
 
 pub(crate) use crate::commands::acl::open_cluster::OpenCluster;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
 

@@ -1,9 +1,7 @@
 //! Warns an administrator that access rules have no effect while one rule allows every client
 //! everything.
 
-use quorate::AccessRule;
-use quorate::Admin;
-use quorate::ErrorCode;
+use quorate::{AccessRule, Admin, ErrorCode};
 
 use crate::failure::Failure;
 use crate::output::Output;

@@ -4,8 +4,7 @@ use std::fmt;
 
 use quorate::AccessRule;
 use quorate_json::RuleView;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::commands::acl::scope::group_in;
 

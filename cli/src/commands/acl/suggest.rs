@@ -1,18 +1,13 @@
 //! `quorate acl suggest`: prints rules that allow what clients have done.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::UsedAccess;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
-use crate::commands::acl::rule::FileRule;
-use crate::commands::acl::rule::RulesFile;
-use crate::commands::acl::rule::topics_and_groups;
+use crate::client::settings::{PrivateKey, Target};
+use crate::commands::acl::rule::{FileRule, RulesFile, topics_and_groups};
 use crate::commands::acl::scope::group_in;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::process::runtime;
 

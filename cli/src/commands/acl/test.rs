@@ -2,11 +2,9 @@
 
 use serde::Serialize;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Target};
 use crate::commands::acl::scope;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::process::runtime;
 

@@ -1,9 +1,7 @@
 //! `quorate acl keep` and `acl undo`: end the trial of access rules.
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::process::runtime;
 

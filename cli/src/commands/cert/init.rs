@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_certs::BrokerRequest;
-use quorate_certs::InitRequest;
+use quorate_certs::{BrokerRequest, InitRequest};
 use serde::Serialize;
 
 use crate::commands::cert::issued;

@@ -3,15 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_certs::Authority;
-use quorate_certs::IssueRequest;
-use quorate_certs::Role;
+use quorate_certs::{Authority, IssueRequest, Role};
 
 use crate::commands::cert::issued;
 use crate::commands::cert::issued::IssuedOutput;
 use crate::failure::Failure;
-use crate::input::values;
-use crate::input::windows_text;
+use crate::input::{values, windows_text};
 use crate::invocation::Invocation;
 use crate::process::clock;
 

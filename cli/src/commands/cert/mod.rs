@@ -8,8 +8,7 @@ mod revoke;
 mod show;
 mod token;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 
 /// The subcommands of `cert`.

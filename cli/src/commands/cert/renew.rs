@@ -1,26 +1,20 @@
 //! `quorate cert renew`: renews a client's certificate through a broker, or with the CAs on this
 //! machine.
 
-use std::path::Path;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use quorate_certs::Authority;
 use serde::Serialize;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::cert::issued;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::process::clock;
-use crate::process::runtime;
 use crate::process::signals::Stop;
+use crate::process::{clock, runtime};
 
 /// After a failure, the retry delay is the interval divided by this.
 const RETRY_DIVISOR: u32 = 10;

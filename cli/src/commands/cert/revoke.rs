@@ -1,16 +1,12 @@
 //! `quorate cert revoke`: revokes certificates before they expire.
 
-use quorate::JoinTokenSummary;
-use quorate::Revocation;
-use quorate::RevocationReport;
+use quorate::{JoinTokenSummary, Revocation, RevocationReport};
 use serde::Serialize;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Target};
 use crate::commands::cert::token;
 use crate::commands::cert::token::ListedToken;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;

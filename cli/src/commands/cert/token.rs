@@ -2,27 +2,17 @@
 
 use std::time::Duration;
 
-use quorate::Admin;
-use quorate::ChangeAccess;
-use quorate::Client;
-use quorate::JoinTokenSummary;
-use quorate::NewJoinToken;
-use quorate_certs::ClientFiles;
-use quorate_certs::JoinToken;
-use quorate_certs::Role;
-use quorate_certs::SigningRequest;
+use quorate::{Admin, ChangeAccess, Client, JoinTokenSummary, NewJoinToken};
+use quorate_certs::{ClientFiles, JoinToken, Role, SigningRequest};
 use serde::Serialize;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Target};
 use crate::commands::acl::OpenCluster;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
-use crate::process::clock;
-use crate::process::runtime;
+use crate::process::{clock, runtime};
 
 /// The most broker addresses in a token.
 const SERVERS_MAX: usize = 3;

@@ -1,16 +1,10 @@
 //! The subcommands that change a cluster. Each sends one request.
 
-use quorate::BrokerId;
-use quorate::ChangeCluster;
-use quorate::Client;
-use quorate::PartitionId;
+use quorate::{BrokerId, ChangeCluster, Client, PartitionId};
 use serde::Serialize;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;

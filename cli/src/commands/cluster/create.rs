@@ -7,13 +7,10 @@ use serde::Serialize;
 
 use crate::client::contexts::Contexts;
 use crate::client::settings;
-use crate::failure::Exit;
-use crate::failure::Failure;
-use crate::host::admin_context::AdminContext;
-use crate::host::admin_context::SudoUser;
+use crate::failure::{Exit, Failure};
+use crate::host::admin_context::{AdminContext, SudoUser};
 use crate::host::new_broker;
-use crate::host::new_broker::Machine;
-use crate::host::new_broker::NewBroker;
+use crate::host::new_broker::{Machine, NewBroker};
 use crate::invocation::Invocation;
 use crate::process::clock;
 

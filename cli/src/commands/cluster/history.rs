@@ -1,12 +1,9 @@
 //! `quorate cluster history`: shows recent changes and their authors.
 
-use quorate_json::ChangeView;
-use quorate_json::HistoryView;
+use quorate_json::{ChangeView, HistoryView};
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::process::runtime;
 

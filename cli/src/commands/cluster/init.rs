@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use quorate_broker::Environment;
 use serde::Serialize;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::server::certificate::check_files;
 use crate::server::config;

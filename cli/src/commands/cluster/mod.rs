@@ -12,8 +12,7 @@ mod status_report;
 mod sync_wait;
 
 use crate::commands::cluster::change::Change;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
 

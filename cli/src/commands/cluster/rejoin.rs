@@ -2,28 +2,22 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_broker::Environment;
-use quorate_broker::InitMode;
 use quorate_broker::config::Config;
+use quorate_broker::{Environment, InitMode};
 use serde::Serialize;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::host::new_broker;
 use crate::host::new_broker::KnownBroker;
 use crate::host::service::InstalledService;
 use crate::invocation::Invocation;
 use crate::process::runtime;
-use crate::server::config;
 use crate::server::config::DEFAULT_FILE;
 use crate::server::failures::start_failed;
-use crate::server::first_start;
+use crate::server::{config, first_start};
 
 /// Arguments of `cluster rejoin`.
 #[derive(Debug, clap::Args)]

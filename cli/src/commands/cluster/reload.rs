@@ -1,15 +1,11 @@
 //! `quorate cluster reload`: reloads the configuration and certificates of brokers.
 
-use quorate::BrokerId;
-use quorate::Client;
-use quorate::ErrorCode;
+use quorate::{BrokerId, Client, ErrorCode};
 use serde::Serialize;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Target};
 use crate::commands::cluster::change::find;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;

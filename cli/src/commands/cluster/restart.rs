@@ -2,24 +2,18 @@
 
 use std::time::Duration;
 
-use quorate::BrokerStatus;
-use quorate::Client;
-use quorate::ClusterStatus;
+use quorate::{BrokerStatus, Client, ClusterStatus};
 use serde::Serialize;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Target};
 use crate::commands::cluster::change::find;
-use crate::commands::cluster::sync_wait::SyncWait;
-use crate::commands::cluster::sync_wait::obstacles;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::commands::cluster::sync_wait::{SyncWait, obstacles};
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::output::encoding::counted;
-use crate::process::clock;
-use crate::process::runtime;
+use crate::process::{clock, runtime};
 
 /// Brokers report their status once a second, with the uptime in whole seconds. Below this uptime,
 /// the replica status may still be from the previous process, and the uptime cannot show another

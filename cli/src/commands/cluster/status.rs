@@ -7,13 +7,10 @@ use quorate_json::ClusterView;
 use quorate_protocol::FEATURE_LEVELS;
 
 use crate::client::settings;
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::acl::OpenCluster;
 use crate::commands::cluster::status_report::StatusReport;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;

@@ -1,15 +1,11 @@
 //! Prints the status of a cluster: tables, or one JSON object.
 
-use quorate_json::ClusterView;
-use quorate_json::LagView;
-use quorate_json::MetadataView;
-use quorate_json::PartitionCountsView;
+use quorate_json::{ClusterView, LagView, MetadataView, PartitionCountsView};
 use quorate_protocol::quantity::rounded_size;
 
 use crate::commands::acl::OpenCluster;
 use crate::failure::Failure;
-use crate::output::Output;
-use crate::output::encoding;
+use crate::output::{Output, encoding};
 
 /// The status of a cluster.
 #[derive(Debug)]

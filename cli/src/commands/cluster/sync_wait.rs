@@ -2,13 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::BrokerState;
-use quorate::BrokerStatus;
-use quorate::Client;
-use quorate::ClusterStatus;
+use quorate::{BrokerState, BrokerStatus, Client, ClusterStatus};
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::output::Output;
 use crate::output::encoding::counted;
 use crate::process::clock;

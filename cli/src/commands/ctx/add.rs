@@ -1,8 +1,6 @@
 //! `quorate ctx add NAME`: creates a context for a cluster that `quorate dev` did not start.
 
-use std::path::Path;
-use std::path::PathBuf;
-use std::path::absolute;
+use std::path::{Path, PathBuf, absolute};
 
 use quorate::Client;
 use serde::Serialize;
@@ -10,8 +8,7 @@ use serde::Serialize;
 use crate::client::contexts::Contexts;
 use crate::client::settings;
 use crate::client::settings::Settings;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;

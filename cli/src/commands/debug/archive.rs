@@ -1,8 +1,7 @@
 //! Writes files as a tar archive, compressed with gzip.
 
 use std::io;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;

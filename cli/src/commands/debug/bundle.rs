@@ -1,29 +1,23 @@
 //! `quorate debug bundle`: writes the diagnostics of all brokers to one file.
 
-use std::fs;
 use std::fs::File;
-use std::io;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use quorate::Client;
 use serde_json::json;
 
 use crate::client::settings;
-use crate::commands::debug::archive;
-use crate::commands::debug::collect;
 use crate::commands::debug::collect::BundleContent;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::commands::debug::{archive, collect};
+use crate::failure::{Exit, Failure};
 use crate::host::local_admin::AdminOptions;
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::output::Output;
-use crate::output::encoding;
-use crate::process::clock;
-use crate::process::runtime;
+use crate::output::{Output, encoding};
+use crate::process::{clock, runtime};
 
 /// Arguments of `debug bundle`.
 #[derive(Debug, clap::Args)]

@@ -4,13 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate::Admin;
-use quorate::BrokerId;
-use quorate::ClusterStatus;
-use quorate::DebugPart;
-use quorate::DebugReport;
-use quorate::ErrorCode;
-use quorate::PartitionHealth;
+use quorate::{Admin, BrokerId, ClusterStatus, DebugPart, DebugReport, ErrorCode, PartitionHealth};
 use quorate_json::ClusterView;
 use serde::Serialize;
 use serde_json::json;

@@ -4,8 +4,7 @@ mod archive;
 mod bundle;
 mod collect;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 
 /// The subcommands of `debug`.

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::client::contexts::Contexts;
-use crate::client::contexts::Replaced;
+use crate::client::contexts::{Contexts, Replaced};
 use crate::failure::Failure;
 use crate::local::Layout;
 

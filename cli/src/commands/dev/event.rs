@@ -1,12 +1,10 @@
 //! The output of `quorate dev`: text, or JSON events.
 
-use std::env;
-use std::fmt;
-use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
+use std::{env, fmt, fs};
 
 use serde::Serialize;
 
@@ -14,9 +12,7 @@ use crate::commands::dev::leaders::LeaderChange;
 use crate::commands::gateway;
 use crate::failure::Failure;
 use crate::local;
-use crate::local::BrokerProcess;
-use crate::local::CLUSTER;
-use crate::local::Layout;
+use crate::local::{BrokerProcess, CLUSTER, Layout};
 use crate::output::Output;
 use crate::process::clock;
 

@@ -1,13 +1,10 @@
 //! Watches for new leaders of partitions.
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::PartitionHealth;
-use tokio::time::Interval;
-use tokio::time::MissedTickBehavior;
+use quorate::{Client, PartitionHealth};
+use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::failure::Failure;
 use crate::local::Layout;

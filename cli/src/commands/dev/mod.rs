@@ -12,24 +12,18 @@ use std::time::Duration;
 
 use crate::client::contexts;
 use crate::commands::dev::context_selection::ContextSelection;
-use crate::commands::dev::event::DevEvent;
-use crate::commands::dev::event::EventPrinter;
+use crate::commands::dev::event::{DevEvent, EventPrinter};
 use crate::commands::dev::leaders::LeaderWatcher;
-use crate::commands::dev::supervisor::Supervisor;
-use crate::commands::dev::supervisor::SupervisorEvent;
+use crate::commands::dev::supervisor::{Supervisor, SupervisorEvent};
 use crate::commands::dev::workload::Workload;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::local;
-use crate::local::BrokerProcess;
-use crate::local::ClusterOptions;
-use crate::local::Layout;
-use crate::process::clock;
+use crate::local::{BrokerProcess, ClusterOptions, Layout};
 use crate::process::clock::Instant;
-use crate::process::runtime;
 use crate::process::signals::Stop;
+use crate::process::{clock, runtime};
 
 const CONTEXT_DEFAULT: &str = "dev";
 

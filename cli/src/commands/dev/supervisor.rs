@@ -3,8 +3,7 @@
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::failure::Failure;

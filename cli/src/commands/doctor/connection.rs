@@ -2,21 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use quorate::BrokerId;
-use quorate::BrokerState;
-use quorate::BrokerStatus;
-use quorate::Cluster;
-use quorate::ClusterHealth;
-use quorate::ClusterStatus;
-use quorate::ErrorCode;
+use quorate::{
+    BrokerId, BrokerState, BrokerStatus, Cluster, ClusterHealth, ClusterStatus, ErrorCode,
+};
 use quorate_certs::Identity;
 
-use crate::client::settings::Settings;
-use crate::client::settings::addresses;
+use crate::client::settings::{Settings, addresses};
 use crate::commands::acl::OpenCluster;
 use crate::failure::Failure;
-use crate::output::check::Check;
-use crate::output::check::Status;
+use crate::output::check::{Check, Status};
 use crate::output::encoding;
 
 /// The connect timeout per server.

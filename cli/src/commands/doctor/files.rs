@@ -3,10 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_certs::CertificateReport;
-use quorate_certs::Identity;
-use quorate_certs::KeyFileError;
-use quorate_certs::Role;
+use quorate_certs::{CertificateReport, Identity, KeyFileError, Role};
 
 use crate::client::settings::Settings;
 use crate::output::check::Check;
@@ -156,8 +153,7 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
-    use quorate_certs::InitRequest;
-    use quorate_certs::Initialised;
+    use quorate_certs::{InitRequest, Initialised};
 
     use super::*;
     use crate::output::check::Status;

@@ -9,17 +9,12 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use crate::client::settings;
-use crate::client::settings::NO_SERVERS_HELP;
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{NO_SERVERS_HELP, PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::output::check::Check;
-use crate::output::check::Status;
+use crate::output::check::{Check, Status};
 use crate::process::runtime;
 use crate::server::host_checks;
 

@@ -1,12 +1,8 @@
 //! The principal and the expiry time of a credential.
 
-use std::time::Duration;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_broker::auth::Principal;
-use quorate_broker::auth::Role;
-use quorate_broker::auth::TrustDomain;
+use quorate_broker::auth::{Principal, Role, TrustDomain};
 
 use crate::process::clock;
 

@@ -1,16 +1,12 @@
 //! `quorate gateway login`: creates a login link for the dashboard.
 
-use std::path::Path;
-use std::path::PathBuf;
-use std::time::Duration;
-use std::time::SystemTime;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use quorate::GatewayTokenKind;
 use serde::Serialize;
 
-use crate::commands::gateway::credential;
-use crate::commands::gateway::settings;
-use crate::commands::gateway::stored;
+use crate::commands::gateway::{credential, settings, stored};
 use crate::failure::Failure;
 use crate::host::local_admin::AdminOptions;
 use crate::input::values;

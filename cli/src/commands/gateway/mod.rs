@@ -6,8 +6,7 @@ mod settings;
 mod stored;
 mod token;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 
 pub(crate) use crate::commands::gateway::login::login_link;

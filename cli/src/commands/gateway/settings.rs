@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::client::contexts::Contexts;
 use crate::failure::Failure;
-use crate::host::local_admin::AdminOptions;
-use crate::host::local_admin::has_context_directory;
+use crate::host::local_admin::{AdminOptions, has_context_directory};
 use crate::invocation::Invocation;
 
 /// The settings of the chosen context, by key; empty without a context.

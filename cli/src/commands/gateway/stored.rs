@@ -2,15 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::Admin;
-use quorate::Client;
-use quorate::ErrorCode;
-use quorate::GatewayTokenKind;
-use quorate::NewGatewayToken;
+use quorate::{Admin, Client, ErrorCode, GatewayTokenKind, NewGatewayToken};
 
 use crate::client::settings;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::host::local_admin::AdminOptions;
 use crate::invocation::Invocation;
 use crate::logging;

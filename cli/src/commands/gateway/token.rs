@@ -3,13 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::GatewayTokenKind;
-use quorate::GatewayTokenSummary;
+use quorate::{GatewayTokenKind, GatewayTokenSummary};
 use serde::Serialize;
 
-use crate::commands::gateway::credential;
-use crate::commands::gateway::settings;
-use crate::commands::gateway::stored;
+use crate::commands::gateway::{credential, settings, stored};
 use crate::failure::Failure;
 use crate::host::local_admin::AdminOptions;
 use crate::input::values;

@@ -2,20 +2,14 @@
 
 use std::num::NonZeroUsize;
 
-use quorate::Admin;
-use quorate::AsideRecords;
-use quorate::RecordAddress;
+use quorate::{Admin, AsideRecords, RecordAddress};
 use quorate_json::AsideView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::group::incomplete::report;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
-use crate::output::Output;
-use crate::output::encoding;
+use crate::output::{Output, encoding};
 use crate::process::runtime;
 
 /// Arguments of `group aside`.

@@ -1,15 +1,10 @@
 //! `quorate group create NAME` and `quorate group set NAME`: store the settings that all members of a consumer group share.
 
-use quorate::Admin;
-use quorate::Client;
-use quorate::ConfigureGroup;
+use quorate::{Admin, Client, ConfigureGroup};
 use quorate_json::ConfiguredGroupView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;

@@ -1,14 +1,10 @@
 //! `quorate group describe NAME`: shows the members and positions of a consumer group.
 
-use quorate_json::GroupDescriptionView;
-use quorate_json::GroupPartitionView;
+use quorate_json::{GroupDescriptionView, GroupPartitionView};
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::group::incomplete::report;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;

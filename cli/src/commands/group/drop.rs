@@ -3,14 +3,10 @@
 use quorate::RecordAddress;
 use quorate_json::DropView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
-use crate::output::Output;
-use crate::output::encoding;
+use crate::output::{Output, encoding};
 use crate::process::runtime;
 
 /// Arguments of `group drop`.

@@ -1,7 +1,6 @@
 //! The exit status of a command whose output may be incomplete.
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::output::Output;
 
 /// Prints what is missing in the output, if anything is, and returns the exit status.

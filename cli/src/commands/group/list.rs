@@ -1,14 +1,10 @@
 //! `quorate group list`: lists all consumer groups.
 
-use quorate_json::GroupView;
-use quorate_json::GroupsView;
+use quorate_json::{GroupView, GroupsView};
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::group::incomplete::report;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;

@@ -10,8 +10,7 @@ mod list;
 mod redrive;
 mod reset;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
 

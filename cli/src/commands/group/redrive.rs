@@ -1,17 +1,12 @@
 //! `quorate group redrive NAME`: redelivers a consumer group's parked messages or its dead letters.
 
-use quorate::Client;
-use quorate::ErrorKind;
+use quorate::{Client, ErrorKind};
 use quorate_json::RedriveView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
-use crate::output::Output;
-use crate::output::encoding;
+use crate::output::{Output, encoding};
 use crate::process::runtime;
 
 /// Arguments of `group redrive`.

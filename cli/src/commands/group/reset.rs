@@ -1,14 +1,10 @@
 //! `quorate group reset NAME --to START`: resets a consumer group to another position.
 
-use quorate::Client;
-use quorate::Start;
+use quorate::{Client, Start};
 use quorate_json::ResetView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;

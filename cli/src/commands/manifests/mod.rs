@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use quorate_broker::config::Config;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::server::config;
 

@@ -1,19 +1,15 @@
 //! Reads messages from a file or standard input, one per line, with bounded memory.
 
 use std::fs::File;
-use std::io;
-use std::io::BufRead;
-use std::io::Read;
-use std::mem;
+use std::io::{BufRead, Read};
 use std::path::Path;
+use std::{io, mem};
 
 use quorate_protocol::BATCH_BYTES_MAX;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt};
 
 use crate::failure::Failure;
-use crate::input::windows_text::Encoding;
-use crate::input::windows_text::WindowsArtifact;
+use crate::input::windows_text::{Encoding, WindowsArtifact};
 
 /// Large enough for few system calls with many short lines.
 const BUFFER_BYTES: usize = 256 * 1024;

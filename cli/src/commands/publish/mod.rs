@@ -8,29 +8,22 @@ mod template;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::Event;
-use quorate::Events;
-use quorate::MessageId;
+use quorate::{Event, Events, MessageId};
 
 use crate::client::settings;
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::commands::publish::pipeline::Outcomes;
-use crate::commands::publish::pipeline::Pipeline;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::commands::publish::pipeline::{Outcomes, Pipeline};
 use crate::commands::publish::source::ValueSource;
 use crate::commands::publish::template::Template;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::input::values::Rate;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
 use crate::output::quota_notes::noting_quotas;
-use crate::process::clock;
-use crate::process::runtime;
 use crate::process::signals::Stop;
+use crate::process::{clock, runtime};
 
 /// Arguments of `pub`.
 #[derive(Debug, clap::Args)]

@@ -4,21 +4,15 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use quorate::Delivery;
-use quorate::ErrorCode;
-use quorate::Producer;
-use quorate::Receipt;
+use quorate::{Delivery, ErrorCode, Producer, Receipt};
 use quorate_json::ReceiptView;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::commands::publish::source::ValueSource;
 use crate::commands::publish::template::Template;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values::Rate;
-use crate::output::Output;
-use crate::output::encoding;
+use crate::output::{Output, encoding};
 use crate::process::clock;
 use crate::process::clock::Instant;
 use crate::process::signals::Stop;

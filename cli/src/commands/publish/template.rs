@@ -1,10 +1,8 @@
 //! The properties that all messages of one `pub` command share.
 
-use std::time::Duration;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use quorate::Message;
-use quorate::MessageId;
+use quorate::{Message, MessageId};
 
 /// Builds messages from values.
 #[derive(Debug)]

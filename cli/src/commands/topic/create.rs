@@ -3,21 +3,16 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::BrokerState;
-use quorate::Client;
+use quorate::{BrokerState, Client};
 use quorate_certs::Role;
 use quorate_json::CreatedView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::topic::options::ChangeOptions;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
-use crate::output::Output;
-use crate::output::encoding;
+use crate::output::{Output, encoding};
 use crate::process::runtime;
 
 /// Arguments of `topic create`.

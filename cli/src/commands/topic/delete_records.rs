@@ -1,16 +1,11 @@
 //! `quorate topic delete-records NAME --before START`: deletes the oldest records of a topic.
 
-use quorate::Client;
-use quorate::DeletedRecords;
-use quorate::Start;
+use quorate::{Client, DeletedRecords, Start};
 use quorate_json::DeletedRecordsView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::topic::options::ChangeOptions;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;

@@ -1,13 +1,9 @@
 //! `quorate topic describe NAME`: shows the settings and partitions of a topic.
 
-use quorate_json::DescriptionView;
-use quorate_json::PartitionView;
+use quorate_json::{DescriptionView, PartitionView};
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;

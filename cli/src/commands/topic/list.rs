@@ -1,13 +1,9 @@
 //! `quorate topic list`: lists all topics.
 
-use quorate_json::TopicView;
-use quorate_json::TopicsView;
+use quorate_json::{TopicView, TopicsView};
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;

@@ -8,8 +8,7 @@ mod list;
 mod options;
 mod set;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
 

@@ -2,16 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::AlteredTopic;
-use quorate::Client;
+use quorate::{AlteredTopic, Client};
 use quorate_json::AlteredView;
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
+use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::topic::options::ChangeOptions;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;

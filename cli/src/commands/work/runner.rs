@@ -3,21 +3,18 @@
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
-use std::process::ExitStatus;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use quorate::GroupRecord;
 use rustix::io::Errno;
 use rustix::process::Pid;
 use tokio::io::AsyncWriteExt;
-use tokio::process::Child;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
 use crate::commands::work::environment;
-use crate::commands::work::watchdog::Watchdog;
-use crate::commands::work::watchdog::kill_group;
+use crate::commands::work::watchdog::{Watchdog, kill_group};
 use crate::failure::Failure;
 use crate::output;
 

@@ -6,19 +6,15 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::io::PipeWriter;
-use std::io::Write;
+use std::io::{PipeWriter, Write};
 use std::process::Stdio;
 
 use rustix::io::Errno;
-use rustix::process::Pid;
-use rustix::process::Signal;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::BufReader;
+use rustix::process::{Pid, Signal};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::process::runtime;
 use crate::process::signals::Stop;
 

@@ -1,14 +1,12 @@
 //! The hash chain of the audit log. Each line has a sequence number and the SHA-256 of the previous
 //! line, so that a missing or modified line is detected.
 
-use std::time::Duration;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use aws_lc_rs::digest;
 use quorate_broker::audit::AuditEvent;
-use serde::Deserialize;
-use serde::Serialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
 /// One line as JSON.
 #[derive(Serialize)]

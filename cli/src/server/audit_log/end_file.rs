@@ -3,13 +3,10 @@
 //! not match `audit.log*`.
 
 use std::ffi::OsString;
-use std::fs;
 use std::fs::OpenOptions;
-use std::io;
-use std::os::unix::fs::FileExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::path::PathBuf;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use crate::server::audit_log::chain::ChainEnd;
 

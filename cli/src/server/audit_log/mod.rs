@@ -6,31 +6,19 @@
 mod chain;
 mod end_file;
 
-use std::fs::File;
-use std::fs::OpenOptions;
-use std::io;
-use std::io::Read;
-use std::io::Seek;
-use std::io::SeekFrom;
-use std::io::Write;
-use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering;
-use std::sync::mpsc;
-use std::thread;
+use std::fs::{File, OpenOptions};
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
+use std::{io, thread};
 
-use quorate_broker::audit::AuditEvent;
-use quorate_broker::audit::AuditLog;
+use quorate_broker::audit::{AuditEvent, AuditLog};
 
-pub(crate) use crate::server::audit_log::chain::ChainCheck;
 use crate::server::audit_log::chain::ChainEnd;
-pub(crate) use crate::server::audit_log::chain::line_number;
+pub(crate) use crate::server::audit_log::chain::{ChainCheck, line_number};
 use crate::server::audit_log::end_file::EndFile;
 
 /// The capacity of the event queue. Further events are dropped, and the log records their count.

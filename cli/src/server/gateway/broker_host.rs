@@ -2,36 +2,20 @@
 //! and health.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::QuotaLimit;
 use quorate_broker::Monitor;
-use quorate_broker::auth::AccessDenied;
-use quorate_broker::auth::Authorizer;
-use quorate_broker::auth::Certificate;
-use quorate_broker::auth::Credential;
-use quorate_broker::auth::Principal;
-use quorate_broker::auth::Requester;
-use quorate_broker::auth::Role;
-use quorate_broker::auth::TrustDomain;
+use quorate_broker::auth::{
+    AccessDenied, Authorizer, Certificate, Credential, Principal, Requester, Role, TrustDomain,
+};
 use quorate_broker::metadata::Metadata;
-use quorate_broker::quotas::Direction;
-use quorate_broker::quotas::QuotaRefusal;
-use quorate_broker::quotas::Throttle;
-use quorate_gateway::Access;
-use quorate_gateway::AccessChange;
-use quorate_gateway::BrokerCounters;
-use quorate_gateway::Caller;
-use quorate_gateway::CountersFuture;
-use quorate_gateway::Health;
-use quorate_gateway::Host;
-use quorate_gateway::OverQuota;
-use quorate_gateway::Permission;
-use quorate_gateway::QuotaConnection;
-use quorate_gateway::QuotaTurns;
-use quorate_gateway::StoreFuture;
+use quorate_broker::quotas::{Direction, QuotaRefusal, Throttle};
+use quorate_gateway::{
+    Access, AccessChange, BrokerCounters, Caller, CountersFuture, Health, Host, OverQuota,
+    Permission, QuotaConnection, QuotaTurns, StoreFuture,
+};
 
 /// The broker in this process, as the gateway sees it.
 #[derive(Clone, Debug)]

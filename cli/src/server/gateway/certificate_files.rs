@@ -4,13 +4,8 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use quorate_broker::config::ChangedFiles;
-use quorate_broker::config::FileChange;
-use quorate_broker::config::GatewayConfig;
-use quorate_broker::config::TlsFiles;
-use quorate_broker::config::TlsMaterial;
-use quorate_gateway::Gateway;
-use quorate_gateway::GatewayCertificate;
+use quorate_broker::config::{ChangedFiles, FileChange, GatewayConfig, TlsFiles, TlsMaterial};
+use quorate_gateway::{Gateway, GatewayCertificate};
 use tokio::sync::Notify;
 
 /// The certificate files, and the trigger to reload them.

@@ -1,14 +1,11 @@
 //! Checks that the gateway can start, before the broker opens its data directory.
 
 use std::io;
-use std::net::SocketAddr;
-use std::net::TcpListener;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 
 use quorate_broker::auth::TrustDomain;
-use quorate_broker::config::Config;
-use quorate_broker::config::GatewayConfig;
+use quorate_broker::config::{Config, GatewayConfig};
 use quorate_certs::InspectError;
 use quorate_gateway::GatewayCertificate;
 use rustix::fs::Access;

@@ -6,28 +6,24 @@ mod certificate_files;
 mod checks;
 mod settings;
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use quorate::Client;
-use quorate::ClientBuilder;
+use quorate::{Client, ClientBuilder};
 use quorate_broker::Broker;
 use quorate_broker::auth::TrustDomain;
 use quorate_broker::config::Config;
 use quorate_gateway::Gateway;
 use tokio::runtime::Builder;
-use tokio::sync::Notify;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::failure::Failure;
 use crate::server::gateway::broker_host::BrokerHost;
 use crate::server::gateway::certificate_files::GatewayFiles;
 
-pub(crate) use crate::server::gateway::checks::check;
-pub(crate) use crate::server::gateway::checks::check_for_service;
+pub(crate) use crate::server::gateway::checks::{check, check_for_service};
 
 /// Time between two attempts to connect to the broker of this process.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

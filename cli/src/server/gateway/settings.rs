@@ -1,7 +1,6 @@
 //! Converts the broker's configuration to that of the gateway.
 
-use quorate_broker::config::Config;
-use quorate_broker::config::TlsMaterial;
+use quorate_broker::config::{Config, TlsMaterial};
 use quorate_gateway::Limits;
 
 use crate::failure::Failure;

@@ -1,16 +1,13 @@
 //! The temporary cluster of `bench --nodes`.
 
-use quorate_bench::RivalSetup;
-use quorate_bench::Skeleton;
+use quorate_bench::{RivalSetup, Skeleton};
 
 use crate::client::settings;
 use crate::client::settings::Settings;
 use crate::failure::Failure;
 use crate::input::values;
 use crate::local;
-use crate::local::BrokerProcess;
-use crate::local::ClusterOptions;
-use crate::local::Layout;
+use crate::local::{BrokerProcess, ClusterOptions, Layout};
 use crate::tools::bench::worker;
 
 /// The batches of the bare path. Larger or more batches in flight did not make it faster.

@@ -2,9 +2,7 @@
 
 use std::path::Path;
 
-use quorate_bench::Latency;
-use quorate_bench::Report;
-use quorate_bench::Run;
+use quorate_bench::{Latency, Report, Run};
 
 use crate::failure::Failure;
 

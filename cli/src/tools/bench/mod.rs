@@ -10,24 +10,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::AckLevel;
-use quorate_bench::BenchError;
-use quorate_bench::MetricChange;
-use quorate_bench::Mode;
-use quorate_bench::Params;
-use quorate_bench::Report;
-use quorate_bench::Rival;
-use quorate_bench::Run;
-use quorate_bench::RunEnvironment;
-use quorate_bench::RunProgress;
+use quorate_bench::{
+    BenchError, MetricChange, Mode, Params, Report, Rival, Run, RunEnvironment, RunProgress,
+};
 
-pub(crate) use crate::tools::bench::worker::run as run_worker;
-pub(crate) use crate::tools::bench::worker::run_skeleton_process;
+pub(crate) use crate::tools::bench::worker::{run as run_worker, run_skeleton_process};
 
-use crate::client::settings::PrivateKey;
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;

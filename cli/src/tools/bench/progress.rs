@@ -3,10 +3,7 @@
 use std::cell::Cell;
 
 use indicatif::ProgressBar;
-use quorate_bench::Mode;
-use quorate_bench::Params;
-use quorate_bench::RunProgress;
-use quorate_bench::Second;
+use quorate_bench::{Mode, Params, RunProgress, Second};
 
 use crate::output::Output;
 

@@ -1,25 +1,13 @@
 //! Prints the report of a benchmark as text.
 
-use quorate_bench::Comparison;
-use quorate_bench::Connections;
-use quorate_bench::Failover;
-use quorate_bench::Growth;
-use quorate_bench::Latency;
-use quorate_bench::MemberCosts;
-use quorate_bench::MetricChange;
-use quorate_bench::Report;
-use quorate_bench::Results;
-use quorate_bench::RivalMetric;
-use quorate_bench::RivalReport;
-use quorate_bench::SkeletonComparison;
-use quorate_bench::Spread;
-use quorate_bench::Tool;
-use quorate_bench::Usage;
+use quorate_bench::{
+    Comparison, Connections, Failover, Growth, Latency, MemberCosts, MetricChange, Report, Results,
+    RivalMetric, RivalReport, SkeletonComparison, Spread, Tool, Usage,
+};
 
 use crate::failure::Failure;
-use crate::output::Output;
-use crate::output::encoding;
 use crate::output::quota_notes::rate_text;
+use crate::output::{Output, encoding};
 
 const MIB: f64 = 1024.0 * 1024.0;
 

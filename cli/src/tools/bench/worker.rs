@@ -5,8 +5,7 @@ use std::os::unix::net::UnixStream;
 
 use quorate_bench::WorkerProgram;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::process::runtime;

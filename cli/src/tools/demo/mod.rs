@@ -10,12 +10,10 @@ mod summary;
 
 pub(crate) use crate::tools::demo::arguments::Arguments;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::local;
-use crate::local::ClusterOptions;
-use crate::local::Layout;
+use crate::local::{ClusterOptions, Layout};
 use crate::process::runtime;
 use crate::process::signals::Stop;
 use crate::tools::demo::scenario::Scenario;

@@ -7,22 +7,16 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::Record;
-use quorate::Start;
+use quorate::{Client, Message, MessageId, Record, Start};
 
 use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
-use crate::process::clock;
 use crate::process::clock::Instant;
-use crate::process::runtime;
 use crate::process::signals::stop_with_parent;
+use crate::process::{clock, runtime};
 use crate::tools::random;
 use crate::tools::random::Random;
 

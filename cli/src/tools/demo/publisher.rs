@@ -2,13 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Delivery;
-use quorate::Message;
-use quorate::Producer;
-use quorate::Receipt;
-use tokio::sync::mpsc;
-use tokio::sync::watch;
+use quorate::{Client, Delivery, Message, Producer, Receipt};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::failure::Failure;

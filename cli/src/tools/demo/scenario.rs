@@ -7,29 +7,21 @@ use std::fs::File;
 use std::process::Stdio;
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::PartitionDescription;
-use tokio::process::Child;
-use tokio::process::Command;
+use quorate::{Client, PartitionDescription};
+use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::local;
-use crate::local::BrokerProcess;
-use crate::local::Layout;
+use crate::local::{BrokerProcess, Layout};
 use crate::output::encoding;
 use crate::process::clock;
 use crate::tools::demo::arguments::Arguments;
 use crate::tools::demo::publisher;
-use crate::tools::demo::publisher::PublishTask;
-use crate::tools::demo::publisher::Publisher;
-use crate::tools::demo::subscriber::CountsByPublisher;
-use crate::tools::demo::subscriber::Subscriber;
-use crate::tools::demo::summary::DemoResult;
-use crate::tools::demo::summary::Failover;
-use crate::tools::demo::summary::PublisherSummary;
+use crate::tools::demo::publisher::{PublishTask, Publisher};
+use crate::tools::demo::subscriber::{CountsByPublisher, Subscriber};
+use crate::tools::demo::summary::{DemoResult, Failover, PublisherSummary};
 use crate::tools::step_reporter::StepReporter;
 
 const ORDERS: &str = "orders";

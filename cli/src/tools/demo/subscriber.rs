@@ -2,14 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate::Client;
-use quorate::Start;
-use quorate::Subscription;
+use quorate::{Client, Start, Subscription};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::tools::demo::delivery_counts::DeliveryCounts;
 
 /// The most records per call.

@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use quorate::Start;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::tools::random::Random;
-use crate::tools::torture::topic::TestTopic;
-use crate::tools::torture::topic::is_temporary;
-use crate::tools::torture::topic::retry;
+use crate::tools::torture::topic::{TestTopic, is_temporary, retry};
 
 /// This subscriber stays connected.
 pub(super) const STEADY_SUBSCRIBER: &str = "subscriber";

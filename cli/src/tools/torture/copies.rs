@@ -2,22 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::BrokerId;
-use quorate::PartitionDescription;
-use quorate::PartitionId;
-use quorate::Record;
-use quorate::TopicDescription;
-use quorate_checker::KeptOffsets;
-use quorate_checker::ObservedRecord;
+use quorate::{BrokerId, PartitionDescription, PartitionId, Record, TopicDescription};
+use quorate_checker::{KeptOffsets, ObservedRecord};
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::local;
 use crate::process::clock;
-use crate::tools::torture::topic::FAULT_TIMEOUT;
-use crate::tools::torture::topic::TestTopic;
-use crate::tools::torture::topic::is_temporary;
-use crate::tools::torture::topic::retry;
+use crate::tools::torture::topic::{FAULT_TIMEOUT, TestTopic, is_temporary, retry};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The most records per page.

@@ -8,8 +8,7 @@ use crate::failure::Failure;
 use crate::local;
 use crate::local::BrokerProcess;
 use crate::tools::torture::fault_plan::InjectedFault;
-use crate::tools::torture::network::Network;
-use crate::tools::torture::network::PacketFaults;
+use crate::tools::torture::network::{Network, PacketFaults};
 
 /// The brokers and the network between them.
 #[derive(Debug)]

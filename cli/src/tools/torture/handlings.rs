@@ -6,8 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_checker::KeptOffsets;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The session timeout of the members.
 pub(super) const SESSION: Duration = Duration::from_secs(10);
@@ -174,9 +173,7 @@ impl Handlings {
 
 #[cfg(test)]
 mod tests {
-    use super::MemberEvent::Confirmed;
-    use super::MemberEvent::Handled;
-    use super::MemberEvent::Lost;
+    use super::MemberEvent::{Confirmed, Handled, Lost};
     use super::*;
 
     /// Checks what members did with the only record, and in which second. Member 1 was killed, member 2 paused until second 12.

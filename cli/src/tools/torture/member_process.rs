@@ -2,25 +2,17 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::Group;
-use quorate::GroupRecord;
+use quorate::{Client, Group, GroupRecord};
 use tokio::task::JoinSet;
 
-use crate::client::settings::Settings;
-use crate::client::settings::Target;
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::client::settings::{Settings, Target};
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
-use crate::process::clock;
-use crate::process::runtime;
-use crate::process::signals::Stop;
-use crate::process::signals::stop_with_parent;
-use crate::tools::torture::handlings::MemberEvent;
-use crate::tools::torture::handlings::MemberLine;
-use crate::tools::torture::handlings::SESSION;
+use crate::process::signals::{Stop, stop_with_parent};
+use crate::process::{clock, runtime};
+use crate::tools::torture::handlings::{MemberEvent, MemberLine, SESSION};
 use crate::tools::torture::topic::retry;
 
 const CONNECT_INTERVAL: Duration = Duration::from_millis(200);

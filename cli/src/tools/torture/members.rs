@@ -9,26 +9,17 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_checker::KeptOffsets;
 use rustix::process::Signal;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::BufReader;
-use tokio::io::Lines;
-use tokio::process::Child;
-use tokio::process::ChildStdout;
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::watch;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::local;
 use crate::local::Layout;
 use crate::process::clock;
 use crate::tools::random::Random;
-use crate::tools::torture::handlings::HandledCounts;
-use crate::tools::torture::handlings::Handlings;
-use crate::tools::torture::handlings::SESSION;
-use crate::tools::torture::topic::FAULT_TIMEOUT;
-use crate::tools::torture::topic::TestTopic;
-use crate::tools::torture::topic::is_temporary;
+use crate::tools::torture::handlings::{HandledCounts, Handlings, SESSION};
+use crate::tools::torture::topic::{FAULT_TIMEOUT, TestTopic, is_temporary};
 
 pub(super) const MEMBERS: u64 = 3;
 /// The time between two faults of a member.

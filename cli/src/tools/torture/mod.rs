@@ -21,13 +21,10 @@ use std::time::Duration;
 
 pub(crate) use crate::tools::torture::arguments::Arguments;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::invocation::Invocation;
 use crate::local;
-use crate::local::ClusterOptions;
-use crate::local::Layout;
-use crate::local::Renewal;
+use crate::local::{ClusterOptions, Layout, Renewal};
 use crate::output::encoding;
 use crate::process::runtime;
 use crate::process::signals::Stop;
@@ -36,8 +33,7 @@ use crate::tools::step_reporter::StepReporter;
 use crate::tools::torture::fault_injector::FaultInjector;
 use crate::tools::torture::fault_plan::FaultPlan;
 use crate::tools::torture::network::Network;
-use crate::tools::torture::other_version::OtherVersion;
-use crate::tools::torture::other_version::VersionPart;
+use crate::tools::torture::other_version::{OtherVersion, VersionPart};
 use crate::tools::torture::round::RoundRunner;
 use crate::tools::torture::summary::Summary;
 use crate::tools::torture::topic::retry;

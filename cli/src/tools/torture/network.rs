@@ -4,11 +4,9 @@
 //! broker listens, through one socket per sender, so that answers take the same way back. Each direction of each link
 //! can drop, duplicate and delay packets. This needs no privileges.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::Ipv4Addr;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,11 +15,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::failure::Failure;
-use crate::local::BrokerProcess;
-use crate::local::Layout;
-use crate::local::free_ports::FreePorts;
-use crate::local::free_ports::PortUse;
+use crate::local::free_ports::{FreePorts, PortUse};
 use crate::local::ports::ClusterPorts;
+use crate::local::{BrokerProcess, Layout};
 use crate::tools::random::Random;
 
 /// The largest UDP packet.

@@ -5,24 +5,15 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use quorate_checker::Answer;
-use quorate_checker::Attempt;
-use quorate_checker::Content;
-use quorate_checker::ObservedRecord;
-use quorate_checker::RecordPosition;
+use quorate_checker::{Answer, Attempt, Content, ObservedRecord, RecordPosition};
 use rustix::process::Signal;
 use serde::Deserialize;
-use tokio::io::AsyncBufReadExt;
-use tokio::io::AsyncRead;
-use tokio::io::AsyncWriteExt;
-use tokio::io::BufReader;
-use tokio::process::Child;
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader};
+use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
-use crate::failure::Exit;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::local;
 use crate::local::Layout;
 use crate::tools::torture::producers::PRODUCERS;

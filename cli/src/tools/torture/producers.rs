@@ -3,19 +3,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate::Delivery;
-use quorate::Message;
-use quorate::MessageId;
-use quorate::Outcome;
-use quorate::Producer;
-use quorate_checker::Attempt;
-use quorate_checker::Content;
+use quorate::{Delivery, Message, MessageId, Outcome, Producer};
+use quorate_checker::{Attempt, Content};
 
 use crate::failure::Failure;
 use crate::input::values::Rate;
 use crate::process::clock;
-use crate::tools::torture::topic::TestTopic;
-use crate::tools::torture::topic::retry;
+use crate::tools::torture::topic::{TestTopic, retry};
 
 /// The number of producers.
 pub(super) const PRODUCERS: u32 = 4;

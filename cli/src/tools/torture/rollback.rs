@@ -4,8 +4,7 @@
 //! them. The checker must find the loss.
 
 use std::fs;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::failure::Failure;
 use crate::local::BrokerProcess;

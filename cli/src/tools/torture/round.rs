@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate::Client;
-use quorate_checker::History;
-use quorate_checker::Verdict;
+use quorate_checker::{History, Verdict};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -15,24 +14,16 @@ use crate::local::Layout;
 use crate::process::clock;
 use crate::tools::step_reporter::StepReporter;
 use crate::tools::torture::arguments::Arguments;
-use crate::tools::torture::consumers;
-use crate::tools::torture::consumers::RECONNECTING_SUBSCRIBER;
-use crate::tools::torture::consumers::STEADY_SUBSCRIBER;
-use crate::tools::torture::copies;
+use crate::tools::torture::consumers::{RECONNECTING_SUBSCRIBER, STEADY_SUBSCRIBER};
 use crate::tools::torture::fault_injector::FaultInjector;
-use crate::tools::torture::fault_plan::FaultPlan;
-use crate::tools::torture::fault_plan::InjectedFault;
+use crate::tools::torture::fault_plan::{FaultPlan, InjectedFault};
 use crate::tools::torture::handlings::HandledCounts;
-use crate::tools::torture::members::MEMBERS;
-use crate::tools::torture::members::TestGroup;
-use crate::tools::torture::other_version::OTHER_SUBSCRIBER;
-use crate::tools::torture::other_version::OtherVersion;
-use crate::tools::torture::other_version::VersionPart;
-use crate::tools::torture::producers::PRODUCERS;
-use crate::tools::torture::producers::TestProducer;
+use crate::tools::torture::members::{MEMBERS, TestGroup};
+use crate::tools::torture::other_version::{OTHER_SUBSCRIBER, OtherVersion, VersionPart};
+use crate::tools::torture::producers::{PRODUCERS, TestProducer};
 use crate::tools::torture::rollback::DataCopies;
-use crate::tools::torture::topic::TestTopic;
-use crate::tools::torture::topic::retry;
+use crate::tools::torture::topic::{TestTopic, retry};
+use crate::tools::torture::{consumers, copies};
 
 const PARTITIONS: u32 = 3;
 /// How long subscribers may take to receive the remaining records after the last fault.

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_checker::Rule;
-use quorate_checker::Verdict;
+use quorate_checker::{Rule, Verdict};
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::output::Output;
-use crate::output::encoding;
+use crate::output::{Output, encoding};
 use crate::process::clock;
 use crate::tools::torture::handlings::HandledCounts;
 

@@ -2,15 +2,12 @@
 
 use std::fs;
 
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::problem::ProblemDetails;
-use crate::problem::UnversionedError;
+use crate::problem::{ProblemDetails, UnversionedError};
 use crate::router;
 use crate::routes::Guard;
-use crate::routes::signature::HandlerTypes;
-use crate::routes::signature::Signature;
+use crate::routes::signature::{HandlerTypes, Signature};
 use crate::routes::tests::doc_comment::DocComment;
 use crate::routes::tests::schemas::Schemas;
 use crate::routes::tests::websocket;

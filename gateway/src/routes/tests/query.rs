@@ -2,12 +2,8 @@
 
 use schemars::JsonSchema;
 use serde::Deserializer;
-use serde::de::DeserializeOwned;
-use serde::de::Error;
-use serde::de::Visitor;
-use serde::de::value;
-use serde_json::Value;
-use serde_json::json;
+use serde::de::{DeserializeOwned, Error, Visitor, value};
+use serde_json::{Value, json};
 
 use crate::routes::tests::schemas::Schemas;
 

@@ -4,12 +4,9 @@
 //! `nullable` keeps `null` as a value of an optional field, or of all fields of a struct, and
 //! `without` lists fields of a shared type that do not occur in this place.
 
-use schemars::JsonSchema;
-use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
-use serde_json::Map;
-use serde_json::Value;
-use serde_json::json;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Map, Value, json};
 
 use crate::routes::tests::doc_comment::unwrapped;
 

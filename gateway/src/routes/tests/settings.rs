@@ -7,16 +7,10 @@ use std::borrow::Cow;
 use std::fs;
 
 use quorate::GroupSettings;
-use schemars::JsonSchema;
-use schemars::Schema;
-use schemars::SchemaGenerator;
-use schemars::json_schema;
-use serde_json::Map;
-use serde_json::Value;
-use serde_json::json;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde_json::{Map, Value, json};
 
-use crate::request::settings::GroupSettingsBody;
-use crate::request::settings::TopicSettingsBody;
+use crate::request::settings::{GroupSettingsBody, TopicSettingsBody};
 
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),

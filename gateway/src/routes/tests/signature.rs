@@ -4,12 +4,9 @@
 use std::any::type_name;
 
 use axum::Json;
-use axum::extract::Path;
-use axum::extract::Request;
-use axum::extract::State;
 use axum::extract::rejection::PathRejection;
-use axum::http::HeaderMap;
-use axum::http::StatusCode;
+use axum::extract::{Path, Request, State};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -19,9 +16,7 @@ use crate::app::App;
 use crate::host::Caller;
 use crate::problem::Problem;
 use crate::request::body::JsonBody;
-use crate::request::parameters::GroupPath;
-use crate::request::parameters::QueryParameters;
-use crate::request::parameters::TopicPath;
+use crate::request::parameters::{GroupPath, QueryParameters, TopicPath};
 use crate::response::json_response::JsonResponse;
 use crate::routes::tests::query;
 use crate::routes::tests::schemas::Schemas;

@@ -6,19 +6,13 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Map;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use crate::feeds::event_format::EventObject;
-use crate::live::reply_writer::AckContent;
-use crate::live::reply_writer::ErrorContent;
-use crate::live::reply_writer::GroupAck;
-use crate::live::reply_writer::GroupContent;
-use crate::live::reply_writer::GroupGap;
-use crate::live::reply_writer::InfoContent;
-use crate::live::reply_writer::PublishReceipt;
-use crate::live::reply_writer::SocketMessage;
+use crate::live::reply_writer::{
+    AckContent, ErrorContent, GroupAck, GroupContent, GroupGap, InfoContent, PublishReceipt,
+    SocketMessage,
+};
 use crate::live::request::RequestFields;
 use crate::routes::tests::schemas::Schemas;
 

@@ -6,8 +6,7 @@ use serde_json::json;
 
 use crate::http_client::HttpClient;
 use crate::live::socket::Socket;
-use crate::server::TestServer;
-use crate::server::within;
+use crate::server::{TestServer, within};
 
 #[tokio::test]
 async fn deleted_topic_ends_only_its_own_subscriptions() {

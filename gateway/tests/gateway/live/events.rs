@@ -11,17 +11,14 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use quorate_gateway::Limits;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::contract;
-use crate::http_client::HttpClient;
-use crate::http_client::dial;
+use crate::http_client::{HttpClient, dial};
 use crate::live::client_builder;
 use crate::live::order::publish_in_turn;
-use crate::server::TestServer;
-use crate::server::within;
+use crate::server::{TestServer, within};
 
 const RECORDS: &str = "/v1/topics/orders/records";
 

@@ -1,7 +1,6 @@
 //! Members of consumer groups on a WebSocket.
 
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
 use crate::live::socket::Socket;

@@ -5,13 +5,11 @@ use quorate_gateway::Limits;
 use serde_json::json;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::Frame;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::Data;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::OpCode;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 
 use crate::http_client::HttpClient;
 use crate::live::socket::Socket;
-use crate::server::TOKEN;
-use crate::server::TestServer;
+use crate::server::{TOKEN, TestServer};
 
 #[tokio::test]
 async fn upgrade_needs_credentials_and_known_origin() {

@@ -2,17 +2,14 @@
 
 use std::future::IntoFuture;
 
-use quorate::Client;
-use quorate::MessageId;
+use quorate::{Client, MessageId};
 use quorate_gateway::Limits;
-use quorate_tests::Brokers;
-use quorate_tests::ClusterPlan;
+use quorate_tests::{Brokers, ClusterPlan};
 use serde_json::json;
 
 use crate::http_client::HttpClient;
 use crate::live::socket::Socket;
-use crate::server::TestServer;
-use crate::server::within;
+use crate::server::{TestServer, within};
 
 const COUNT: u64 = 3_000;
 const REQUESTS: u64 = 300;

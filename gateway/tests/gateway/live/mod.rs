@@ -13,11 +13,9 @@ mod subscribe;
 
 use std::future::IntoFuture;
 
-use quorate::Client;
-use quorate::ClientBuilder;
+use quorate::{Client, ClientBuilder};
 
-use crate::server::TestServer;
-use crate::server::within;
+use crate::server::{TestServer, within};
 
 /// A native client of the server's broker.
 pub(crate) async fn client(server: &TestServer) -> Client {

@@ -8,10 +8,7 @@ use serde_json::json;
 use crate::live::client;
 use crate::live::events::Reader;
 use crate::live::socket::Socket;
-use crate::server::TOKEN;
-use crate::server::TestServer;
-use crate::server::now;
-use crate::server::within;
+use crate::server::{TOKEN, TestServer, now, within};
 
 #[tokio::test]
 async fn streams_wait_for_the_rates_of_their_quota() {

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use quorate_gateway::Limits;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
 use crate::live::client;
 use crate::live::socket::Socket;
-use crate::server::TestServer;
-use crate::server::within;
+use crate::server::{TestServer, within};
 
 /// More than the socket buffers at both ends of a connection can hold.
 const FLOOD: u64 = 4_000;

@@ -3,13 +3,10 @@
 
 use std::net::SocketAddr;
 
-use futures_util::SinkExt;
-use futures_util::StreamExt;
+use futures_util::{SinkExt, StreamExt};
 use quorate_certs::Issued;
-use serde_json::Value;
-use serde_json::json;
-use tokio::io::AsyncReadExt;
-use tokio::io::AsyncWriteExt;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_tungstenite::WebSocketStream;
@@ -18,8 +15,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::contract;
 use crate::http_client::dial;
-use crate::server::TestServer;
-use crate::server::within;
+use crate::server::{TestServer, within};
 
 /// One connection to `/ws`.
 pub(crate) struct Socket {

@@ -1,14 +1,12 @@
 //! Subscribing and publishing on a WebSocket.
 
 use quorate::Message;
-use serde_json::Value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::http_client::HttpClient;
 use crate::live::client;
 use crate::live::socket::Socket;
-use crate::server::TestServer;
-use crate::server::within;
+use crate::server::{TestServer, within};
 
 const ID: &str = "018f3b1e-0000-7000-8000-000000000001";
 

@@ -1,14 +1,8 @@
 //! What a feed queues for the frames that it receives.
 
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::BatchIdentity;
-use quorate_protocol::Blob;
-use quorate_protocol::GroupId;
-use quorate_protocol::HybridTime;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::Stamp;
-use quorate_protocol::Term;
+use quorate_protocol::{
+    BatchBuilder, BatchIdentity, Blob, GroupId, HybridTime, PartitionId, RecordDraft, Stamp, Term,
+};
 
 use super::*;
 use crate::config::Options;

@@ -1,12 +1,9 @@
 //! Applies the application's answers for its records, and waits until they are stored.
 
 use crate::config::Commit;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::group::assigned::Assigned;
-use crate::group::owned::Delivered;
-use crate::group::owned::late;
-use crate::group::owned::lost;
+use crate::group::owned::{Delivered, late, lost};
 use crate::group::progress::Answer;
 use crate::group::state::AssignedState;
 

@@ -5,13 +5,11 @@
 
 use std::sync::Arc;
 
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupSettings;
+use quorate_protocol::{ErrorCode, GroupSettings};
 
 use crate::error::Error;
 use crate::group::assigned::Assigned;
-use crate::group::dead_letter::FailedDelivery;
-use crate::group::dead_letter::without_dead_letter;
+use crate::group::dead_letter::{FailedDelivery, without_dead_letter};
 use crate::group::owned::Delivered;
 use crate::group::progress::Answer;
 

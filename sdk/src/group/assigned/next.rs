@@ -9,9 +9,7 @@ use quorate_protocol::DELIVER_AT_HEADER;
 use crate::group::assigned::Assigned;
 use crate::group::assigned::turns::earliest;
 use crate::group::circuit_breaker::Trial;
-use crate::group::owned::Delivered;
-use crate::group::owned::NextDelivery;
-use crate::group::owned::Wanted;
+use crate::group::owned::{Delivered, NextDelivery, Wanted};
 use crate::group::progress::Answer;
 use crate::group::state::Ending;
 

@@ -1,15 +1,11 @@
 //! Which records a member still owns, and when it gets the next one.
 
 use futures_util::FutureExt;
-use quorate_protocol::Bounded;
-use quorate_protocol::Generation;
-use quorate_protocol::Text;
-use quorate_protocol::TopicId;
+use quorate_protocol::{Bounded, Generation, Text, TopicId};
 
 use super::*;
 use crate::group::circuit_breaker::FAILURES_MAX;
-use crate::group::owned::BrokerSession;
-use crate::group::owned::Delivered;
+use crate::group::owned::{BrokerSession, Delivered};
 use crate::group::progress::Answer;
 use crate::record::Record;
 

@@ -3,9 +3,7 @@
 use std::ops::Bound;
 use std::time::Duration;
 
-use crate::group::owned::NextDelivery;
-use crate::group::owned::PartitionKey;
-use crate::group::owned::Wanted;
+use crate::group::owned::{NextDelivery, PartitionKey, Wanted};
 use crate::group::priority::Reserve;
 use crate::group::state::AssignedState;
 

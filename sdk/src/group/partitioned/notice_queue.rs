@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use crate::group::owned::OwnedPartition;
-use crate::group::owned::PartitionKey;
+use crate::group::owned::{OwnedPartition, PartitionKey};
 
 /// What has happened to a partition of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,10 @@
 //! Starts and stops partition notices, and pauses a partition until its notice is dropped.
 
-use std::task::Context;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use crate::group::assigned::Assigned;
-use crate::group::owned::BrokerSession;
-use crate::group::owned::PartitionKey;
-use crate::group::partitioned::notice_queue::NoticeQueue;
-use crate::group::partitioned::notice_queue::QueuedNotice;
+use crate::group::owned::{BrokerSession, PartitionKey};
+use crate::group::partitioned::notice_queue::{NoticeQueue, QueuedNotice};
 use crate::group::state::Ending;
 
 impl Assigned {

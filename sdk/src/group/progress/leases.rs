@@ -2,11 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::Claim;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
-use quorate_protocol::offset_runs;
+use quorate_protocol::{Bounded, Claim, Offset, RangeSet, offset_runs};
 
 use crate::error::Result;
 use crate::group::progress::PartitionProgress;

@@ -1,17 +1,10 @@
 //! The requests that commit the answers for one partition, and the callers that wait for them.
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
-use quorate_protocol::Settle;
-use quorate_protocol::offset_ranges;
-use quorate_protocol::offset_runs;
+use quorate_protocol::{Bounded, ErrorCode, Offset, RangeSet, Settle, offset_ranges, offset_runs};
 use tokio::sync::oneshot;
 
 use crate::error::Result;
-use crate::group::progress::PartitionProgress;
-use crate::group::progress::Unconfirmed;
+use crate::group::progress::{PartitionProgress, Unconfirmed};
 
 /// Failed records in one request.
 const FAILED_MAX: usize = 128;

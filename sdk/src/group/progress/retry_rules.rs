@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::GroupOrder;
-use quorate_protocol::retry_wait;
+use quorate_protocol::{GroupOrder, retry_wait};
 
 /// What happens to a record whose handling fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,6 @@
 //! The rules of one partition of a group.
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{Bounded, ErrorCode, PartitionId, TopicId};
 
 use super::*;
 

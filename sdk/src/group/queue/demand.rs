@@ -3,13 +3,11 @@
 
 use std::time::Duration;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::Demand;
+use quorate_protocol::{BrokerId, Demand};
 
 use crate::group::assigned::Assigned;
 use crate::group::owned::BrokerSession;
-use crate::group::state::AssignedState;
-use crate::group::state::Ending;
+use crate::group::state::{AssignedState, Ending};
 
 /// An application with more records in flight than this probably batches them, as for one database
 /// insert. Judged by its answers alone it would seem slow, and get one record per round trip.

@@ -1,7 +1,6 @@
 //! Delivers one record per key at a time, in offset order.
 
-use std::collections::BTreeMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_protocol::Offset;

@@ -5,13 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::BrokerId;
-use quorate_protocol::Claim;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::Lend;
-use quorate_protocol::Missed;
-use quorate_protocol::Suspects;
-use quorate_protocol::offset_ranges;
+use quorate_protocol::{BrokerId, Claim, GroupOrder, Lend, Missed, Suspects, offset_ranges};
 
 use crate::error::Result;
 use crate::group::assigned::Assigned;

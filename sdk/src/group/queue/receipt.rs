@@ -3,12 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::LentRecord;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{BrokerId, LentRecord, MemberId, Offset, PartitionId, TopicId};
 
 /// A handle for a leased record of a work queue, with which any process can answer for the record.
 /// See [`GroupRecord::into_receipt`](crate::GroupRecord::into_receipt) and

@@ -1,9 +1,7 @@
 //! Creates receipts for leased records, and applies the answers that other processes give with
 //! them.
 
-use quorate_protocol::BrokerId;
-use quorate_protocol::LentRecord;
-use quorate_protocol::LoansAnswered;
+use quorate_protocol::{BrokerId, LentRecord, LoansAnswered};
 
 use crate::group::assigned::Assigned;
 use crate::group::owned::Delivered;

@@ -6,28 +6,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream;
-use quorate_protocol::AnswerLeases;
-use quorate_protocol::Bounded;
-use quorate_protocol::BrokerId;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::FailedLoan;
-use quorate_protocol::Generation;
-use quorate_protocol::LeasesAnswered;
-use quorate_protocol::LoansSettled;
-use quorate_protocol::Offset;
-use quorate_protocol::SettleLoans;
-use quorate_protocol::Text;
-use quorate_protocol::rpc;
+use futures_util::{StreamExt, stream};
+use quorate_protocol::{
+    AnswerLeases, Bounded, BrokerId, ErrorCode, FailedLoan, Generation, LeasesAnswered,
+    LoansSettled, Offset, SettleLoans, Text, rpc,
+};
 
 use crate::client_handle::ClientHandle;
 use crate::connection::Link;
 use crate::core::Core;
-use crate::error::Error;
-use crate::error::Result;
-use crate::group::dead_letter::FailedDelivery;
-use crate::group::dead_letter::without_dead_letter;
+use crate::error::{Error, Result};
+use crate::group::dead_letter::{FailedDelivery, without_dead_letter};
 use crate::group::name::group_name;
 use crate::group::queue::receipt::LoanReceipt;
 use crate::reader::Read;

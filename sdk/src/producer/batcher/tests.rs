@@ -6,9 +6,7 @@ use quorate_protocol::PartitionId;
 use super::*;
 use crate::budget::MemoryBudget;
 use crate::message::Message;
-use crate::producer::batch_state::BatchReport;
-use crate::producer::batch_state::ReportSink;
-use crate::producer::batch_state::Settled;
+use crate::producer::batch_state::{BatchReport, ReportSink, Settled};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,16 +1,9 @@
 //! Acknowledgement, rejection, expiry and resending of batches in flight.
 
-use quorate_protocol::AckLevel as WireLevel;
-use quorate_protocol::BatchBuilder;
-use quorate_protocol::Bounded;
-use quorate_protocol::DraftBatch;
-use quorate_protocol::HybridTime;
-use quorate_protocol::MessageId;
-use quorate_protocol::Outcome;
-use quorate_protocol::PartitionId;
-use quorate_protocol::RecordDraft;
-use quorate_protocol::Term;
-use quorate_protocol::Text;
+use quorate_protocol::{
+    AckLevel as WireLevel, BatchBuilder, Bounded, DraftBatch, HybridTime, MessageId, Outcome,
+    PartitionId, RecordDraft, Term, Text,
+};
 
 use super::*;
 use crate::producer::batch_state::Destination;

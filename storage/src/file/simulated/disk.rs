@@ -1,12 +1,9 @@
 //! The names and bytes of a simulated volume, each in two versions: as processes see them, and as they would
 //! be after a crash.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Component;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Component, Path, PathBuf};
 
 use crate::file::DirEntry;
 

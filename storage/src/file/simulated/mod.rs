@@ -9,25 +9,15 @@ mod faults;
 use std::collections::VecDeque;
 use std::io;
 use std::io::IoSlice;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 pub use self::disk::Crash;
-use self::disk::Disk;
-use self::disk::FileChange;
-use self::disk::Inode;
+use self::disk::{Disk, FileChange, Inode};
 use self::faults::Faults;
-use super::Access;
-use super::BootId;
-use super::DirEntry;
-use super::File;
-use super::IoPool;
-use super::Space;
-use super::Storage;
-use super::Work;
+use super::{Access, BootId, DirEntry, File, IoPool, Space, Storage, Work};
 
 /// A simulated volume in memory.
 #[derive(Debug)]

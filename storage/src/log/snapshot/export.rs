@@ -5,30 +5,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_protocol::LogIndex;
-use quorate_protocol::SnapshotFile;
-use quorate_protocol::SnapshotFileKind;
-use quorate_protocol::Term;
+use quorate_protocol::{LogIndex, SnapshotFile, SnapshotFileKind, Term};
 
-use super::last_index;
-use super::segment_crc;
-use crate::checkpoint::CheckpointError;
-use crate::checkpoint::CheckpointStore;
+use super::{last_index, segment_crc};
+use crate::checkpoint::{CheckpointError, CheckpointStore};
 use crate::compacted::view::ListedFile;
-use crate::file::Access;
-use crate::file::File;
-use crate::layout::crc32c;
-use crate::layout::in_memory;
+use crate::file::{Access, File};
+use crate::layout::{crc32c, in_memory};
 use crate::log::LogReader;
 use crate::log::segment_file::first_page;
 use crate::log::segment_state::Segment;
-use crate::log::shared::SegmentPin;
-use crate::log::shared::SharedLog;
-use crate::segment::DurableMark;
-use crate::segment::Footer;
-use crate::segment::PAGE;
-use crate::segment::SegmentHeader;
-use crate::segment::segment_path;
+use crate::log::shared::{SegmentPin, SharedLog};
+use crate::segment::{DurableMark, Footer, PAGE, SegmentHeader, segment_path};
 
 /// Maximum number of files in a snapshot.
 const FILES_MAX: usize = 65_536;

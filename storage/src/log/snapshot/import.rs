@@ -4,25 +4,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::io::IoSlice;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::SnapshotFile;
-use quorate_protocol::SnapshotFileKind;
+use quorate_protocol::{LogIndex, SnapshotFile, SnapshotFileKind};
 
-use super::discard_incoming;
-use super::incoming_path;
-use super::is_incoming;
-use super::name_of;
+use super::{discard_incoming, incoming_path, is_incoming, name_of};
 use crate::checkpoint::FILE_BYTES_MAX as CHECKPOINT_BYTES_MAX;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::File;
-use crate::file::Storage;
-use crate::segment::PAGE;
-use crate::segment::TRAILER_LEN;
+use crate::file::{Access, Fault, File, Storage};
+use crate::segment::{PAGE, TRAILER_LEN};
 
 const TOO_LARGE: &str = "the files are larger than a volume can be";
 

@@ -4,8 +4,7 @@
 //! new one is. Opening the log first completes any installation that has a record.
 
 use std::io;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::LogIndex;
@@ -13,14 +12,10 @@ use quorate_protocol::LogIndex;
 use super::install_record::write_install_record;
 use super::verify::VerifiedSnapshot;
 use crate::error::OpenError;
-use crate::file::Fault;
-use crate::file::Storage;
-use crate::log::LogConfig;
-use crate::log::LogReader;
-use crate::log::OpenedLog;
-use crate::log::open::OpenContext;
-use crate::log::open::open_with;
+use crate::file::{Fault, Storage};
+use crate::log::open::{OpenContext, open_with};
 use crate::log::segment_state::Segment;
+use crate::log::{LogConfig, LogReader, OpenedLog};
 
 /// Why a snapshot was not installed, or why the log is not open after it.
 #[derive(Debug, thiserror::Error)]

@@ -5,29 +5,17 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::SnapshotFile;
-use quorate_protocol::SnapshotFileKind;
+use quorate_protocol::{LogIndex, SnapshotFile, SnapshotFileKind};
 
-use super::final_path;
-use super::incoming_path;
-use super::name_of;
+use super::{final_path, incoming_path, name_of};
 use crate::checkpoint::CheckpointStore;
 use crate::compacted::manifest::is_compacted;
 use crate::error::OpenError;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::Storage;
-use crate::file::replace;
-use crate::layout::FieldReader;
-use crate::layout::FieldWriter;
-use crate::layout::checked;
-use crate::layout::in_memory;
+use crate::file::{Access, Fault, Storage, replace};
+use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
 use crate::log::replica_file::read_replica;
-use crate::log::segment_file::first_header;
-use crate::log::segment_file::stage_segment;
-use crate::segment::is_part_of_log;
-use crate::segment::segment_path;
+use crate::log::segment_file::{first_header, stage_segment};
+use crate::segment::{is_part_of_log, segment_path};
 
 const MAGIC: &[u8; 8] = b"QRTSWAP\x01";
 const RECORD_FILE: &str = "swap";

@@ -16,34 +16,20 @@ mod install;
 mod install_record;
 mod verify;
 
-pub use export::SnapshotExport;
-pub use export::SnapshotExportError;
-pub use import::SnapshotImport;
-pub use import::SnapshotImportError;
-pub use install::InstallError;
-pub use install::install_snapshot;
-pub use install::reopen_log;
+pub use export::{SnapshotExport, SnapshotExportError};
+pub use import::{SnapshotImport, SnapshotImportError};
+pub use install::{InstallError, install_snapshot, reopen_log};
 pub(crate) use install_record::finish_install;
-pub use verify::SnapshotVerifier;
-pub use verify::VerifiedSnapshot;
+pub use verify::{SnapshotVerifier, VerifiedSnapshot};
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_protocol::LogIndex;
-use quorate_protocol::Offset;
-use quorate_protocol::SnapshotFile;
-use quorate_protocol::SnapshotFileKind;
+use quorate_protocol::{LogIndex, Offset, SnapshotFile, SnapshotFileKind};
 
-use crate::compacted::manifest::keys_path;
-use crate::compacted::manifest::manifest_path;
-use crate::compacted::manifest::part_path;
+use crate::compacted::manifest::{keys_path, manifest_path, part_path};
 use crate::file::Storage;
-use crate::layout::crc32c;
-use crate::layout::crc32c_joined;
-use crate::segment::PAGE;
-use crate::segment::checkpoint_path;
-use crate::segment::segment_path;
+use crate::layout::{crc32c, crc32c_joined};
+use crate::segment::{PAGE, checkpoint_path, segment_path};
 
 /// Extension of received files that are not part of the log yet.
 const INCOMING: &str = "incoming";

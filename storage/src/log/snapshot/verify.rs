@@ -1,36 +1,20 @@
 //! Verifying received files: each must continue the previous one exactly, and be durable.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_protocol::HybridTime;
-use quorate_protocol::LogIndex;
-use quorate_protocol::SnapshotFile;
-use quorate_protocol::SnapshotFileKind;
-use quorate_protocol::Term;
+use quorate_protocol::{HybridTime, LogIndex, SnapshotFile, SnapshotFileKind, Term};
 
 use super::import::SnapshotImportError;
-use super::incoming_path;
-use super::last_index;
-use super::segment_crc;
-use crate::checkpoint::Checkpoint;
-use crate::checkpoint::read_whole;
+use super::{incoming_path, last_index, segment_crc};
+use crate::checkpoint::{Checkpoint, read_whole};
 use crate::error::OpenError;
-use crate::file::Access;
-use crate::file::Fault;
-use crate::file::Storage;
+use crate::file::{Access, Fault, Storage};
 use crate::identity::LogIdentity;
-use crate::layout::Crc;
-use crate::layout::crc32c;
-use crate::layout::in_memory;
-use crate::log::recovery::OpenedSegment;
-use crate::log::recovery::SegmentScan;
-use crate::log::segment_file::first_header;
-use crate::log::segment_file::first_page;
-use crate::segment::DurableMark;
-use crate::segment::PAGE;
-use crate::segment::SegmentHeader;
+use crate::layout::{Crc, crc32c, in_memory};
+use crate::log::recovery::{OpenedSegment, SegmentScan};
+use crate::log::segment_file::{first_header, first_page};
+use crate::segment::{DurableMark, PAGE, SegmentHeader};
 
 /// Bytes of a compacted file that are read at once.
 const CHUNK: usize = 1 << 20;

@@ -3,26 +3,17 @@
 use std::ffi::c_char;
 use std::ptr::null_mut;
 
-use library::abi::quorate_client_t;
-use library::abi::quorate_status_t;
-use library::admin::quorate_cluster_status;
-use library::admin::quorate_topic_alter;
-use library::admin::quorate_topic_create;
-use library::admin::quorate_topic_delete;
-use library::admin::quorate_topic_delete_records;
-use library::admin::quorate_topic_describe;
-use library::admin::quorate_topic_list;
+use library::abi::{quorate_client_t, quorate_status_t};
+use library::admin::{
+    quorate_cluster_status, quorate_topic_alter, quorate_topic_create, quorate_topic_delete,
+    quorate_topic_delete_records, quorate_topic_describe, quorate_topic_list,
+};
 use library::strings::quorate_string_free;
 
-use crate::Call;
-use crate::TOPIC;
-use crate::answers::is_ok;
-use crate::answers::text;
+use crate::answers::{is_ok, text};
 use crate::given::Given;
-use crate::groups;
-use crate::handles::HandleKind;
-use crate::handles::choose;
-use crate::handles::handles;
+use crate::handles::{HandleKind, choose, handles};
+use crate::{Call, TOPIC, groups};
 
 pub const CALLS: [Call; 17] = [
     delete_records,

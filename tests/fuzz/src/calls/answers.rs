@@ -1,24 +1,17 @@
 //! Checks the statuses of calls, and calls the functions that describe a status.
 
-use std::ffi::CStr;
-use std::ffi::c_char;
-use std::ffi::c_void;
+use std::ffi::{CStr, c_char, c_void};
 
-use library::abi::QUORATE_ABI_VERSION;
-use library::abi::QUORATE_END;
-use library::abi::QUORATE_OK;
-use library::abi::quorate_status_t;
-use library::boundary::quorate_abi_version;
-use library::boundary::quorate_version;
-use library::failure::quorate_last_error;
-use library::failure::quorate_last_error_outcome;
-use library::failure::quorate_last_error_retryable;
+use library::abi::{QUORATE_ABI_VERSION, QUORATE_END, QUORATE_OK, quorate_status_t};
+use library::boundary::{quorate_abi_version, quorate_version};
+use library::failure::{
+    quorate_last_error, quorate_last_error_outcome, quorate_last_error_retryable,
+};
 use library::log::quorate_set_log;
-use library::status::QUORATE_E_INTERNAL;
-use library::status::QUORATE_E_WOULD_BLOCK;
-use library::status::quorate_status_name;
-use library::status::quorate_status_retryable;
-use library::status::quorate_strerror;
+use library::status::{
+    QUORATE_E_INTERNAL, QUORATE_E_WOULD_BLOCK, quorate_status_name, quorate_status_retryable,
+    quorate_strerror,
+};
 
 use crate::Call;
 use crate::given::Given;

@@ -1,8 +1,6 @@
 //! Chooses the arguments of calls from the input: mostly valid ones, but also any others.
 
-use std::ffi::CStr;
-use std::ffi::CString;
-use std::ffi::c_char;
+use std::ffi::{CStr, CString, c_char};
 use std::ptr::null;
 
 use quorate_protocol::crc32c;

@@ -1,46 +1,29 @@
 //! Calls on consumer groups: joining, answers to records, administration.
 
-use std::ptr::null;
-use std::ptr::null_mut;
+use std::ptr::{null, null_mut};
 
-use library::group_parked::quorate_group_aside_page;
-use library::group_parked::quorate_group_drop;
-use library::group_parked::quorate_group_redrive_dead_letters;
-use library::batch::quorate_batch_topic_id_at;
-use library::group_admin::quorate_group_create;
-use library::group_admin::quorate_group_alter;
-use library::group_admin::quorate_group_aside;
-use library::answers::quorate_batch_ack;
-use library::answers::quorate_batch_ack_at;
-use library::answers::quorate_batch_ack_wait;
-use library::answers::quorate_batch_ack_wait_at;
-use library::answers::quorate_batch_extend_at;
-use library::answers::quorate_batch_is_owned_at;
-use library::answers::quorate_batch_nack_because_at;
-use library::answers::quorate_batch_nack_at;
-use library::answers::quorate_batch_reject_at;
-use library::batch::quorate_batch_derived_id_at;
+use library::answers::{
+    quorate_batch_ack, quorate_batch_ack_at, quorate_batch_ack_wait, quorate_batch_ack_wait_at,
+    quorate_batch_extend_at, quorate_batch_is_owned_at, quorate_batch_nack_at,
+    quorate_batch_nack_because_at, quorate_batch_reject_at,
+};
+use library::batch::{quorate_batch_derived_id_at, quorate_batch_topic_id_at};
 use library::consumer::quorate_consumer_commit;
-use library::group::quorate_consumer_assignment;
-use library::group::quorate_group_join;
-use library::notices::quorate_batch_notice;
-use library::notices::quorate_consumer_enable_notices;
-use library::group_admin::quorate_group_delete;
-use library::group_admin::quorate_group_describe;
-use library::group_admin::quorate_group_list;
-use library::group_admin::quorate_group_redrive;
-use library::group_admin::quorate_group_reset;
+use library::group::{quorate_consumer_assignment, quorate_group_join};
+use library::group_admin::{
+    quorate_group_alter, quorate_group_aside, quorate_group_create, quorate_group_delete,
+    quorate_group_describe, quorate_group_list, quorate_group_redrive, quorate_group_reset,
+};
+use library::group_parked::{
+    quorate_group_aside_page, quorate_group_drop, quorate_group_redrive_dead_letters,
+};
+use library::notices::{quorate_batch_notice, quorate_consumer_enable_notices};
 
 use crate::TOPIC;
 use crate::admin::call_for_text;
-use crate::answers::is_ok;
-use crate::answers::text;
-use crate::given::Given;
-use crate::given::TextArgument;
-use crate::handles::HandleKind;
-use crate::handles::choose;
-use crate::handles::choose_answering;
-use crate::handles::handles;
+use crate::answers::{is_ok, text};
+use crate::given::{Given, TextArgument};
+use crate::handles::{HandleKind, choose, choose_answering, handles};
 
 /// Mostly the group that most inputs use.
 fn group(given: &mut Given<'_>) -> TextArgument {
@@ -192,7 +175,9 @@ pub fn drop_or_move(given: &mut Given<'_>) {
         // SAFETY: the texts are NULL or NUL-terminated, `out` is writable.
         true => unsafe { quorate_group_drop(client, group, records, timeout, out) },
         // SAFETY: as above.
-        false => unsafe { quorate_group_redrive_dead_letters(client, group, dry_run, timeout, out) },
+        false => unsafe {
+            quorate_group_redrive_dead_letters(client, group, dry_run, timeout, out)
+        },
     };
     assert!(is_ok(status) || count == 0);
 }

@@ -2,28 +2,20 @@
 //!
 //! Invariant: between two inputs exactly one client, one producer and one consumer are open.
 
-use std::ptr::null;
-use std::ptr::null_mut;
-use std::ptr::without_provenance_mut;
+use std::ptr::{null, null_mut, without_provenance_mut};
 
-use library::abi::QUORATE_OK;
-use library::abi::quorate_client_t;
+use library::abi::{QUORATE_OK, quorate_client_t};
 use library::batch::quorate_batch_free;
-use library::client::quorate_close;
-use library::client::quorate_connect;
-use library::consumer::quorate_consumer_close;
-use library::consumer::quorate_subscribe;
-use library::producer::quorate_producer_close;
-use library::producer::quorate_producer_open;
+use library::client::{quorate_close, quorate_connect};
+use library::consumer::{quorate_consumer_close, quorate_subscribe};
+use library::producer::{quorate_producer_close, quorate_producer_open};
 use library::settings::quorate_config_free;
 use library::status::QUORATE_E_CLOSED;
 use library::strings::quorate_string_free;
-use parking_lot::Mutex;
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::TOPIC;
-use crate::given::CallPace;
-use crate::given::Given;
+use crate::given::{CallPace, Given};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum HandleKind {

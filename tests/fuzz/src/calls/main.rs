@@ -18,17 +18,13 @@ mod second;
 mod sessions;
 
 use std::ffi::CStr;
-use std::io::BufRead;
-use std::io::BufReader;
-use std::process::Command;
-use std::process::Stdio;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-use libfuzzer_sys::Corpus;
-use libfuzzer_sys::fuzz_target;
+use libfuzzer_sys::{Corpus, fuzz_target};
 
-use crate::given::CallPace;
-use crate::given::Given;
+use crate::given::{CallPace, Given};
 
 /// The topic that exists.
 const TOPIC: &CStr = c"orders";

@@ -2,8 +2,7 @@
 
 use std::ffi::c_void;
 
-use library::abi::quorate_header_t;
-use library::abi::quorate_message_t;
+use library::abi::{quorate_header_t, quorate_message_t};
 
 use crate::given::Given;
 

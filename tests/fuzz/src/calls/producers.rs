@@ -1,31 +1,19 @@
 //! Calls on producers, and checks of delivery reports.
 
 use std::ffi::c_void;
-use std::ptr::null;
-use std::ptr::null_mut;
-use std::ptr::without_provenance_mut;
+use std::ptr::{null, null_mut, without_provenance_mut};
 
-use library::abi::quorate_close_report_t;
-use library::abi::quorate_delivery_t;
-use library::abi::quorate_producer_t;
-use library::producer::quorate_producer_close;
-use library::producer::quorate_producer_event_fd;
-use library::producer::quorate_producer_flush;
-use library::producer::quorate_producer_in_flight;
-use library::producer::quorate_producer_open;
-use library::producer::quorate_producer_poll;
-use library::producer::quorate_producer_send;
-use library::producer::quorate_producer_send_batch;
-use library::producer::quorate_producer_set_callback;
+use library::abi::{quorate_close_report_t, quorate_delivery_t, quorate_producer_t};
+use library::producer::{
+    quorate_producer_close, quorate_producer_event_fd, quorate_producer_flush,
+    quorate_producer_in_flight, quorate_producer_open, quorate_producer_poll,
+    quorate_producer_send, quorate_producer_send_batch, quorate_producer_set_callback,
+};
 
 use crate::Call;
 use crate::answers::is_ok;
 use crate::given::Given;
-use crate::handles::HandleKind;
-use crate::handles::choose;
-use crate::handles::choose_answering;
-use crate::handles::handles;
-use crate::handles::limit;
+use crate::handles::{HandleKind, choose, choose_answering, handles, limit};
 use crate::messages::Messages;
 
 pub const CALLS: [Call; 9] = [

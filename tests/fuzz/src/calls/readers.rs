@@ -3,45 +3,26 @@
 use std::ffi::c_void;
 use std::ptr::null_mut;
 
-use library::abi::quorate_batch_t;
-use library::abi::quorate_header_t;
-use library::abi::quorate_record_t;
-use library::batch::quorate_batch_at;
-use library::batch::quorate_batch_free;
-use library::batch::quorate_batch_len;
-use library::batch::quorate_position_advance;
-use library::consumer::quorate_consumer_close;
-use library::consumer::quorate_consumer_event_fd;
-use library::consumer::quorate_consumer_lag;
-use library::consumer::quorate_consumer_next;
-use library::consumer::quorate_consumer_position;
-use library::consumer::quorate_consumer_seek;
-use library::consumer::quorate_get;
-use library::consumer::quorate_read;
-use library::consumer::quorate_subscribe;
-use library::group::quorate_consumer_leave;
-use library::group::quorate_consumer_next_independent;
+use library::abi::{quorate_batch_t, quorate_header_t, quorate_record_t};
+use library::batch::{
+    quorate_batch_at, quorate_batch_free, quorate_batch_len, quorate_position_advance,
+};
+use library::consumer::{
+    quorate_consumer_close, quorate_consumer_event_fd, quorate_consumer_lag, quorate_consumer_next,
+    quorate_consumer_position, quorate_consumer_seek, quorate_get, quorate_read, quorate_subscribe,
+};
+use library::group::{quorate_consumer_leave, quorate_consumer_next_independent};
 use library::strings::quorate_string_free;
-use library::table::quorate_table_changed;
-use library::table::quorate_table_close;
-use library::table::quorate_table_event_fd;
-use library::table::quorate_table_get;
-use library::table::quorate_table_len;
-use library::table::quorate_table_open;
-use library::table::quorate_table_records;
+use library::table::{
+    quorate_table_changed, quorate_table_close, quorate_table_event_fd, quorate_table_get,
+    quorate_table_len, quorate_table_open, quorate_table_records,
+};
 use quorate_protocol::crc32c;
 
-use crate::Call;
-use crate::answers::is_ok;
-use crate::answers::text;
-use crate::given::CallPace;
-use crate::given::Given;
-use crate::groups;
-use crate::handles::HandleKind;
-use crate::handles::choose;
-use crate::handles::choose_answering;
-use crate::handles::handles;
-use crate::handles::limit;
+use crate::answers::{is_ok, text};
+use crate::given::{CallPace, Given};
+use crate::handles::{HandleKind, choose, choose_answering, handles, limit};
+use crate::{Call, groups};
 
 pub const CALLS: [Call; 18] = [
     get,

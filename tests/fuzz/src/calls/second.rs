@@ -1,18 +1,13 @@
 //! The second thread. All inputs share it, because starting a thread takes longer than most inputs.
 
 use std::sync::LazyLock;
-use std::sync::mpsc::Receiver;
-use std::sync::mpsc::SyncSender;
-use std::sync::mpsc::TryRecvError;
-use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 
 use parking_lot::Mutex;
 
-use crate::given::CallPace;
-use crate::given::Given;
-use crate::handles;
+use crate::given::{CallPace, Given};
 use crate::handles::HandleKind;
-use crate::play;
+use crate::{handles, play};
 
 /// A program for the second thread.
 struct Program {

@@ -3,26 +3,19 @@
 use std::ptr::null_mut;
 
 use library::abi::quorate_close_report_t;
-use library::client::quorate_close;
-use library::client::quorate_connect;
-use library::client::quorate_publish;
-use library::client::quorate_publish_after;
-use library::client::quorate_publish_at;
+use library::client::{
+    quorate_close, quorate_connect, quorate_publish, quorate_publish_after, quorate_publish_at,
+};
 use library::events::quorate_next_event;
-use library::settings::quorate_config_free;
-use library::settings::quorate_config_load;
-use library::settings::quorate_config_new;
-use library::settings::quorate_config_set;
+use library::settings::{
+    quorate_config_free, quorate_config_load, quorate_config_new, quorate_config_set,
+};
 
 use crate::Call;
 use crate::admin::call_for_text;
 use crate::answers::is_ok;
-use crate::given::CallPace;
-use crate::given::Given;
-use crate::handles::HandleKind;
-use crate::handles::choose;
-use crate::handles::handles;
-use crate::handles::limit;
+use crate::given::{CallPace, Given};
+use crate::handles::{HandleKind, choose, handles, limit};
 use crate::messages::Messages;
 use crate::producers::delivery;
 

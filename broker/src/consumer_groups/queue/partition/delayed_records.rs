@@ -4,11 +4,9 @@
 //! A record whose delivery time is in memory takes 16 bytes. For the others, only the earliest time
 //! of their block of offsets is kept, and the block is read from the log again at that time.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
+use quorate_protocol::{Offset, RangeSet};
 
 use crate::partition::cursors::BLOCK;
 

@@ -12,8 +12,7 @@ use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::queue::partition::delayed_records::block_range;
 use crate::consumer_groups::queue::partition::free_records::ENOUGH;
 use crate::consumer_groups::strategy::events::TimesRead;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::GroupCursor;
+use crate::partition::cursors::{CursorChange, GroupCursor};
 
 /// Minimum time between two writes of the blocks' due times.
 const DEFER_INTERVAL: Duration = Duration::from_secs(1);

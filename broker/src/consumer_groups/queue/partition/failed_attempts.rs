@@ -3,13 +3,10 @@
 //! A receipt lease reserves a record for the holder of its receipt, independently of any member. It
 //! is tracked like a backoff, because the attempt counts as failed if the lease expires.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
+use quorate_protocol::{MemberId, Offset, RangeSet};
 
 /// Maximum failed records in one lease.
 const LISTED_MAX: usize = 1_024;

@@ -2,17 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_protocol::FailedRecord;
-use quorate_protocol::LentRecord;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
+use quorate_protocol::{FailedRecord, LentRecord, MemberId, Offset, RangeSet};
 
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::members::CRASH_REASON;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::GroupCursor;
-use crate::partition::cursors::RetryDelay;
+use crate::partition::cursors::{CursorChange, GroupCursor, RetryDelay};
 
 impl QueuePartition {
     /// Loads the persisted failures and receipt leases.

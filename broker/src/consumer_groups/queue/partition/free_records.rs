@@ -1,11 +1,9 @@
 //! The records of a work queue partition that are free to be leased, and the choice of the next
 //! lease.
 
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
+use quorate_protocol::{Offset, RangeSet};
 
-use crate::consumer_groups::queue::member_load::LeaseLimits;
-use crate::consumer_groups::queue::member_load::Pick;
+use crate::consumer_groups::queue::member_load::{LeaseLimits, Pick};
 use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
 use crate::consumer_groups::queue::partition::key_order::KeyOrder;
 use crate::consumer_groups::strategy::events::KeyHash;

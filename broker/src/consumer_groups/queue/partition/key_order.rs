@@ -3,12 +3,10 @@
 //!
 //! A record is leased only if all earlier records of its key are settled or in the same lease.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
+use quorate_protocol::{Offset, RangeSet};
 
 use crate::consumer_groups::queue::member_load::LeaseLimits;
 use crate::consumer_groups::strategy::events::KeyHash;

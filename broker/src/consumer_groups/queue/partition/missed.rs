@@ -1,10 +1,7 @@
 //! Settles records that were removed from the topic before the group had handled them, and notifies
 //! one member.
 
-use quorate_protocol::Missed;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
-use quorate_protocol::offset_runs;
+use quorate_protocol::{Missed, Offset, RangeSet, offset_runs};
 
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::strategy::events::Action;

@@ -14,28 +14,17 @@ mod sessions;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_protocol::Generation;
-use quorate_protocol::LentRecord;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
-use quorate_protocol::Settle;
-use quorate_protocol::offset_ranges;
+use quorate_protocol::{Generation, LentRecord, MemberId, Offset, RangeSet, Settle, offset_ranges};
 
-use crate::consumer_groups::queue::member_load::LeaseLimits;
-use crate::consumer_groups::queue::member_load::Pick;
+use crate::consumer_groups::queue::member_load::{LeaseLimits, Pick};
 use crate::consumer_groups::queue::partition::delayed_records::DelayedRecords;
 use crate::consumer_groups::queue::partition::failed_attempts::FailedAttempts;
 use crate::consumer_groups::queue::partition::free_records::FreeRecords;
 use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
 use crate::consumer_groups::strategy::crashes::Crashes;
-use crate::consumer_groups::strategy::events::KeysRead;
-use crate::consumer_groups::strategy::events::Led;
-use crate::consumer_groups::strategy::events::StreamNumber;
-use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::consumer_groups::strategy::events::{KeysRead, Led, StreamNumber, WorkCounts};
 use crate::consumer_groups::strategy::members::MemberAssignment;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::GroupCursor;
+use crate::partition::cursors::{CursorChange, GroupCursor};
 
 /// Backoff after a failed read.
 const READ_PAUSE: Duration = Duration::from_secs(1);

@@ -8,11 +8,10 @@ use quorate_protocol::MemberId;
 use crate::consumer_groups::queue::partition::QueuePartition;
 use crate::consumer_groups::queue::partition::member_leases::MemberLeases;
 use crate::consumer_groups::strategy::members::Members;
-use crate::consumer_groups::strategy::session_remainder::next_persist_time;
-use crate::consumer_groups::strategy::session_remainder::remainder_to_persist;
-use crate::consumer_groups::strategy::session_remainder::stored_ms;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::HOLDERS_MAX;
+use crate::consumer_groups::strategy::session_remainder::{
+    next_persist_time, remainder_to_persist, stored_ms,
+};
+use crate::partition::cursors::{CursorChange, HOLDERS_MAX};
 
 /// The result of checking the sessions of disconnected members.
 #[derive(Debug, Default)]

@@ -2,21 +2,13 @@
 
 use std::num::NonZeroU64;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::ConsumerGroupId;
-use quorate_protocol::FailedRecord;
-use quorate_protocol::Text;
+use quorate_protocol::{Bounded, ConsumerGroupId, FailedRecord, Text};
 
 use super::*;
 use crate::consumer_groups::queue::partition::free_records::ENOUGH;
-use crate::consumer_groups::strategy::events::Ownership;
-use crate::consumer_groups::strategy::events::TimesRead;
+use crate::consumer_groups::strategy::events::{Ownership, TimesRead};
 use crate::consumer_groups::strategy::members::Members;
-use crate::partition::cursors::BLOCK;
-use crate::partition::cursors::Cursors;
-use crate::partition::cursors::HOLDERS_MAX;
-use crate::partition::cursors::RetryDelay;
-use crate::partition::cursors::encode_changes;
+use crate::partition::cursors::{BLOCK, Cursors, HOLDERS_MAX, RetryDelay, encode_changes};
 
 const GROUP: ConsumerGroupId = ConsumerGroupId::new(1);
 const MEMBER: MemberId = MemberId::new(7);

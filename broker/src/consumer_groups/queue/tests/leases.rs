@@ -1,21 +1,14 @@
 //! Records that leaders read for members.
 
-use quorate_protocol::GroupOrder;
-use quorate_protocol::MemberId;
-use quorate_protocol::Offset;
+use quorate_protocol::{GroupOrder, MemberId, Offset};
 
-use crate::consumer_groups::queue::tests::Leader;
-use crate::consumer_groups::queue::tests::World;
-use crate::consumer_groups::queue::tests::records::Place;
-use crate::consumer_groups::queue::tests::records::key_of;
+use crate::consumer_groups::queue::tests::records::{Place, key_of};
 use crate::consumer_groups::queue::tests::steps::ModelStep;
+use crate::consumer_groups::queue::tests::{Leader, World};
 use crate::consumer_groups::strategy::Strategy;
-use crate::consumer_groups::strategy::events::KeysRead;
-use crate::consumer_groups::strategy::events::Lease;
-use crate::consumer_groups::strategy::events::LeaseResult;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::QueueEvent;
-use crate::consumer_groups::strategy::events::TimesRead;
+use crate::consumer_groups::strategy::events::{
+    KeysRead, Lease, LeaseResult, PartitionKey, QueueEvent, TimesRead,
+};
 
 impl World {
     /// Every seventh record is delayed, some of them until after the first events.

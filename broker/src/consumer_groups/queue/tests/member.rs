@@ -1,12 +1,10 @@
 //! The model's simulation of a client's member.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::consumer_groups::queue::tests::records::Place;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::events::{PartitionKey, StreamNumber};
 
 /// Behaves like a member of the real client.
 #[derive(Debug, Clone, Default)]

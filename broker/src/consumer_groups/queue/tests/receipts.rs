@@ -2,18 +2,12 @@
 
 use std::time::Duration;
 
-use quorate_protocol::Bounded;
-use quorate_protocol::LentRecord;
-use quorate_protocol::LoansAnswered;
-use quorate_protocol::MemberId;
-use quorate_protocol::SettleLoans;
-use quorate_protocol::Text;
+use quorate_protocol::{Bounded, LentRecord, LoansAnswered, MemberId, SettleLoans, Text};
 
 use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::Place;
 use crate::consumer_groups::strategy::Strategy;
-use crate::consumer_groups::strategy::events::DeadLetterWriter;
-use crate::consumer_groups::strategy::events::ReceiptAnswers;
+use crate::consumer_groups::strategy::events::{DeadLetterWriter, ReceiptAnswers};
 
 impl World {
     /// Programs with receipts answer for the records of a member, also if it has ended.

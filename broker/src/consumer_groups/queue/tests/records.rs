@@ -2,12 +2,9 @@
 
 use std::num::NonZeroU64;
 
-use quorate_protocol::Offset;
-use quorate_protocol::PartitionId;
-use quorate_protocol::TopicId;
+use quorate_protocol::{Offset, PartitionId, TopicId};
 
-use crate::consumer_groups::strategy::events::KeyHash;
-use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::strategy::events::{KeyHash, PartitionKey};
 
 pub(super) type Place = (PartitionKey, Offset);
 

@@ -2,14 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_protocol::GroupOrder;
-use quorate_protocol::Offset;
+use quorate_protocol::{GroupOrder, Offset};
 
-use crate::consumer_groups::queue::tests::GROUP;
-use crate::consumer_groups::queue::tests::SESSION;
-use crate::consumer_groups::queue::tests::World;
 use crate::consumer_groups::queue::tests::records::key;
 use crate::consumer_groups::queue::tests::steps::ModelStep;
+use crate::consumer_groups::queue::tests::{GROUP, SESSION, World};
 
 /// Lets a member end, then changes the leader every 4 s until the others have handled everything:
 /// that is less than the session timeout of 6 s, and 2 s more than the wait for the leader before

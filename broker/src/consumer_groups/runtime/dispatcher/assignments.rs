@@ -4,20 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Assign;
-use quorate_protocol::AssignDetails;
-use quorate_protocol::AssignTerm;
-use quorate_protocol::Bounded;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::RangeSet;
-use quorate_protocol::Term;
-use quorate_protocol::offset_runs;
+use quorate_protocol::{
+    Assign, AssignDetails, AssignTerm, Bounded, GroupOrder, Message, Offset, RangeSet, Term,
+    offset_runs,
+};
 
 use crate::consumer_groups::runtime::dispatcher::Dispatcher;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::events::{PartitionKey, StreamNumber};
 use crate::partition::cursors::GroupCursor;
 
 /// Maximum runs in an Assign frame for a client without AssignDetails. Settled records beyond them

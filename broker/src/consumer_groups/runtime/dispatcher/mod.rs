@@ -5,26 +5,16 @@ mod assignments;
 mod reads;
 mod writes;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_protocol::Announce;
-use quorate_protocol::End;
-use quorate_protocol::ErrorCode;
-use quorate_protocol::GroupJoined;
-use quorate_protocol::GroupOrder;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
-use quorate_protocol::Recall;
-use quorate_protocol::Settle;
-use quorate_protocol::Settled;
-use quorate_protocol::Text;
-use quorate_protocol::Unassign;
-use tokio::sync::mpsc;
-use tokio::sync::oneshot;
+use quorate_protocol::{
+    Announce, End, ErrorCode, GroupJoined, GroupOrder, Message, Offset, Recall, Settle, Settled,
+    Text, Unassign,
+};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::consumer_groups::partitioned::PartitionedGroup;
@@ -33,18 +23,10 @@ use crate::consumer_groups::runtime::dispatcher::reads::ReadOutcome;
 use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::crashes::Crashes;
-use crate::consumer_groups::strategy::events::Action;
-use crate::consumer_groups::strategy::events::GroupPartitions;
-use crate::consumer_groups::strategy::events::JoinRefusal;
-use crate::consumer_groups::strategy::events::Joining;
-use crate::consumer_groups::strategy::events::Led;
-use crate::consumer_groups::strategy::events::Ownership;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::QueueEvent;
-use crate::consumer_groups::strategy::events::ReceiptAnswers;
-use crate::consumer_groups::strategy::events::StreamNumber;
-use crate::consumer_groups::strategy::events::UnusedAnswers;
-use crate::consumer_groups::strategy::events::WorkCounts;
+use crate::consumer_groups::strategy::events::{
+    Action, GroupPartitions, JoinRefusal, Joining, Led, Ownership, PartitionKey, QueueEvent,
+    ReceiptAnswers, StreamNumber, UnusedAnswers, WorkCounts,
+};
 use crate::metadata::ConsumerGroup;
 use crate::partition::Partition;
 use crate::partition::cursors::CursorChange;

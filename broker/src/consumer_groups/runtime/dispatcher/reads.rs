@@ -2,18 +2,14 @@
 //! records.
 
 use bytes::Bytes;
-use quorate_protocol::Message;
-use quorate_protocol::Offset;
+use quorate_protocol::{Message, Offset};
 use tokio::sync::mpsc;
 
-use crate::consumer_groups::log::delivery_times;
-use crate::consumer_groups::log::lease_reads;
+use crate::consumer_groups::log::{delivery_times, lease_reads};
 use crate::consumer_groups::runtime::dispatcher::Dispatcher;
-use crate::consumer_groups::strategy::events::Lease;
-use crate::consumer_groups::strategy::events::LeaseResult;
-use crate::consumer_groups::strategy::events::PartitionKey;
-use crate::consumer_groups::strategy::events::QueueEvent;
-use crate::consumer_groups::strategy::events::StreamNumber;
+use crate::consumer_groups::strategy::events::{
+    Lease, LeaseResult, PartitionKey, QueueEvent, StreamNumber,
+};
 use crate::quotas::Throttle;
 
 /// The outcome of a read that a work queue has requested.

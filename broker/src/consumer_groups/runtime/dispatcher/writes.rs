@@ -7,13 +7,10 @@ use quorate_protocol::ErrorCode;
 
 use crate::consumer_groups::log::positions;
 use crate::consumer_groups::log::settled_records::SettledRecords;
-use crate::consumer_groups::runtime::dispatcher::Dispatcher;
-use crate::consumer_groups::runtime::dispatcher::Written;
-use crate::consumer_groups::strategy::events::Ownership;
-use crate::consumer_groups::strategy::events::PartitionKey;
+use crate::consumer_groups::runtime::dispatcher::{Dispatcher, Written};
+use crate::consumer_groups::strategy::events::{Ownership, PartitionKey};
 use crate::partition::Partition;
-use crate::partition::cursors::CursorChange;
-use crate::partition::cursors::GroupCursor;
+use crate::partition::cursors::{CursorChange, GroupCursor};
 
 /// Minimum time between two identical warnings about a group.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
