@@ -1,12 +1,13 @@
 //! The schemas of the settings of topics and consumer groups.
 //!
 //! The gateway passes settings to the client by name. The client's table of options is private, so
-//! the names come from the reference page that is generated from that table.
+//! the names of group settings come from the reference page that is generated from that table.
 
 use std::borrow::Cow;
 use std::fs;
 
 use quorate::GroupSettings;
+use quorate_protocol::TopicSetting;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
@@ -17,20 +18,20 @@ const PAGE: &str = concat!(
     "/../docs/reference/client-options.md"
 );
 
-/// One property for each option of a section for which `schema`, given the option's name and
+/// One property for each `group` option for which `schema`, given the option's name and
 /// default, returns one.
-fn properties(section: &str, schema: fn(&str, &str) -> Option<Value>) -> Map<String, Value> {
+fn group_properties(schema: fn(&str, &str) -> Option<Value>) -> Map<String, Value> {
     let page = fs::read_to_string(PAGE).unwrap();
-    let prefix = format!("| `{section}.");
+    let prefix = "| `group.";
     let property = |row: &str| {
-        let (name, rest) = row.strip_prefix(&prefix)?.split_once("` |")?;
+        let (name, rest) = row.strip_prefix(prefix)?.split_once("` |")?;
         let (default, description) = rest.split_once('|')?;
         let mut schema = schema(name, default.trim_matches([' ', '`']))?;
         schema["description"] = description.trim_matches([' ', '|']).into();
         Some((name.to_owned(), schema))
     };
     let properties: Map<_, _> = page.lines().filter_map(property).collect();
-    assert!(!properties.is_empty(), "{PAGE} has no `{section}` options");
+    assert!(!properties.is_empty(), "{PAGE} has no `group` options");
     properties
 }
 
@@ -40,7 +41,11 @@ impl JsonSchema for TopicSettingsBody {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let properties = properties("topic", |_, _| Some(json!({"type": ["integer", "string"]})));
+        let property = |setting: &TopicSetting| {
+            let schema = json!({"type": ["integer", "string"], "description": setting.about});
+            (setting.name.to_owned(), schema)
+        };
+        let properties: Map<_, _> = TopicSetting::ALL.iter().map(property).collect();
         json_schema!({"type": "object", "properties": properties})
     }
 }
@@ -51,7 +56,7 @@ impl JsonSchema for GroupSettingsBody {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        let properties = properties("group", |name, default| {
+        let properties = group_properties(|name, default| {
             GroupSettings::has(name).then(|| match name {
                 "order" => json!({"type": "string", "enum": ["partition", "key", "none"]}),
                 _ if default.parse::<bool>().is_ok() => json!({"type": ["boolean", "string"]}),
