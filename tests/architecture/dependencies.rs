@@ -118,13 +118,13 @@ fn version(text: &str) -> [u64; 3] {
 
 #[test]
 fn crates_depend_in_one_direction() {
-    for (folder, allowed) in DIRECTIONS {
-        let manifest = read(&format!("{folder}/Cargo.toml"));
+    for (directory, allowed) in DIRECTIONS {
+        let manifest = read(&format!("{directory}/Cargo.toml"));
         for name in names(&manifest, "dependencies") {
             let ours = name == "quorate" || name.starts_with("quorate-");
             assert!(
                 !ours || allowed.contains(&name.as_str()),
-                "{folder} must not depend on {name}"
+                "{directory} must not depend on {name}"
             );
         }
     }
@@ -144,8 +144,8 @@ fn versions_stand_in_the_workspace_only_each_with_its_job() {
             "say what it is for: {line}"
         );
     }
-    for (folder, _) in DIRECTIONS {
-        let manifest = read(&format!("{folder}/Cargo.toml"));
+    for (directory, _) in DIRECTIONS {
+        let manifest = read(&format!("{directory}/Cargo.toml"));
         for section in ["dependencies", "dev-dependencies", "build-dependencies"] {
             let Some(deps) = manifest.get(section).and_then(|deps| deps.as_table()) else {
                 continue;
@@ -157,7 +157,7 @@ fn versions_stand_in_the_workspace_only_each_with_its_job() {
                     || (of_tests && spec.get("path").is_some());
                 assert!(
                     shared,
-                    "{folder}: {name} must take its version from the workspace"
+                    "{directory}: {name} must take its version from the workspace"
                 );
             }
         }
@@ -174,9 +174,13 @@ fn every_shared_dependency_has_a_user() {
         .cloned()
         .collect();
     let mut used = BTreeSet::new();
-    for folder in source::CRATES.iter().chain(&["tests"]) {
-        if source::workspace().join(folder).join("Cargo.toml").exists() {
-            let manifest = read(&format!("{folder}/Cargo.toml"));
+    for directory in source::CRATES.iter().chain(&["tests"]) {
+        if source::workspace()
+            .join(directory)
+            .join("Cargo.toml")
+            .exists()
+        {
+            let manifest = read(&format!("{directory}/Cargo.toml"));
             used.extend(names(&manifest, "dependencies"));
             used.extend(names(&manifest, "dev-dependencies"));
         }

@@ -146,7 +146,7 @@ fn names_it(code: &str, name: &str) -> bool {
 fn libraries_stay_in_their_homes() {
     let found: Vec<_> = source::CRATES
         .iter()
-        .flat_map(|folder| source::files(&format!("{folder}/src")))
+        .flat_map(|directory| source::files(&format!("{directory}/src")))
         .flat_map(|file| breaches(&file.path, &file.with_whole_paths()))
         .collect();
     assert!(found.is_empty(), "{}", found.join("\n"));
@@ -180,11 +180,17 @@ fn a_library_away_from_home_is_found() {
 
 #[test]
 fn unsafe_code_is_forbidden_in_every_crate_that_needs_none() {
-    for folder in source::CRATES.iter().filter(|folder| **folder != "ffi") {
+    for directory in source::CRATES
+        .iter()
+        .filter(|directory| **directory != "ffi")
+    {
         for root in ["src/lib.rs", "src/main.rs"] {
-            let path = source::workspace().join(folder).join(root);
+            let path = source::workspace().join(directory).join(root);
             if let Ok(text) = std::fs::read_to_string(&path) {
-                assert!(text.contains("#![forbid(unsafe_code)]"), "{folder}/{root}");
+                assert!(
+                    text.contains("#![forbid(unsafe_code)]"),
+                    "{directory}/{root}"
+                );
             }
         }
     }

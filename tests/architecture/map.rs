@@ -8,13 +8,13 @@ fn map() -> String {
     std::fs::read_to_string(source::workspace().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md")
 }
 
-/// Directories directly below `folder` that hold Rust code.
-fn modules(folder: &str) -> Vec<String> {
-    let mut found: Vec<_> = source::files(folder)
+/// Directories directly below `directory` that hold Rust code.
+fn modules(directory: &str) -> Vec<String> {
+    let mut found: Vec<_> = source::files(directory)
         .iter()
         .filter_map(|file| {
             file.path
-                .strip_prefix(&format!("{folder}/"))?
+                .strip_prefix(&format!("{directory}/"))?
                 .split_once('/')
         })
         .map(|(module, _)| module.to_owned())
@@ -27,7 +27,7 @@ fn modules(folder: &str) -> Vec<String> {
 fn source_file_starts_with_its_purpose() {
     let silent: Vec<_> = source::CRATES
         .iter()
-        .flat_map(|folder| source::files(&format!("{folder}/src")))
+        .flat_map(|directory| source::files(&format!("{directory}/src")))
         .filter(|file| !file.text.starts_with("//! "))
         .map(|file| file.path)
         .collect();
@@ -43,16 +43,16 @@ fn architecture_page_names_every_crate_and_module() {
     );
     let present = source::CRATES
         .iter()
-        .filter(|folder| source::workspace().join(folder).exists());
-    for folder in present {
+        .filter(|directory| source::workspace().join(directory).exists());
+    for directory in present {
         assert!(
-            map.contains(&format!("`{folder}/`")),
-            "ARCHITECTURE.md does not name `{folder}/`"
+            map.contains(&format!("`{directory}/`")),
+            "ARCHITECTURE.md does not name `{directory}/`"
         );
-        for module in modules(&format!("{folder}/src")) {
+        for module in modules(&format!("{directory}/src")) {
             assert!(
                 map.contains(&format!("`{module}`")),
-                "ARCHITECTURE.md does not name `{module}` of {folder}"
+                "ARCHITECTURE.md does not name `{module}` of {directory}"
             );
         }
     }
@@ -114,7 +114,7 @@ fn messages_in_troubleshooting_are_logged() {
     let page = std::fs::read_to_string(page).expect("docs/operations/troubleshoot.md");
     let source: String = source::CRATES
         .iter()
-        .flat_map(|folder| source::files(&format!("{folder}/src")))
+        .flat_map(|directory| source::files(&format!("{directory}/src")))
         .map(|file| join_lines(&file.text))
         .collect();
     let messages = messages(&page);

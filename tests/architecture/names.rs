@@ -52,8 +52,8 @@ fn tests(text: &str) -> Vec<String> {
 #[test]
 fn type_name_has_at_most_two_owners() {
     let mut owners = BTreeMap::<_, Vec<_>>::new();
-    for folder in source::CRATES {
-        for file in source::files(&format!("{folder}/src")) {
+    for directory in source::CRATES {
+        for file in source::files(&format!("{directory}/src")) {
             for name in types(&file.production()) {
                 owners.entry(name).or_default().push(file.path.clone());
             }

@@ -22,8 +22,8 @@ fn every_test_that_a_promise_names_exists() {
     let promises = source::workspace().join("docs/concepts/guarantees.md");
     let promises = std::fs::read_to_string(promises).expect("the promises");
     let mut tests = BTreeSet::new();
-    for folder in TESTED {
-        collect(&source::workspace().join(folder), &mut tests);
+    for directory in TESTED {
+        collect(&source::workspace().join(directory), &mut tests);
     }
     let named = named(&promises);
     assert!(
@@ -55,8 +55,8 @@ fn named(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-fn collect(folder: &Path, tests: &mut BTreeSet<String>) {
-    for entry in std::fs::read_dir(folder).expect("a directory of the workspace") {
+fn collect(directory: &Path, tests: &mut BTreeSet<String>) {
+    for entry in std::fs::read_dir(directory).expect("a directory of the workspace") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             collect(&path, tests);

@@ -27,7 +27,7 @@ fn is_a_drawer(path: &str) -> bool {
 fn all() -> impl Iterator<Item = source::Source> {
     source::CRATES
         .into_iter()
-        .flat_map(|folder| source::files(&format!("{folder}/src")))
+        .flat_map(|directory| source::files(&format!("{directory}/src")))
 }
 
 #[test]

@@ -83,10 +83,10 @@ pub(crate) fn workspace() -> PathBuf {
         .to_path_buf()
 }
 
-/// All `.rs` files below `folder` of the workspace but those of `tests` directories, in a fixed order.
-pub(crate) fn files(folder: &str) -> Vec<Source> {
+/// All `.rs` files below `directory` of the workspace but those of `tests` directories, in a fixed order.
+pub(crate) fn files(directory: &str) -> Vec<Source> {
     let mut found = Vec::new();
-    collect(&workspace().join(folder), "rs", &["tests"], &mut found);
+    collect(&workspace().join(directory), "rs", &["tests"], &mut found);
     sources(found)
 }
 
@@ -118,8 +118,8 @@ fn sources(mut found: Vec<PathBuf>) -> Vec<Source> {
         .collect()
 }
 
-fn collect(folder: &Path, wanted: &str, without: &[&str], found: &mut Vec<PathBuf>) {
-    let Ok(entries) = std::fs::read_dir(folder) else {
+fn collect(directory: &Path, wanted: &str, without: &[&str], found: &mut Vec<PathBuf>) {
+    let Ok(entries) = std::fs::read_dir(directory) else {
         return;
     };
     for entry in entries {
@@ -246,8 +246,8 @@ fn comments_strings_and_tests_are_not_production_code() {
 
 #[test]
 fn nothing_hides_behind_the_tests() {
-    for folder in CRATES {
-        for file in files(&format!("{folder}/src")) {
+    for directory in CRATES {
+        for file in files(&format!("{directory}/src")) {
             let code = strip(&file.text);
             let at = code.find("#[cfg(test)]").map(|at| &code[at..]);
             if let Some(tail) = at {
