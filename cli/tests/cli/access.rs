@@ -137,7 +137,7 @@ fn stolen_laptop_is_locked_out_and_everything_is_in_the_logs() {
     assert!(
         revoked
             .stdout
-            .starts_with("everything that client/laptop got until")
+            .starts_with("all credentials issued to client/laptop until")
     );
     let refused = list();
     assert_eq!(refused.code, 1);

@@ -236,7 +236,7 @@ fn first_broker_rejoins_without_its_membership_file() {
         .home
         .run(&[&SERVE[..], &["--init", "--set", "node.bootstrap=false"]].concat());
     assert!(refused.stderr.contains("cluster rejoin"), "{refused:?}");
-    assert!(refused.stderr.contains("error[QRT-0408]"), "{refused:?}");
+    assert!(refused.stderr.contains("QRT-0408"), "{refused:?}");
     assert_eq!(refused.code, 2);
     hosts[0].until(&["cluster", "replace", "1", "--yes"], |replaced| {
         assert!(

@@ -431,7 +431,7 @@ mod tests {
             ),
             (
                 r#"{"type":"subscribe","topic":"t","client_id":"a","from":"noon"}"#,
-                "from: `noon` is no start",
+                "from: `noon` is not a start position",
             ),
             (
                 r#"{"type":"subscribe","topic":"t","client_id":"a","policy":"shrug"}"#,
