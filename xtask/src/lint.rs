@@ -73,11 +73,12 @@ pub(crate) const LINTS: &[Task<fn() -> Result>] = &[
 /// The directories that are searched for shell scripts.
 const SHELL_DIRECTORIES: [&str; 5] = [".ci", "ffi", "packaging", "python", "tests"];
 /// Each has a `pyproject.toml` that configures ruff and mypy.
-const PYTHON_PROJECTS: [&str; 4] = [
+const PYTHON_PROJECTS: [&str; 5] = [
     "python",
     "tests/conformance",
     "tests/kubernetes",
     "packaging",
+    "bench",
 ];
 
 pub(crate) fn run(names: &[&str]) -> Result {
