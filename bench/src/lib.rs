@@ -30,7 +30,7 @@ mod workload;
 
 pub use error::BenchError;
 pub use params::{Mode, Params};
-pub use report::{Run, compare, median_run, page};
+pub use report::{Run, compare, middle, page};
 #[cfg(feature = "rivals")]
 pub use rival::Rival;
 #[cfg(not(feature = "rivals"))]

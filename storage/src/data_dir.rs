@@ -15,7 +15,7 @@ use crate::file::{Fault, Storage, create_dir_durably, replace};
 use crate::json_file::{FORMAT, fields, number, read_small, text};
 use crate::known_starts::KnownStarts;
 use crate::last_start::LastStart;
-use crate::starts::{DirectoryStart, StartHistory};
+use crate::starts::{FolderStart, StartHistory};
 use crate::state_log::{StateLogExpectation, StateLogLocation};
 
 const LOCK_FILE: &str = "lock";
@@ -323,7 +323,7 @@ fn take_lock(storage: &dyn Storage, root: &Path) -> Result<Box<dyn Send + Sync>,
 
 impl StorageIdentity {
     /// Continues at the newest start if this identity is of an earlier one, from a backup. `id` is the id of this start.
-    fn continue_after(&mut self, newest: DirectoryStart, id: u64) {
+    fn continue_after(&mut self, newest: FolderStart, id: u64) {
         if newest.number < self.starts.current().number {
             return;
         }

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use crate::file::{Fault, Storage, replace};
 use crate::json_file::{FORMAT, fields, number, read_small, text};
-use crate::starts::DirectoryStart;
+use crate::starts::FolderStart;
 
 const FILE: &str = "peers.json";
 /// Maximum number of brokers in the file; those with the lowest ids are kept.
@@ -26,7 +26,7 @@ pub struct KnownStart {
     /// The directory.
     pub storage: StorageId,
     /// Its start.
-    pub start: DirectoryStart,
+    pub start: FolderStart,
 }
 
 /// The starts of other brokers' data directories.
@@ -135,7 +135,7 @@ fn decode(broker: &str, value: &Value) -> Option<(BrokerId, KnownStart)> {
     let number = number(value, "start")?;
     let known = KnownStart {
         storage: StorageId::new(storage),
-        start: DirectoryStart { number, id },
+        start: FolderStart { number, id },
     };
     Some((BrokerId::new(broker.parse().ok()?), known))
 }
@@ -148,7 +148,7 @@ mod tests {
     fn start(number: u64) -> KnownStart {
         KnownStart {
             storage: StorageId::new(7),
-            start: DirectoryStart {
+            start: FolderStart {
                 number,
                 id: 40 + number,
             },

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::file::{Fault, Storage, replace};
 use crate::json_file::{FORMAT, fields, number, read_small, text};
-use crate::starts::DirectoryStart;
+use crate::starts::FolderStart;
 
 const FILE: &str = "last_start.json";
 
@@ -21,7 +21,7 @@ const FILE: &str = "last_start.json";
 pub(crate) struct LastStart {
     /// The id of the directory.
     pub(crate) storage_id: u128,
-    pub(crate) start: DirectoryStart,
+    pub(crate) start: FolderStart,
     /// When the lock file was created, if the file system records it. A copied file has another time.
     pub(crate) lock_created: Option<u64>,
     /// The broker shut down cleanly after this start.
@@ -86,7 +86,7 @@ impl LastStart {
         let id = hexadecimal("id").and_then(|id| u64::from_str_radix(id, 16).ok());
         Ok(Self {
             storage_id: storage_id.ok_or("it has no valid storage id")?,
-            start: DirectoryStart {
+            start: FolderStart {
                 number: number(&fields, "start").ok_or("it has no start counter")?,
                 id: id.ok_or("it has no valid start id")?,
             },
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn only_copies_of_a_running_original_are_recognised() {
-        let start = DirectoryStart { number: 3, id: 7 };
+        let start = FolderStart { number: 3, id: 7 };
         let running = LastStart {
             storage_id: 1,
             start,

@@ -26,7 +26,7 @@ mod state_log;
 
 pub use checkpoint::{Checkpoint, CheckpointError, CheckpointStore};
 pub use compacted::{CompactionOrder, KeyEntry, PassError};
-pub use compaction::{CompactionPass, IndexMaintenance, KeyCheck, PassStep};
+pub use compaction::{CompactionPass, IndexUpkeep, KeyCheck, PassStep};
 pub use data_dir::{DataDir, DataDirError, StorageIdentity};
 pub use entry::{Entry, EntryKind};
 pub use error::{CreateError, OpenError, ReadError, TrimError, WriteError};
@@ -49,7 +49,7 @@ pub use log::{
 };
 pub use read_mode::ReadMode;
 pub use segment::{SegmentRoller, frame_len};
-pub use starts::{DirectoryStart, StartHistory};
+pub use starts::{FolderStart, StartHistory};
 pub use state_log::{
     HardState, HardStates, StateLog, StateLogError, StateLogExpectation, StateLogLocation,
 };

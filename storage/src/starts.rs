@@ -6,7 +6,7 @@
 
 /// One start of a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct DirectoryStart {
+pub struct FolderStart {
     /// Number of starts of the directory up to and including this one.
     pub number: u64,
     /// Random number; never zero.
@@ -45,8 +45,8 @@ impl StartHistory {
 
     /// The current start.
     #[must_use]
-    pub fn current(&self) -> DirectoryStart {
-        DirectoryStart {
+    pub fn current(&self) -> FolderStart {
+        FolderStart {
             number: self.last,
             id: self.ids.last().copied().unwrap_or_default(),
         }
@@ -60,7 +60,7 @@ impl StartHistory {
 
     /// Whether `start` is one of this directory's starts; `None` if it is older than the ids that are kept.
     #[must_use]
-    pub fn includes(&self, start: DirectoryStart) -> Option<bool> {
+    pub fn includes(&self, start: FolderStart) -> Option<bool> {
         let Some(ago) = self.last.checked_sub(start.number) else {
             return Some(false);
         };
@@ -82,7 +82,7 @@ mod tests {
     fn copied_directory_shares_only_the_starts_before_the_copy() {
         let dir = starts(5, &[13, 14, 15]);
         let copy = starts(9, &[13, 24, 25, 26, 27, 28]);
-        let start = |number, id| DirectoryStart { number, id };
+        let start = |number, id| FolderStart { number, id };
         assert_eq!(dir.current(), start(5, 15));
         assert_eq!(dir.includes(start(5, 15)), Some(true));
         assert_eq!(dir.includes(start(3, 13)), Some(true));

@@ -92,11 +92,11 @@ fn spec(replica: ReplicaId, members: &[(BrokerId, ReplicaId)]) -> Outcome<Partit
         group: GROUP,
         tag: GroupTag::new(1),
         replica,
-        initial_voters: members.iter().map(|(_, replica)| *replica).collect(),
+        birth: members.iter().map(|(_, replica)| *replica).collect(),
         members: Members::new(members.to_vec()),
         settings: TopicSettings::default(),
         segment_bytes: ByteSize::new(256 << 20),
-        created: false,
+        made: false,
     })
 }
 

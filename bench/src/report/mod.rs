@@ -11,7 +11,7 @@ mod series;
 
 pub use crate::report::compare::compare;
 pub use crate::report::html::page;
-pub use crate::report::repeat::median_run;
+pub use crate::report::repeat::middle;
 pub use crate::report::run::Run;
 
 pub(crate) use crate::report::series::{Interval, Total, Totals};

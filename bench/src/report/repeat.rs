@@ -7,7 +7,7 @@ use crate::schema::{BarePath, Results, SkeletonComparison, Spread};
 /// Returns the run with the median primary metric, with the range of every metric over all runs;
 /// `None` if there are no runs.
 #[must_use]
-pub fn median_run(mut runs: Vec<Run>) -> Option<Run> {
+pub fn middle(mut runs: Vec<Run>) -> Option<Run> {
     let results: Vec<_> = runs.iter().map(|run| &run.report.results).collect();
     let repeats = match results.len() {
         0 | 1 => Vec::new(),

@@ -48,7 +48,7 @@ impl CertificateFiles {
         stop: CancellationToken,
     ) {
         let mut changed = ChangedFiles::new(self.in_use);
-        let mut pause = FileChange::None.next_poll();
+        let mut pause = FileChange::None.next_look();
         let mut replaced = false;
         loop {
             tokio::select! {
@@ -57,7 +57,7 @@ impl CertificateFiles {
                 () = tokio::time::sleep(pause) => {}
             }
             let change = changed.check(self.files.read(), |content| self.tls.replace(content));
-            pause = change.next_poll();
+            pause = change.next_look();
             if std::mem::replace(&mut replaced, change == FileChange::Used) {
                 // Handshakes that had begun with the earlier certificates are complete.
                 self.tls.close_untrusted();

@@ -48,7 +48,7 @@ pub enum FileChange {
 impl FileChange {
     /// The delay until the next poll.
     #[must_use]
-    pub const fn next_poll(&self) -> Duration {
+    pub const fn next_look(&self) -> Duration {
         match self {
             Self::Incomplete => READ_AGAIN_AFTER,
             _ => INTERVAL,

@@ -161,7 +161,7 @@ fn feature_levels(
     match level.map_err(failed)? {
         level if level <= newest => Ok(level..=newest),
         level => Err(StartError::NewerLevel {
-            dir: dir.clone(),
+            folder: dir.clone(),
             level,
             newest,
         }),

@@ -68,11 +68,11 @@ pub enum StartError {
     /// The data directory was written by a later version.
     #[error(
         "{} has feature level {level}, but this version supports at most {newest}: install the version that \
-         the other brokers run", dir.display()
+         the other brokers run", folder.display()
     )]
     NewerLevel {
         /// The data directory.
-        dir: PathBuf,
+        folder: PathBuf,
         /// Its feature level.
         level: u16,
         /// The newest one that this broker supports.

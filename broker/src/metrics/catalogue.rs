@@ -10,7 +10,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Metric, Registry};
 use quorate_protocol::{Bounded, PeerFigures};
 
-use crate::metrics::groups::{GroupColumn, GroupGauges, GroupMeter, GroupMeters};
+use crate::metrics::groups::{GroupColumn, GroupFigures, GroupMeter, GroupMeters};
 use crate::metrics::histogram::Histogram;
 use crate::metrics::labelled::Labelled;
 use crate::metrics::number::{Counter, Gauge};
@@ -222,7 +222,7 @@ impl Metrics {
     /// keep their counters.
     pub fn set_groups<'a>(
         &self,
-        gauges: impl IntoIterator<Item = ((&'a str, &'a str), GroupGauges)>,
+        gauges: impl IntoIterator<Item = ((&'a str, &'a str), GroupFigures)>,
         exists: impl Fn(&str, &str) -> bool,
     ) {
         self.groups.replace(gauges, exists);

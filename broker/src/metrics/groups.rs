@@ -21,7 +21,7 @@ const OTHER: &str = "other";
 
 /// The gauges of a consumer group, over the partitions of one topic that this broker leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupGauges {
+pub struct GroupFigures {
     /// Committed records that the group has not settled.
     pub lag_records: u64,
     /// The age of the oldest of them that is not delayed.
@@ -29,7 +29,7 @@ pub struct GroupGauges {
     /// Members that consume the topic.
     pub members: usize,
     /// Records that were parked.
-    pub parked: u64,
+    pub aside: u64,
     /// Whether the group is a work queue. The following numbers are exported only then.
     pub is_queue: bool,
     /// The part of `lag_records` that waits for a member.
@@ -40,13 +40,13 @@ pub struct GroupGauges {
     pub delayed: u64,
 }
 
-impl GroupGauges {
+impl GroupFigures {
     /// Adds those of another partition, or of another group that shares the label.
     pub fn add(&mut self, other: &Self) {
         self.lag_records = self.lag_records.saturating_add(other.lag_records);
         self.lag = self.lag.max(other.lag);
         self.members = self.members.max(other.members);
-        self.parked = self.parked.saturating_add(other.parked);
+        self.aside = self.aside.saturating_add(other.aside);
         if other.is_queue {
             self.is_queue = true;
             self.waiting = self.waiting.saturating_add(other.waiting);
@@ -62,7 +62,7 @@ pub struct GroupMeter {
     /// Records that the group has settled, with those that were parked.
     pub settled: Counter,
     /// Records that the group has parked.
-    pub parked: Counter,
+    pub aside: Counter,
     /// Records that were removed from the topic before the group had settled them.
     pub missed: Counter,
 }
@@ -72,7 +72,7 @@ pub struct GroupMeter {
 struct GroupSeries {
     meter: GroupMeter,
     /// `None` while this broker leads no partition of the topic that the group has consumed.
-    gauges: Option<GroupGauges>,
+    gauges: Option<GroupFigures>,
 }
 
 /// All pairs of labels, by group and topic.
@@ -109,7 +109,7 @@ impl GroupMeters {
     /// Replaces the gauges of all groups, and forgets deleted groups and topics.
     pub(crate) fn replace<'a>(
         &self,
-        gauges: impl IntoIterator<Item = ((&'a str, &'a str), GroupGauges)>,
+        gauges: impl IntoIterator<Item = ((&'a str, &'a str), GroupFigures)>,
         exists: impl Fn(&str, &str) -> bool,
     ) {
         let mut all = self.0.lock();
@@ -131,8 +131,8 @@ impl GroupMeters {
 #[derive(Clone, Copy, Debug)]
 enum GroupNumber {
     Count(fn(&GroupMeter) -> &Counter),
-    Gauge(fn(&GroupGauges) -> f64),
-    OfQueue(fn(&GroupGauges) -> u64),
+    Gauge(fn(&GroupFigures) -> f64),
+    OfQueue(fn(&GroupFigures) -> u64),
 }
 
 /// One exported metric: the same number of every group and topic.
@@ -186,7 +186,7 @@ impl GroupColumn {
             (
                 "group_aside",
                 "Records that a consumer group has parked and that are still in the topic, by `group` and `topic`",
-                gauge(|gauges| float(gauges.parked)),
+                gauge(|gauges| float(gauges.aside)),
             ),
             (
                 "group_settled_records",
@@ -196,7 +196,7 @@ impl GroupColumn {
             (
                 "group_aside_records",
                 "Those of them that were parked, by `group` and `topic`",
-                count(|meter| &meter.parked),
+                count(|meter| &meter.aside),
             ),
             (
                 "group_missed_records",
@@ -252,16 +252,16 @@ impl EncodeMetric for GroupColumn {
 mod tests {
     use super::*;
 
-    fn lagging(lag_records: u64, seconds: u64) -> GroupGauges {
-        GroupGauges {
+    fn lagging(lag_records: u64, seconds: u64) -> GroupFigures {
+        GroupFigures {
             lag_records,
             lag: Duration::from_secs(seconds),
             members: 1,
-            ..GroupGauges::default()
+            ..GroupFigures::default()
         }
     }
 
-    fn gauges(groups: &GroupMeters, group: &str, topic: &str) -> Option<GroupGauges> {
+    fn gauges(groups: &GroupMeters, group: &str, topic: &str) -> Option<GroupFigures> {
         groups.0.lock().get(group)?.get(topic)?.gauges
     }
 

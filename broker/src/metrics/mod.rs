@@ -13,7 +13,7 @@ mod topics;
 mod trace;
 
 pub use crate::metrics::catalogue::{MetricDescription, Metrics};
-pub use crate::metrics::groups::{GroupGauges, GroupMeter};
+pub use crate::metrics::groups::{GroupFigures, GroupMeter};
 pub use crate::metrics::histogram::{Histogram, float};
 pub use crate::metrics::labelled::Labelled;
 pub use crate::metrics::number::{Counter, Gauge, GaugeGuard};

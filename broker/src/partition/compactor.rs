@@ -46,7 +46,7 @@ impl Compactor {
     /// Indexes the keys of new records, so that `get` and the next pass find them.
     async fn index(&self, partition: Partition) {
         let end = partition.describe().high_watermark;
-        let mut maintenance = partition.log().maintain_index();
+        let mut maintenance = partition.log().keep_index();
         loop {
             let step = move || {
                 let stepped = maintenance.step(end);

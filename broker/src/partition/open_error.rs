@@ -14,13 +14,13 @@ pub enum PartitionOpenError {
     /// The replica existed before, and its directory is missing.
     #[error(
         "{}: the directory of {partition} is missing, and with it acknowledged records: restore it, \
-         or delete the topic; the broker does not create an empty one instead", dir.display()
+         or delete the topic; the broker does not create an empty one instead", folder.display()
     )]
     Lost {
         /// The label of the partition.
         partition: String,
         /// The path of the missing directory.
-        dir: PathBuf,
+        folder: PathBuf,
     },
     /// The disk failed.
     #[error("{}: {source}", path.display())]
@@ -31,10 +31,10 @@ pub enum PartitionOpenError {
         source: io::Error,
     },
     /// The directory holds a newer replica than the metadata that this broker has applied.
-    #[error("{}: holds replica {found}, which is newer than the one in this broker's metadata", dir.display())]
+    #[error("{}: holds replica {found}, which is newer than the one in this broker's metadata", folder.display())]
     Superseded {
         /// The directory.
-        dir: PathBuf,
+        folder: PathBuf,
         /// The replica in it.
         found: ReplicaId,
     },

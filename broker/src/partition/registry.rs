@@ -97,7 +97,7 @@ pub struct Damage {
     /// The reason.
     pub why: String,
     /// The replica is intact, but may lack records that it acknowledged before flushing them.
-    pub may_have_lost: bool,
+    pub forgetful: bool,
     /// The replica has halted; its files may be intact.
     pub ended: bool,
     /// The replica has halted because a read failed, which may have been temporary.
@@ -107,7 +107,7 @@ pub struct Damage {
 impl Damage {
     fn of(spec: &PartitionSpec, why: String) -> Self {
         Self {
-            may_have_lost: false,
+            forgetful: false,
             ended: false,
             unread: false,
             topic: spec.topic,
@@ -278,7 +278,7 @@ impl Registry {
             }
             Err(error) if error.is_damage() => {
                 let mut damage = Damage::of(&spec, error.to_string());
-                damage.may_have_lost = error.is_forgetful();
+                damage.forgetful = error.is_forgetful();
                 open.damaged_replicas.insert(spec.group, damage);
             }
             Err(_) => {}
@@ -307,7 +307,7 @@ impl Registry {
             group: spec.group,
             tag: spec.tag,
             replica: spec.replica,
-            voters: spec.initial_voters.clone(),
+            voters: spec.birth.clone(),
             holders: spec.members.holders().collect(),
             dir,
             durability: durability(&spec.settings),
@@ -408,18 +408,18 @@ impl Registry {
             path: path(),
             source,
         };
-        if spec.created {
+        if spec.made {
             let exists = log_exists(storage, dir).map_err(failed)?;
             let lost = || PartitionOpenError::Lost {
                 partition: spec.label(),
-                dir: path(),
+                folder: path(),
             };
             return exists.then_some(()).ok_or_else(lost);
         }
         match log_identity(storage, dir) {
             Ok(Some(found)) if found.replica > spec.replica => {
                 return Err(PartitionOpenError::Superseded {
-                    dir: path(),
+                    folder: path(),
                     found: found.replica,
                 });
             }
@@ -495,7 +495,10 @@ impl Registry {
     ///
     /// # Errors
     /// Their parent directory cannot be listed.
-    pub fn unknown_dirs(&self, known: &BTreeSet<(GroupId, GroupTag)>) -> io::Result<Vec<PathBuf>> {
+    pub fn unknown_folders(
+        &self,
+        known: &BTreeSet<(GroupId, GroupTag)>,
+    ) -> io::Result<Vec<PathBuf>> {
         let groups = self.shared.config.data_dir.join("g");
         if !self.shared.storage.exists(&groups)? {
             return Ok(Vec::new());

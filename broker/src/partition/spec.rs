@@ -29,7 +29,7 @@ pub struct PartitionSpec {
     /// This broker's replica.
     pub replica: ReplicaId,
     /// The initial voters of the group: a new, empty replica starts with them.
-    pub initial_voters: Vec<ReplicaId>,
+    pub birth: Vec<ReplicaId>,
     /// All current replicas, the preferred leader first.
     pub members: Members,
     /// The settings of the topic.
@@ -38,7 +38,7 @@ pub struct PartitionSpec {
     pub segment_bytes: ByteSize,
     /// Whether the metadata records that this replica was created. A missing directory is then an error, not
     /// a reason to create an empty replica.
-    pub created: bool,
+    pub made: bool,
 }
 
 impl PartitionSpec {

@@ -21,7 +21,7 @@ const STEP_KEYS: usize = 30_000;
 
 /// Background maintenance of one log's key index, in steps of a few milliseconds.
 #[derive(Debug)]
-pub struct IndexMaintenance {
+pub struct IndexUpkeep {
     log: LogReader,
     merging: Option<Merging>,
 }
@@ -36,15 +36,15 @@ struct Merging {
 impl LogReader {
     /// Starts maintenance of the key index.
     #[must_use]
-    pub fn maintain_index(&self) -> IndexMaintenance {
-        IndexMaintenance {
+    pub fn keep_index(&self) -> IndexUpkeep {
+        IndexUpkeep {
             log: self.clone(),
             merging: None,
         }
     }
 }
 
-impl IndexMaintenance {
+impl IndexUpkeep {
     /// Does the next piece of work for the closed segments below `end`, which must be committed.
     /// Returns about how many bytes it has read and written; `None` if nothing is left to do.
     /// Blocks on disk I/O.

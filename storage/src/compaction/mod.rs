@@ -13,6 +13,6 @@ mod key_check;
 mod newest;
 mod pass;
 
-pub use index_maintenance::IndexMaintenance;
+pub use index_maintenance::IndexUpkeep;
 pub use key_check::KeyCheck;
 pub use pass::{CompactionPass, PassStep};

@@ -7,7 +7,7 @@ use quorate_protocol::{LogIndex, ReplicaId, Term};
 
 use super::error::StateLogError;
 use super::hard_state::{HardState, HardStates};
-use crate::starts::{DirectoryStart, StartHistory};
+use crate::starts::{FolderStart, StartHistory};
 
 /// A pseudo-replica whose record holds the start that opened the state log: its number as the term,
 /// its id as the vote. No real replica has this id.
@@ -57,7 +57,7 @@ impl StateLogLocation {
         let Some(expected) = &self.expected else {
             return Ok(());
         };
-        let stamp = states.get(&STAMP).map(|stamp| DirectoryStart {
+        let stamp = states.get(&STAMP).map(|stamp| FolderStart {
             number: stamp.term.get(),
             id: stamp.vote.get(),
         });

@@ -139,8 +139,8 @@ fn compact(reader: &LogReader, order: CompactionOrder) -> Result<(), PassError> 
     Ok(())
 }
 
-fn maintain_index(reader: &LogReader) {
-    let mut upkeep = reader.maintain_index();
+fn keep_index(reader: &LogReader) {
+    let mut upkeep = reader.keep_index();
     while upkeep.step(reader.log_end()).unwrap().is_some() {}
 }
 
@@ -223,7 +223,7 @@ proptest! {
         let mut log_other = create(&storage_other, SEGMENT / 4);
         for part in all.chunks(3) {
             log_other.writer.write(part, true).unwrap();
-            maintain_index(&log_other.reader);
+            keep_index(&log_other.reader);
         }
         check(&log_other, &all, "indexed while it is written");
         let end = log_one.reader.log_end().get();

@@ -16,7 +16,7 @@ use crate::consumer_groups::log::lag::{appended, positions, range};
 use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::strategy::events::{PartitionKey, WorkCounts};
 use crate::metadata::ConsumerGroup;
-use crate::metrics::GroupGauges;
+use crate::metrics::GroupFigures;
 use crate::partition::Partition;
 
 /// Time between two measurements.
@@ -85,7 +85,7 @@ impl LagMeter {
         let by_id: BTreeMap<ConsumerGroupId, &Arc<ConsumerGroup>> = by_id.collect();
         let led = parts.partitions.led();
         let counts = groups.count_work(&led, &by_id).await;
-        let mut gauges = BTreeMap::<(&str, &str), GroupGauges>::new();
+        let mut gauges = BTreeMap::<(&str, &str), GroupFigures>::new();
         let mut oldest = BTreeMap::new();
         let (mut reads, mut unread) = (TimeReads::default(), None);
         let (before, from) = led.split_at(self.first.min(led.len()));
@@ -112,11 +112,11 @@ impl LagMeter {
                 });
                 oldest.extend(record.map(|record| (key, record)));
                 let pair = (group.name.as_str(), spec.name.as_str());
-                gauges.entry(pair).or_default().add(&GroupGauges {
+                gauges.entry(pair).or_default().add(&GroupFigures {
                     lag_records: position.lag,
                     lag: lag.unwrap_or_default(),
                     members: 0,
-                    parked: position.parked,
+                    aside: position.parked,
                     is_queue: is_queue(group),
                     waiting: open.waiting,
                     running: open.running,
@@ -185,7 +185,7 @@ impl ConsumerGroups {
     }
 
     /// Sets the number of members that consume each topic.
-    async fn count_members(&self, gauges: &mut BTreeMap<(&str, &str), GroupGauges>) {
+    async fn count_members(&self, gauges: &mut BTreeMap<(&str, &str), GroupFigures>) {
         let topology = self.shared.parts.metadata.topology();
         let mut last = None;
         for ((name, topic), gauges) in gauges {

@@ -52,7 +52,7 @@ impl SettledRecords {
         let settled = self.before.lag.saturating_sub(after.lag) + missed;
         let parked = u64::try_from(self.parked).unwrap_or(u64::MAX);
         self.meter.settled.add(settled);
-        self.meter.parked.add(parked.min(settled));
+        self.meter.aside.add(parked.min(settled));
         self.meter.missed.add(missed);
     }
 }

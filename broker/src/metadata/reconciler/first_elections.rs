@@ -75,5 +75,5 @@ impl FirstElections {
 /// Whether this replica is the preferred leader of a new group.
 pub(super) fn is_first_of_new_group(spec: &PartitionSpec) -> bool {
     let first = spec.members.replicas().next();
-    !spec.created && first == Some(spec.replica) && spec.initial_voters.contains(&spec.replica)
+    !spec.made && first == Some(spec.replica) && spec.birth.contains(&spec.replica)
 }

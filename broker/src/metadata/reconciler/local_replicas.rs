@@ -193,7 +193,7 @@ impl LocalReplicas {
             let registry = self.registry.clone();
             let opening = now.into_iter().map(|spec| async {
                 let group = spec.group;
-                let created = spec.created;
+                let created = spec.made;
                 (group, created, registry.open(spec).await)
             });
             for (group, created, opened) in join_all(opening).await {
@@ -260,7 +260,7 @@ impl LocalReplicas {
         let known = specs
             .chain(deleted)
             .chain([(METADATA_GROUP, self.proposer.tag())]);
-        match self.registry.unknown_dirs(&known.collect()) {
+        match self.registry.unknown_folders(&known.collect()) {
             Ok(dirs) => {
                 for dir in dirs {
                     tracing::warn!(folder = %dir.display(), "unknown directory in the data directory; ignoring it");

@@ -68,7 +68,7 @@ impl ReconcilerContext {
             if damage.unread && self.reopen_after_read_error(&damage, reopened) {
                 continue;
             }
-            if damage.may_have_lost || damage.ended {
+            if damage.forgetful || damage.ended {
                 self.reopen_without_leader(&damage, leaderless);
             }
             let group = damage.group;
@@ -125,7 +125,7 @@ impl ReconcilerContext {
             tracing::warn!(partition, why, "no leader: reopening the stopped replica");
             self.registry.request_reopen(damage.replica);
         }
-        if damage.may_have_lost && *rounds == ROUNDS_TO_ACCEPT_LOSS {
+        if damage.forgetful && *rounds == ROUNDS_TO_ACCEPT_LOSS {
             tracing::warn!(
                 partition,
                 why,

@@ -406,11 +406,11 @@ impl Topic {
                     group: assignment.group,
                     tag: assignment.tag,
                     replica: own.replica,
-                    initial_voters: assignment.initial_voters.clone(),
+                    birth: assignment.initial_voters.clone(),
                     members: assignment.members(),
                     settings: self.settings,
                     segment_bytes: self.segment_bytes,
-                    created: own.created,
+                    made: own.created,
                 })
             })
     }

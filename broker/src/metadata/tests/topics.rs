@@ -271,7 +271,7 @@ fn unknown_directory_is_left_alone() {
         assert!(
             broker
                 .registry
-                .unknown_dirs(&known.into())
+                .unknown_folders(&known.into())
                 .unwrap()
                 .contains(&stray)
         );

@@ -21,7 +21,7 @@ impl GatewayFiles {
     /// Polls the files for changes.
     pub(super) async fn watch(self, running: &Gateway) -> Infallible {
         let mut changed = ChangedFiles::new(self.in_use);
-        let mut pause = FileChange::None.next_poll();
+        let mut pause = FileChange::None.next_look();
         let replace = |pem: &TlsMaterial| {
             running.replace_certificate(GatewayCertificate {
                 certificate: &pem.certificate,
@@ -35,7 +35,7 @@ impl GatewayFiles {
                 () = tokio::time::sleep(pause) => {}
             }
             let change = changed.check(self.gateway.read(&self.tls), replace);
-            pause = change.next_poll();
+            pause = change.next_look();
             match change {
                 FileChange::Used => tracing::info!("reloaded the certificate files of the gateway"),
                 FileChange::Refused(error) => tracing::error!(

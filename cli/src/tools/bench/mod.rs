@@ -220,7 +220,7 @@ impl Arguments {
         let Some(nodes) = self.nodes else {
             let settings = self.settings(invocation)?;
             let runs = self.repeat_on(&settings, None, params, invocation).await?;
-            return Ok(quorate_bench::median_run(runs));
+            return Ok(quorate_bench::middle(runs));
         };
         let overrides = self.overrides(params, invocation);
         let mut stop = Stop::listen()?;
@@ -237,7 +237,7 @@ impl Arguments {
         };
         let stopped = cluster.stop().await;
         let runs = runs.and_then(|runs| stopped.map(|()| runs))?;
-        Ok(quorate_bench::median_run(runs))
+        Ok(quorate_bench::middle(runs))
     }
 
     async fn repeat_on(
