@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod clock;
+mod costs;
 mod error;
 mod histogram;
 mod ledger;
@@ -28,6 +29,7 @@ mod target;
 mod workers;
 mod workload;
 
+pub use costs::{Costs, ThreadUsage};
 pub use error::BenchError;
 pub use params::{Mode, Params};
 pub use report::{Run, compare, middle, page};

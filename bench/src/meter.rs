@@ -75,6 +75,13 @@ impl LongestGap {
     }
 }
 
+/// The answers that arrived during the window, whenever their messages were sent.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Arrivals {
+    pub(crate) acks: u64,
+    pub(crate) deliveries: u64,
+}
+
 /// Counts messages and latencies of one process.
 #[derive(Debug)]
 pub(crate) struct Meter {
@@ -84,6 +91,7 @@ pub(crate) struct Meter {
     acks: Latencies,
     deliveries: Latencies,
     full: Vec<Row>,
+    pub(crate) arrivals: Arrivals,
     pub(crate) ack_gap: LongestGap,
     pub(crate) delivery_gap: LongestGap,
     pub(crate) last_read_back: MonotonicTime,
@@ -101,6 +109,7 @@ impl Meter {
             acks: Latencies::new()?,
             deliveries: Latencies::new()?,
             full: Vec::new(),
+            arrivals: Arrivals::default(),
             ack_gap: LongestGap::default(),
             delivery_gap: LongestGap::default(),
             last_read_back: MonotonicTime::default(),
@@ -128,6 +137,9 @@ impl Meter {
     /// Counts `count` acks, at `now`, of messages with the same intended send time.
     #[inline]
     pub(crate) fn acked(&mut self, intended: MonotonicTime, now: MonotonicTime, count: u64) {
+        if self.window.holds(now) {
+            self.arrivals.acks += count;
+        }
         if self.window.holds(intended) {
             self.row.acked += count;
             self.acks.record(now.micros_since(intended), count);
@@ -142,6 +154,9 @@ impl Meter {
 
     #[inline]
     pub(crate) fn received(&mut self, intended: MonotonicTime, now: MonotonicTime, count: u64) {
+        if self.window.holds(now) {
+            self.arrivals.deliveries += count;
+        }
         if self.window.holds(intended) {
             self.row.received += count;
             self.deliveries.record(now.micros_since(intended), count);

@@ -122,7 +122,8 @@ pub struct Params {
     /// Closed loop: the most unacknowledged messages per producer. For `fanout`: messages that the slowest subscriber
     /// has not received.
     pub in_flight: u64,
-    /// How many keys the messages have. `queue` keeps those of each key in order; 0 = no keys, no order.
+    /// How many keys the messages have. The key chooses the partition, and `queue` keeps the messages of each key in order;
+    /// 0 = no keys.
     pub keys: u32,
     /// The command line, for the report.
     pub command: String,
@@ -215,8 +216,10 @@ impl Params {
                 "--messages",
                 "cannot be used with --topic, which is read as it is",
             ),
-            p if p.keys > 0 && !matches!(p.mode, Mode::Queue | Mode::Keys) => {
-                refuse("--keys", "needs `queue` or `keys`")
+            p if p.keys > 0
+                && !matches!(p.mode, Mode::Pub | Mode::E2e | Mode::Queue | Mode::Keys) =>
+            {
+                refuse("--keys", "needs `pub`, `e2e`, `queue` or `keys`")
             }
             p if p.keys == 0 && p.mode == Mode::Keys => refuse("--keys", "must be above 0"),
             p if p.mode.needs_new_topic() && p.topic.is_some() => refuse(

@@ -494,7 +494,8 @@ mod tests {
         );
         let docs = std::fs::read_to_string(docs).unwrap();
         let (mut meaning, mut fields) = (Vec::new(), 0);
-        for line in include_str!("schema.rs").lines().map(str::trim) {
+        let source = concat!(include_str!("schema.rs"), include_str!("costs.rs"));
+        for line in source.lines().map(str::trim) {
             let field = line
                 .strip_prefix("pub ")
                 .and_then(|line| line.split_once(": "));

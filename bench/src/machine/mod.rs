@@ -6,5 +6,7 @@ mod process;
 mod sockets;
 
 pub(crate) use crate::machine::host::describe;
-pub(crate) use crate::machine::process::{ProcessMonitor, Suspended, allow_open_files, kill};
-pub(crate) use crate::machine::sockets::owners;
+pub(crate) use crate::machine::process::{
+    ProcessMonitor, Suspended, allow_open_files, kill, threads,
+};
+pub(crate) use crate::machine::sockets::{datagrams_sent, owners};

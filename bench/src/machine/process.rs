@@ -121,6 +121,23 @@ fn parse(stat: &str) -> Option<(u64, u64)> {
     Some((field(11)? + field(12)?, field(21)?))
 }
 
+/// The id, the name and the CPU seconds of each thread of a process.
+pub(crate) fn threads(pid: u32) -> Vec<(u32, String, f64)> {
+    let tasks = std::fs::read_dir(format!("/proc/{pid}/task"));
+    let thread = |task: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(task.path().join("stat")).ok()?;
+        let (id, name) = stat.rsplit_once(") ")?.0.split_once(" (")?;
+        let cpu_s = parse(&stat)?.0 as f64 / rustix::param::clock_ticks_per_second() as f64;
+        Some((id.parse().ok()?, name.to_owned(), cpu_s))
+    };
+    tasks
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(thread)
+        .collect()
+}
+
 /// Sends SIGKILL to a process.
 pub(crate) fn kill(pid: u32) -> std::io::Result<()> {
     send(pid, Signal::KILL)

@@ -1,4 +1,4 @@
-//! Finds the local process that owns a UDP address.
+//! UDP on this machine: the process that owns an address, and the datagrams sent.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -21,7 +21,39 @@ pub(crate) fn owners(addresses: &[SocketAddr]) -> Vec<Option<u32>> {
         false => BTreeMap::new(),
     };
     let holder = |inode: Option<u64>| holders.get(&inode?).copied();
-    inodes.into_iter().map(holder).collect()
+    let owner = |(inode, address): (_, &SocketAddr)| {
+        holder(inode).map(|pid| relayed_broker(pid, *address).unwrap_or(pid))
+    };
+    inodes.into_iter().zip(addresses).map(owner).collect()
+}
+
+/// The child of `relay` that advertises `address`. With `--client-rtt`, the socket at a broker's address is its parent's.
+fn relayed_broker(relay: u32, address: SocketAddr) -> Option<u32> {
+    let setting = format!("listeners.advertise_client={address}\0");
+    let parent = format!("\nPPid:\t{relay}\n");
+    std::fs::read_dir("/proc")
+        .ok()?
+        .flatten()
+        .find_map(|process| {
+            let has = |file, text: &str| {
+                std::fs::read_to_string(process.path().join(file))
+                    .is_ok_and(|all| all.contains(text))
+            };
+            let pid = process.file_name().to_str()?.parse().ok()?;
+            (has("cmdline", &setting) && has("status", &parent)).then_some(pid)
+        })
+}
+
+/// The UDP datagrams that this machine has sent. Those that the kernel cuts from one buffer count as one.
+pub(crate) fn datagrams_sent() -> Option<u64> {
+    let table = std::fs::read_to_string("/proc/net/snmp").ok()?;
+    let mut rows = table.lines().filter(|line| line.starts_with("Udp: "));
+    let mut columns = rows.next()?.split(' ').zip(rows.next()?.split(' '));
+    columns
+        .find(|(name, _)| *name == "OutDatagrams")?
+        .1
+        .parse()
+        .ok()
 }
 
 /// Whether an address belongs to this machine: only then can a socket be bound to it.

@@ -43,7 +43,10 @@ fn differing(old: &Report, new: &Report) -> Vec<String> {
     let (Some(old), Some(new)) = (old.params.as_object(), new.params.as_object()) else {
         return Vec::new();
     };
-    let names: BTreeSet<_> = old.keys().filter(|name| new.contains_key(*name)).collect();
+    let shared = old.keys().filter(|name| new.contains_key(*name));
+    // A report without `links` was measured without delay and loss.
+    let links = old.keys().chain(new.keys()).filter(|name| *name == "links");
+    let names: BTreeSet<_> = shared.chain(links).collect();
     let differ = |name: &&&String| {
         let value = |params: &serde_json::Map<String, Value>| params.get(**name).cloned();
         !INCIDENTAL.contains(&name.as_str()) && value(old) != value(new)

@@ -1,5 +1,6 @@
 //! Combines repeated runs: the median run, and the range of every metric.
 
+use crate::costs;
 use crate::report::metric::METRICS;
 use crate::report::{Run, rivals};
 use crate::schema::{BarePath, Results, SkeletonComparison, Spread};
@@ -11,7 +12,10 @@ pub fn middle(mut runs: Vec<Run>) -> Option<Run> {
     let results: Vec<_> = runs.iter().map(|run| &run.report.results).collect();
     let repeats = match results.len() {
         0 | 1 => Vec::new(),
-        _ => spreads(&results),
+        _ => {
+            let costs: Vec<_> = runs.iter().map(Run::costs).collect();
+            [spreads(&results), costs::spreads(&costs)].concat()
+        }
     };
     let skeleton = skeletons(&runs);
     let figures = rivals::metrics(&runs);

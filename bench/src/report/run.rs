@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use serde::Serialize;
+
+use crate::costs::Costs;
 use crate::report::Interval;
 use crate::schema::{BarePath, Report, RivalReport};
 
@@ -10,6 +13,7 @@ use crate::schema::{BarePath, Report, RivalReport};
 pub struct Run {
     /// The report.
     pub report: Report,
+    pub(crate) costs: Option<Costs>,
     pub(crate) intervals: Vec<Interval>,
     /// The start of the measured time, since the Unix epoch.
     pub(crate) began: Duration,
@@ -17,7 +21,30 @@ pub struct Run {
     pub(crate) rivals: Vec<RivalReport>,
 }
 
+#[derive(Serialize)]
+struct Document<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    costs: Option<&'a Costs>,
+}
+
 impl Run {
+    /// What a message cost the brokers, for the workloads that publish steadily.
+    #[must_use]
+    pub const fn costs(&self) -> Option<&Costs> {
+        self.costs.as_ref()
+    }
+
+    /// The report with the field `costs`, as it is written to a file. It can be read as a [`Report`].
+    #[must_use]
+    pub fn document(&self) -> impl Serialize {
+        Document {
+            report: &self.report,
+            costs: self.costs(),
+        }
+    }
+
     /// Adds a run of the bare path for comparison.
     pub fn add_bare_path(&mut self, bare_path: BarePath) {
         self.bare_path = Some(bare_path);

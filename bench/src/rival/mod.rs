@@ -130,6 +130,7 @@ impl Rival {
             rival_setup,
             ack_mode: self.ack_mode,
             replicas: beside.cluster.replicas,
+            partitions: params.partitions,
             topic: &topic,
             group: group.as_ref(),
         };
@@ -175,7 +176,9 @@ const fn not_comparable(params: &Params) -> Option<&'static str> {
         Mode::Recovery => "cannot be combined with the workload `recovery`",
         Mode::Fairness => "cannot be combined with the workload `fairness`",
         Mode::Quota => "cannot be combined with the workload `quota`",
-        _ if params.partitions != 1 => "supports only --partitions 1",
+        _ if params.partitions != 1 && params.keys == 0 => {
+            "supports only --partitions 1, except for `pub` and `e2e` with --keys"
+        }
         _ if params.ack.is_some() => "cannot be combined with --ack",
         _ if params.topic.is_some() => "cannot be combined with --topic",
         Mode::Queue if params.keys > 0 => {
@@ -207,6 +210,11 @@ mod tests {
             assert_eq!(problem(mode, |_| {}), "");
         }
         assert_eq!(problem(Mode::Queue, |params| params.consumers = 4), "");
+        assert_eq!(
+            problem(Mode::Pub, |params| (params.keys, params.partitions) =
+                (9, 4)),
+            ""
+        );
         let refused = [
             (problem(Mode::Queue, |params| params.keys = 9), "--keys"),
             (

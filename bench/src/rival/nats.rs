@@ -10,7 +10,7 @@ use async_nats::jetstream::{Context, stream};
 use crate::error::BenchError;
 use crate::rival::server;
 use crate::rival::server::{AckMode, Server, ServerSetup, StartedRival};
-use crate::target::{GroupConfig, GroupOrder, Nats, durable_consumer};
+use crate::target::{GroupConfig, GroupOrder, Nats, durable_consumer, stream_names};
 use crate::workers::TargetConfig;
 
 pub(super) const PROGRAM: &str = "nats-server";
@@ -58,15 +58,16 @@ pub(super) async fn start(setup: &ServerSetup<'_>) -> Result<StartedRival, Bench
         .collect();
     let client = &setup.rival_setup.client;
     let making = async {
-        let context = make_stream(&addresses, client, setup, &mut servers).await?;
+        let target = Nats::new(&addresses, client, setup.topic, None);
+        let context = make_stream(&target, setup.topic, setup.replicas, &mut servers).await?;
+        for name in stream_names(setup.topic, setup.partitions).iter().skip(1) {
+            make_stream(&target, name, setup.replicas, &mut servers).await?;
+            stream_leader(&context, name).await?;
+        }
         if let Some(group) = setup.group {
             make_consumer(&context, setup.topic, group).await?;
         }
-        let stream = async || {
-            let stream = context.get_stream(setup.topic).await.map_err(failed)?;
-            Ok(stream.cached_info().cluster.clone())
-        };
-        leader(stream).await
+        stream_leader(&context, setup.topic).await
     };
     let made = tokio::time::timeout(READY_TIMEOUT, making).await;
     let leader = made.unwrap_or_else(|_| Err(failed("the cluster was not ready within 60 s")))?;
@@ -77,6 +78,7 @@ pub(super) async fn start(setup: &ServerSetup<'_>) -> Result<StartedRival, Bench
         servers,
         target: TargetConfig::Nats {
             servers: ordered.into_iter().map(|(_, address)| address).collect(),
+            partitions: setup.partitions,
             identity: client.clone(),
         },
         replicas: setup.replicas,
@@ -110,7 +112,11 @@ fn settings(setup: &ServerSetup<'_>) -> String {
             "; a durable pull consumer, explicit acks that wait for no answer, max_ack_pending 100000"
         }
     };
-    format!("JetStream, file storage, mutual TLS, clients at the leader, {flush}{members}")
+    let clients = match setup.partitions {
+        1 => "clients at the leader",
+        _ => "one stream per partition, clients at the leader of the first",
+    };
+    format!("JetStream, file storage, mutual TLS, {clients}, {flush}{members}")
 }
 
 fn configuration(
@@ -155,19 +161,18 @@ fn configuration(
     text
 }
 
-/// Creates the stream; retries until the cluster is ready.
+/// Creates a stream; retries until the cluster is ready.
 async fn make_stream(
-    addresses: &[String],
-    client: &Path,
-    setup: &ServerSetup<'_>,
+    target: &Nats,
+    name: &str,
+    replicas: u32,
     servers: &mut [Server],
 ) -> Result<Context, BenchError> {
-    let target = Nats::new(addresses, client, setup.topic, None);
     let config = stream::Config {
-        name: setup.topic.to_owned(),
-        subjects: vec![setup.topic.to_owned()],
+        name: name.to_owned(),
+        subjects: vec![name.to_owned()],
         storage: stream::StorageType::File,
-        num_replicas: usize::try_from(setup.replicas).unwrap_or(usize::MAX),
+        num_replicas: usize::try_from(replicas).unwrap_or(usize::MAX),
         ..stream::Config::default()
     };
     loop {
@@ -202,6 +207,14 @@ async fn make_consumer(
         Ok(found.cached_info().cluster.clone())
     };
     leader(consumer).await.map(drop)
+}
+
+async fn stream_leader(context: &Context, name: &str) -> Result<String, BenchError> {
+    let stream = async || {
+        let stream = context.get_stream(name).await.map_err(failed)?;
+        Ok(stream.cached_info().cluster.clone())
+    };
+    leader(stream).await
 }
 
 /// The name of the server that leads a stream or consumer; `cluster` asks for its servers.

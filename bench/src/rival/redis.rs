@@ -64,6 +64,7 @@ pub(super) async fn start(setup: &ServerSetup<'_>) -> Result<StartedRival, Bench
         servers: vec![server],
         target: TargetConfig::Redis {
             server: address,
+            partitions: setup.partitions,
             identity: setup.rival_setup.client.clone(),
         },
         // Redis does not wait for replicas before it acknowledges.

@@ -30,7 +30,9 @@ pub(super) struct ServerSetup<'a> {
     pub(super) rival_setup: &'a RivalSetup,
     pub(super) ack_mode: AckMode,
     pub(super) replicas: u32,
-    /// The name of the stream to create.
+    /// The number of streams.
+    pub(super) partitions: u32,
+    /// The name of the first stream.
     pub(super) topic: &'a str,
     /// The consumer group that reads it.
     pub(super) group: Option<&'a GroupConfig>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::error::BenchError;
-use crate::target::Acks;
+use crate::target::{Acks, Keys};
 
 /// What a consumer reads, and how fast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,7 @@ pub(crate) trait Target: Clone + Send + Sync + 'static {
     fn publisher(
         &self,
         acks: Arc<Acks>,
+        keys: Keys,
     ) -> impl Future<Output = Result<Self::Publisher, BenchError>> + Send;
 
     /// Connects a consumer. It receives every message that is published after this call has returned.

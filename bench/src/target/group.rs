@@ -15,8 +15,6 @@ pub(crate) const GROUP_IDLE: Duration = Duration::from_millis(500);
 pub(crate) struct GroupConfig {
     pub(crate) name: String,
     pub(crate) order: GroupOrder,
-    /// How many keys the messages have; 0 = none has a key.
-    pub(crate) keys: u32,
 }
 
 /// Which messages a consumer group handles in order.

@@ -8,6 +8,7 @@ mod ack_batcher;
 mod acks;
 mod client;
 mod group;
+mod keys;
 #[cfg(feature = "rivals")]
 mod nats;
 #[cfg(feature = "rivals")]
@@ -24,6 +25,9 @@ pub(crate) use crate::target::ack_batcher::AckBatcher;
 pub(crate) use crate::target::acks::Acks;
 pub(crate) use crate::target::client::{Consumer, ConsumerKind, Publisher, Target};
 pub(crate) use crate::target::group::{GROUP_IDLE, GroupConfig, GroupOrder, available};
+pub(crate) use crate::target::keys::Keys;
+#[cfg(feature = "rivals")]
+pub(crate) use crate::target::keys::stream_names;
 #[cfg(feature = "rivals")]
 pub(crate) use crate::target::nats::Nats;
 #[cfg(feature = "rivals")]

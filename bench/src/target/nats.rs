@@ -1,6 +1,7 @@
 //! NATS JetStream through its official client, with asynchronous publishing and ordered consumers, as its documentation
 //! recommends for speed. The members of a group are in `nats_member`.
 
+use std::collections::VecDeque;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,7 +20,9 @@ use tokio::task::JoinSet;
 
 use crate::error::BenchError;
 use crate::target::nats_member::NatsMember;
-use crate::target::{AckBatcher, Acks, Consumer, ConsumerKind, GroupConfig, Publisher, Target};
+use crate::target::{
+    AckBatcher, Acks, Consumer, ConsumerKind, GroupConfig, Keys, Publisher, Target, stream_names,
+};
 
 /// Above the in-flight limit of any run, so that only the run's limit applies.
 const IN_FLIGHT_MAX: usize = 1 << 20;
@@ -36,6 +39,7 @@ pub(crate) struct Nats {
     servers: Arc<[String]>,
     identity: Arc<Path>,
     stream: Arc<str>,
+    partitions: u32,
     /// Consumers are members of this group.
     group: Option<Arc<GroupConfig>>,
 }
@@ -56,8 +60,14 @@ impl Nats {
             servers: servers.into(),
             identity: identity.into(),
             stream: stream.into(),
+            partitions: 1,
             group: group.cloned().map(Arc::new),
         }
+    }
+
+    /// Uses one stream for each partition.
+    pub(crate) fn partitioned(self, partitions: u32) -> Self {
+        Self { partitions, ..self }
     }
 
     /// Opens a connection.
@@ -106,13 +116,17 @@ impl Target for Nats {
     type Consumer = NatsConsumer;
     type Idle = Client;
 
-    async fn publisher(&self, acks: Arc<Acks>) -> Result<NatsPublisher, BenchError> {
+    async fn publisher(&self, acks: Arc<Acks>, keys: Keys) -> Result<NatsPublisher, BenchError> {
         let (sent, receipts) = mpsc::channel(IN_FLIGHT_MAX);
         let mut settling = JoinSet::new();
         settling.spawn(settle(receipts, AckBatcher::new(acks)));
         Ok(NatsPublisher {
             context: self.context().await?,
-            subject: Subject::from(&*self.stream),
+            subjects: stream_names(&self.stream, self.partitions)
+                .into_iter()
+                .map(Subject::from)
+                .collect(),
+            keys,
             sent,
             _settling: settling,
         })
@@ -125,25 +139,25 @@ impl Target for Nats {
         }
         let context = self.context().await?;
         let client = context.client();
-        let mut stream = context.get_stream(&*self.stream).await.map_err(failed)?;
-        let left = match kind {
-            ConsumerKind::CatchUp => {
-                let info = stream.info().await.map_err(failed)?;
-                Some(info.state.messages)
-            }
-            ConsumerKind::Live | ConsumerKind::Slow => None,
-        };
-        let config = OrderedConfig {
-            deliver_subject: client.new_inbox(),
-            deliver_policy: match kind {
-                ConsumerKind::Live => DeliverPolicy::New,
-                ConsumerKind::CatchUp | ConsumerKind::Slow => DeliverPolicy::All,
-            },
-            ..OrderedConfig::default()
-        };
-        let consumer = stream.create_consumer(config).await.map_err(failed)?;
+        let mut streams = VecDeque::new();
+        let mut stored = 0;
+        for (partition, name) in (0..).zip(stream_names(&self.stream, self.partitions)) {
+            let stream = context.get_stream(name).await.map_err(failed)?;
+            stored += stream.cached_info().state.messages;
+            let config = OrderedConfig {
+                deliver_subject: client.new_inbox(),
+                deliver_policy: match kind {
+                    ConsumerKind::Live => DeliverPolicy::New,
+                    ConsumerKind::CatchUp | ConsumerKind::Slow => DeliverPolicy::All,
+                },
+                ..OrderedConfig::default()
+            };
+            let consumer = stream.create_consumer(config).await.map_err(failed)?;
+            streams.push_back((partition, consumer.messages().await.map_err(failed)?));
+        }
+        let left = (kind == ConsumerKind::CatchUp).then_some(stored);
         Ok(NatsConsumer::Reader(Box::new(NatsReader {
-            messages: consumer.messages().await.map_err(failed)?,
+            streams,
             client,
             left,
             batch_max: match kind {
@@ -166,7 +180,8 @@ impl Target for Nats {
 /// Publishes without waiting for each ack.
 pub(crate) struct NatsPublisher {
     context: Context,
-    subject: Subject,
+    subjects: Vec<Subject>,
+    keys: Keys,
     sent: mpsc::Sender<(u64, PublishAckFuture)>,
     /// Ends with the publisher.
     _settling: JoinSet<()>,
@@ -175,7 +190,11 @@ pub(crate) struct NatsPublisher {
 impl Publisher for NatsPublisher {
     async fn publish(&mut self, number: u64, payload: &[u8]) -> Result<(), BenchError> {
         let payload = Bytes::copy_from_slice(payload);
-        let ack = self.context.publish(self.subject.clone(), payload).await;
+        let subject = self
+            .keys
+            .stream(number, &self.subjects)
+            .ok_or_else(|| failed("there is no stream"))?;
+        let ack = self.context.publish(subject.clone(), payload).await;
         let sent = self.sent.send((number, ack.map_err(failed)?)).await;
         sent.map_err(|_| failed("the task that waits for acks has ended"))
     }
@@ -235,9 +254,10 @@ impl Consumer for NatsConsumer {
     }
 }
 
-/// An ordered push consumer.
+/// Ordered push consumers.
 pub(crate) struct NatsReader {
-    messages: Ordered,
+    /// The consumer of each partition; the one that is polled next is the first.
+    streams: VecDeque<(u32, Ordered)>,
     client: Client,
     /// Remaining messages; `None` for a consumer without end.
     left: Option<u64>,
@@ -248,20 +268,31 @@ impl NatsReader {
     async fn read(&mut self, mut each: impl FnMut(u32, &[u8]) + Send) -> Result<bool, BenchError> {
         std::future::poll_fn(|context| {
             let mut taken = 0;
-            while taken < self.batch_max && self.left != Some(0) {
-                match Pin::new(&mut self.messages).poll_next(context) {
-                    Poll::Ready(Some(Ok(message))) => {
-                        each(0, &message.payload);
-                        taken += 1;
-                        self.left = self.left.map(|left| left - 1);
+            for _ in 0..self.streams.len() {
+                self.streams.rotate_left(1);
+                let Some((partition, messages)) = self.streams.back_mut() else {
+                    break;
+                };
+                while taken < self.batch_max && self.left != Some(0) {
+                    match Pin::new(&mut *messages).poll_next(context) {
+                        Poll::Ready(Some(Ok(message))) => {
+                            each(*partition, &message.payload);
+                            taken += 1;
+                            self.left = self.left.map(|left| left - 1);
+                        }
+                        Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(failed(error))),
+                        Poll::Ready(None) => return Poll::Ready(Ok(taken > 0)),
+                        Poll::Pending => break,
                     }
-                    Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(failed(error))),
-                    Poll::Ready(None) => return Poll::Ready(Ok(taken > 0)),
-                    Poll::Pending if taken == 0 => return Poll::Pending,
-                    Poll::Pending => break,
+                }
+                if taken == self.batch_max {
+                    break;
                 }
             }
-            Poll::Ready(Ok(taken > 0))
+            match taken > 0 || self.left == Some(0) {
+                true => Poll::Ready(Ok(taken > 0)),
+                false => Poll::Pending,
+            }
         })
         .await
     }

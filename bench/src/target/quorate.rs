@@ -12,7 +12,7 @@ use quorate::{
 
 use crate::error::BenchError;
 use crate::target::{
-    Acks, Consumer, ConsumerKind, GROUP_IDLE, GroupConfig, Publisher, Target, available,
+    Acks, Consumer, ConsumerKind, GROUP_IDLE, GroupConfig, Keys, Publisher, Target, available,
 };
 
 /// Small enough for a batch to stay in the CPU cache.
@@ -61,7 +61,7 @@ impl Target for Quorate {
     type Consumer = QuorateConsumer;
     type Idle = Client;
 
-    async fn publisher(&self, acks: Arc<Acks>) -> Result<QuoratePublisher, BenchError> {
+    async fn publisher(&self, acks: Arc<Acks>, keys: Keys) -> Result<QuoratePublisher, BenchError> {
         let client = self.connect().await?;
         let mut producer = client
             .producer(&self.topic)
@@ -72,7 +72,7 @@ impl Target for Quorate {
         Ok(QuoratePublisher {
             producer: producer.await?,
             client,
-            keys: self.group.as_ref().map_or(0, |group| group.keys.into()),
+            keys,
         })
     }
 
@@ -123,13 +123,13 @@ async fn disconnect(client: &Client) {
 pub(crate) struct QuoratePublisher {
     producer: Producer,
     client: Client,
-    keys: u64,
+    keys: Keys,
 }
 
 impl Publisher for QuoratePublisher {
     #[inline]
     async fn publish(&mut self, number: u64, payload: &[u8]) -> Result<(), BenchError> {
-        let key = number.checked_rem(self.keys).map(u64::to_le_bytes);
+        let key = self.keys.of(number).map(u64::to_le_bytes);
         let message = MessageRef {
             value: Some(payload),
             key: key.as_ref().map(<[u8; 8]>::as_slice),

@@ -12,7 +12,9 @@ use tokio::task::JoinSet;
 
 use crate::error::BenchError;
 use crate::target::redis_member::RedisMember;
-use crate::target::{AckBatcher, Acks, Consumer, ConsumerKind, GroupConfig, Publisher, Target};
+use crate::target::{
+    AckBatcher, Acks, Consumer, ConsumerKind, GroupConfig, Keys, Publisher, Target, stream_names,
+};
 
 /// Commands in one pipeline.
 const PIPELINE_MAX: usize = 1000;
@@ -27,6 +29,7 @@ pub(super) const MESSAGES_AT_ONCE: usize = 1000;
 pub(crate) struct Redis {
     client: redis::Client,
     stream: Arc<str>,
+    partitions: u32,
     /// Consumers are members of this group.
     group: Option<Arc<str>>,
 }
@@ -57,8 +60,14 @@ impl Redis {
         Ok(Self {
             client: redis::Client::build_with_tls(server, tls).map_err(failed)?,
             stream: stream.into(),
+            partitions: 1,
             group: group.map(|group| group.name.as_str().into()),
         })
+    }
+
+    /// Uses one stream for each partition.
+    pub(crate) fn partitioned(self, partitions: u32) -> Self {
+        Self { partitions, ..self }
     }
 
     /// Opens a connection.
@@ -77,11 +86,11 @@ impl Target for Redis {
     type Consumer = RedisConsumer;
     type Idle = MultiplexedConnection;
 
-    async fn publisher(&self, acks: Arc<Acks>) -> Result<RedisPublisher, BenchError> {
+    async fn publisher(&self, acks: Arc<Acks>, keys: Keys) -> Result<RedisPublisher, BenchError> {
         let (waiting, messages) = mpsc::channel(WAITING_MAX);
         let mut sending = JoinSet::new();
-        let stream = Arc::clone(&self.stream);
-        sending.spawn(send(self.connect().await?, stream, messages, acks));
+        let streams = stream_names(&self.stream, self.partitions);
+        sending.spawn(send(self.connect().await?, streams, keys, messages, acks));
         Ok(RedisPublisher {
             waiting,
             _sending: sending,
@@ -94,15 +103,21 @@ impl Target for Redis {
             let member = RedisMember::join(connection, &self.stream, group).await?;
             return Ok(RedisConsumer::Member(member));
         }
-        let newest = newest(&mut connection, &self.stream).await?;
-        let (last, end) = match kind {
-            ConsumerKind::Live => (newest, None),
-            ConsumerKind::CatchUp => ("0-0".to_owned(), Some(newest)),
-            ConsumerKind::Slow => ("0-0".to_owned(), None),
+        let streams = stream_names(&self.stream, self.partitions);
+        let mut last = Vec::new();
+        for stream in &streams {
+            last.push(match kind {
+                ConsumerKind::Live => newest(&mut connection, stream).await?,
+                ConsumerKind::CatchUp | ConsumerKind::Slow => "0-0".to_owned(),
+            });
+        }
+        let end = match kind {
+            ConsumerKind::CatchUp => Some(newest(&mut connection, &self.stream).await?),
+            ConsumerKind::Live | ConsumerKind::Slow => None,
         };
         Ok(RedisConsumer::Reader(RedisReader {
             connection,
-            stream: Arc::clone(&self.stream),
+            streams,
             last,
             end,
             batch_max: match kind {
@@ -156,7 +171,8 @@ impl Publisher for RedisPublisher {
 /// Sends all waiting messages, with at most [`PIPELINES`] pipelines in flight.
 async fn send(
     connection: MultiplexedConnection,
-    stream: Arc<str>,
+    streams: Vec<String>,
+    keys: Keys,
     mut waiting: mpsc::Receiver<(u64, Bytes)>,
     acks: Arc<Acks>,
 ) {
@@ -164,8 +180,11 @@ async fn send(
     let mut messages = Vec::new();
     while waiting.recv_many(&mut messages, PIPELINE_MAX).await > 0 {
         let mut pipeline = Pipeline::with_capacity(messages.len());
-        for (_, payload) in &messages {
-            let command = pipeline.cmd("XADD").arg(&*stream).arg("*");
+        for (number, payload) in &messages {
+            let command = pipeline
+                .cmd("XADD")
+                .arg(keys.stream(*number, &streams))
+                .arg("*");
             command.arg("m").arg(payload.as_ref());
         }
         let numbers: Vec<_> = messages.drain(..).map(|(number, _)| number).collect();
@@ -204,39 +223,48 @@ impl Consumer for RedisConsumer {
     async fn disconnect(self) {}
 }
 
-/// Reads a stream entry by entry.
+/// Reads streams entry by entry.
 pub(crate) struct RedisReader {
     connection: MultiplexedConnection,
-    stream: Arc<str>,
-    /// The id of the last message received.
-    last: String,
-    /// The id of the last message to read; `None` for a consumer without end.
+    streams: Vec<String>,
+    /// The id of the last message received from each stream.
+    last: Vec<String>,
+    /// The id of the last message to read from the only stream; `None` for a consumer without end.
     end: Option<String>,
     batch_max: usize,
 }
 
 impl RedisReader {
     async fn read(&mut self, mut each: impl FnMut(u32, &[u8]) + Send) -> Result<bool, BenchError> {
-        if self.end.as_ref() == Some(&self.last) {
+        if self.end.as_ref() == self.last.first() {
             return Ok(false);
         }
         let mut command = redis::cmd("XREAD");
         command.arg("COUNT").arg(self.batch_max).arg("BLOCK").arg(0);
-        command.arg("STREAMS").arg(&*self.stream).arg(&self.last);
+        command.arg("STREAMS").arg(&self.streams).arg(&self.last);
         let reply: Value = command
             .query_async(&mut self.connection)
             .await
             .map_err(failed)?;
-        let entries = first_stream(&reply);
-        for (id, payload) in entries.iter().filter_map(entry) {
-            each(0, payload);
-            if self.end.as_ref().is_some_and(|end| end.as_bytes() == id) {
-                self.last = String::from_utf8_lossy(id).into_owned();
-                return Ok(true);
+        for stream in items(&reply) {
+            let [Value::BulkString(name), Value::Array(entries)] = items(stream) else {
+                continue;
+            };
+            let mut known = (0..).zip(&self.streams).zip(&mut self.last);
+            let found = known.find(|((_, known), _)| known.as_bytes() == name);
+            let ((partition, _), last) =
+                found.ok_or_else(|| failed("a reply names an unknown stream"))?;
+            let mut newest = None;
+            for (id, payload) in entries.iter().filter_map(entry) {
+                each(partition, payload);
+                newest = Some(id);
+                if self.end.as_ref().is_some_and(|end| end.as_bytes() == id) {
+                    break;
+                }
             }
-        }
-        if let Some((id, _)) = entries.last().and_then(entry) {
-            self.last = String::from_utf8_lossy(id).into_owned();
+            if let Some(id) = newest {
+                *last = String::from_utf8_lossy(id).into_owned();
+            }
         }
         Ok(true)
     }

@@ -13,7 +13,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;
 use crate::ledger::{Published, Received};
-use crate::meter::{LongestGap, Row};
+use crate::meter::{Arrivals, LongestGap, Row};
 use crate::target::GroupConfig;
 
 /// The broker that the load goes to. Each variant has its own [`Target`](crate::target::Target).
@@ -28,11 +28,16 @@ pub(crate) enum TargetConfig {
     #[cfg(feature = "rivals")]
     Nats {
         servers: Vec<String>,
+        partitions: u32,
         identity: PathBuf,
     },
     /// A Redis server; `identity` is the directory of the clients' certificate.
     #[cfg(feature = "rivals")]
-    Redis { server: String, identity: PathBuf },
+    Redis {
+        server: String,
+        partitions: u32,
+        identity: PathBuf,
+    },
 }
 
 /// How fast the producers send.
@@ -57,6 +62,10 @@ pub(crate) struct Assignment {
     /// The run whose messages the consumers expect.
     pub(crate) expected_run: u64,
     pub(crate) size_bytes: usize,
+    /// The number of keys; 0 = messages have none.
+    pub(crate) keys: u32,
+    /// The distance between the first keys of two producers.
+    pub(crate) key_stride: u32,
     pub(crate) pace: PaceConfig,
     /// The most messages of each producer.
     pub(crate) messages_max: u64,
@@ -136,6 +145,7 @@ pub(crate) struct WorkerTotals {
     pub(crate) received: Vec<Received>,
     pub(crate) ack_gap: LongestGap,
     pub(crate) delivery_gap: LongestGap,
+    pub(crate) arrivals: Arrivals,
     pub(crate) first_error: Option<String>,
 }
 

@@ -17,7 +17,7 @@ use crate::load::{ConsumerTask, Pace, PublisherTask, SlowestConsumer};
 use crate::machine;
 use crate::meter::{Meter, Window};
 use crate::schedule::Schedule;
-use crate::target::{Acks, ConsumerKind, Quorate, Target};
+use crate::target::{Acks, ConsumerKind, Keys, Quorate, Target};
 use crate::workers::wire::{
     Assignment, Channel, Instruction, MessageReader, MessageWriter, PaceConfig, TargetConfig,
     WorkerReport, WorkerTotals,
@@ -59,13 +59,23 @@ async fn serve_coordinator(stream: UnixStream) -> Result<(), BenchError> {
             work(target, &assignment, (&mut reader, &mut writer)).await
         }
         #[cfg(feature = "rivals")]
-        TargetConfig::Nats { servers, identity } => {
-            let target = crate::target::Nats::new(servers, identity, &assignment.topic, group);
+        TargetConfig::Nats {
+            servers,
+            partitions,
+            identity,
+        } => {
+            let target = crate::target::Nats::new(servers, identity, &assignment.topic, group)
+                .partitioned(*partitions);
             work(target, &assignment, (&mut reader, &mut writer)).await
         }
         #[cfg(feature = "rivals")]
-        TargetConfig::Redis { server, identity } => {
-            let target = crate::target::Redis::new(server, identity, &assignment.topic, group)?;
+        TargetConfig::Redis {
+            server,
+            partitions,
+            identity,
+        } => {
+            let target = crate::target::Redis::new(server, identity, &assignment.topic, group)?
+                .partitioned(*partitions);
             work(target, &assignment, (&mut reader, &mut writer)).await
         }
     };
@@ -110,7 +120,11 @@ impl<T: Target> Clients<T> {
         let mut publishers = Vec::new();
         for producer in &assignment.own_producers {
             let acks = Acks::new(Arc::clone(meter));
-            let publisher = target.publisher(Arc::clone(&acks)).await?;
+            let keys = Keys {
+                count: assignment.keys,
+                first: u64::from(*producer) * u64::from(assignment.key_stride),
+            };
+            let publisher = target.publisher(Arc::clone(&acks), keys).await?;
             publishers.push((*producer, acks, publisher));
         }
         let consumers = assignment.consumers;
@@ -374,6 +388,7 @@ impl<'a> WorkerRun<'a> {
     fn totals(&self, received: Vec<Received>) -> WorkerTotals {
         let meter = self.meter.lock();
         WorkerTotals {
+            arrivals: meter.arrivals,
             received,
             ack_gap: meter.ack_gap,
             delivery_gap: meter.delivery_gap,

@@ -20,15 +20,12 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
     let params = context.params;
     let on_progress = context.environment.on_progress;
     on_progress(RunProgress::Started("filling a topic"));
+    let pace = PaceConfig::InFlight(params.in_flight);
     let filling = LoadPlan {
         producers: 1,
         warmup: Duration::ZERO,
         duration: FILLING,
-        ..LoadPlan::new(
-            params,
-            PaceConfig::InFlight(params.in_flight),
-            Consumers::default(),
-        )
+        ..LoadPlan::new(params, pace, Consumers::default())
     };
     phase::run(context, &filling).await?;
 
@@ -84,6 +81,7 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
         ..Results::default()
     };
     Ok(WorkloadResult {
+        costs: None,
         results,
         processes: usage,
         intervals: Vec::new(),

@@ -87,14 +87,12 @@ pub(crate) fn group(params: &Params, run: u64) -> Option<GroupConfig> {
     let order = match params.mode {
         Mode::Queue if params.keys > 0 => GroupOrder::Key,
         Mode::Queue => GroupOrder::None,
-        // With `keys` nothing joins the group; the publishers use its keys.
-        Mode::Group | Mode::Keys => GroupOrder::Partition,
+        Mode::Group => GroupOrder::Partition,
         _ => return None,
     };
     Some(GroupConfig {
         name: format!("bench-{run:012x}"),
         order,
-        keys: params.keys,
     })
 }
 

@@ -49,6 +49,7 @@ pub(super) async fn run(context: &RunContext<'_>) -> Result<WorkloadResult, Benc
         topic.delete_if_created().await?;
     }
     Ok(WorkloadResult {
+        costs: None,
         results: results?,
         processes: brokers.usage(began),
         intervals: Vec::new(),

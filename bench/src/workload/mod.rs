@@ -1,5 +1,6 @@
 //! The workloads, and the report of a run.
 
+mod activity;
 mod catch_up;
 mod connections;
 pub(crate) mod context;
@@ -94,6 +95,7 @@ pub async fn run_with_neighbor(
     };
     Ok(Run {
         report,
+        costs: result.costs,
         intervals: result.intervals,
         bare_path: None,
         rivals: Vec::new(),

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use crate::clock::MonotonicTime;
+use crate::costs::Activity;
 use crate::error::BenchError;
 use crate::machine;
 use crate::machine::ProcessMonitor;
@@ -13,6 +14,7 @@ use crate::report::{Total, Totals};
 use crate::workers::{
     Assignment, Consumers, Outcome, PaceConfig, RunEvent, RunningWorkers, Workers,
 };
+use crate::workload::activity;
 use crate::workload::context::{RunContext, RunProgress};
 
 /// The most clients that connect at the same time: a broker accepts 50 handshakes at once from one address.
@@ -55,6 +57,7 @@ pub(super) struct Measurement {
     pub(super) total: Total,
     pub(super) outcome: Outcome,
     pub(super) processes: ProcessMonitor,
+    pub(super) activity: Option<Activity>,
     /// When the last catch-up consumer reached the end of the topic, or the concurrent `work`
     /// finished.
     pub(super) caught_up: Option<MonotonicTime>,
@@ -121,6 +124,12 @@ impl LoadPlan {
             run: context.run + self.phase,
             expected_run: context.run + self.expected,
             size_bytes: context.params.size_bytes,
+            keys: context.params.keys,
+            key_stride: match context.params.mode {
+                // Lookups expect the first keys, also if there are fewer messages than keys.
+                Mode::Keys => 0,
+                _ => (context.params.keys / self.producers.max(1)).max(1),
+            },
             pace: self.pace,
             messages_max: self.messages_max,
             warmup: self.warmup,
@@ -174,11 +183,14 @@ pub(super) async fn run_during(
         sleep_until(from).await;
         work.await
     };
-    let (runner, outcome) = runner.run(work).await?;
+    let until = from.after(plan.duration);
+    let activity = async { Ok(Box::pin(activity::measure(context, from, until)).await) };
+    let ((runner, outcome), activity) = tokio::try_join!(runner.run(work), activity)?;
     Ok(Measurement {
         start,
         from,
-        until: from.after(plan.duration),
+        until,
+        activity,
         total: runner.totals.finish()?,
         outcome,
         processes: runner.processes,

@@ -1,22 +1,52 @@
 //! Computes the results of a run from its counts.
 
 use crate::clock::MonotonicTime;
+use crate::costs::Costs;
 use crate::error::BenchError;
 use crate::params::Params;
 use crate::report::Interval;
-use crate::schema::{Results, Usage};
+use crate::schema::{Latency, Results, Usage};
 use crate::workload::phase::Measurement;
 
 /// The results of a workload.
 pub(crate) struct WorkloadResult {
     pub(crate) results: Results,
     pub(crate) processes: Vec<Usage>,
+    pub(super) costs: Option<Costs>,
     pub(super) intervals: Vec<Interval>,
     pub(super) began: MonotonicTime,
 }
 
 /// A run that achieved a smaller share of its rate is saturated.
 const ACHIEVED_MIN: f64 = 0.99;
+
+/// The receipts or deliveries of a phase. Times count from the start of the measured time.
+#[derive(Clone, Copy, Debug)]
+struct Answers {
+    /// Answers to the messages that were sent in the measured time.
+    counted: u64,
+    /// Answers that arrived in the measured time.
+    arrived: u64,
+    window_s: f64,
+    last_s: f64,
+    /// The shortest latency.
+    shortest_s: f64,
+}
+
+impl Answers {
+    /// Answers per second, and the seconds over which they were counted.
+    fn rate(self, on_schedule: bool) -> (f64, f64) {
+        // At full speed, the first messages of the measured time wait behind those of the warm-up, on a slow link for seconds.
+        let (count, seconds) = match on_schedule || self.arrived == 0 {
+            true => (
+                self.counted,
+                self.window_s.max(self.last_s - self.shortest_s),
+            ),
+            false => (self.arrived, self.window_s),
+        };
+        (count as f64 / seconds, seconds)
+    }
+}
 
 /// Computes the results of a phase.
 pub(super) fn compute(
@@ -26,14 +56,33 @@ pub(super) fn compute(
     let processes = measured.processes.usage(measured.from);
     let worker_totals = &measured.outcome.worker_totals;
     let counts = &measured.total.counts;
-    let seconds_until = |last: MonotonicTime| {
-        let measured = last.max(measured.until).since(measured.from);
-        measured.as_secs_f64().max(1e-9)
-    };
+    let seconds_until = |last: MonotonicTime| last.since(measured.from).as_secs_f64();
+    let window_s = seconds_until(measured.until).max(1e-9);
+    let ack_latency_us = measured.total.acks.summary()?;
+    let e2e_latency_us = measured.total.deliveries.summary()?;
+    let shortest_s = |latency: Option<&Latency>| latency.map_or(0.0, |one| one.min as f64 / 1e6);
     let last_delivery = worker_totals.iter().map(|one| one.delivery_gap.last());
-    let duration_s = seconds_until(measured.last_ack());
-    let delivered_s = seconds_until(last_delivery.max().unwrap_or_default());
-    let msgs_per_s = counts.acked as f64 / duration_s;
+    let acks = Answers {
+        counted: counts.acked,
+        arrived: worker_totals.iter().map(|one| one.arrivals.acks).sum(),
+        window_s,
+        last_s: seconds_until(measured.last_ack()),
+        shortest_s: shortest_s(ack_latency_us.as_ref()),
+    };
+    let deliveries = Answers {
+        counted: counts.received,
+        arrived: worker_totals
+            .iter()
+            .map(|one| one.arrivals.deliveries)
+            .sum(),
+        window_s,
+        last_s: seconds_until(last_delivery.max().unwrap_or_default()),
+        shortest_s: shortest_s(e2e_latency_us.as_ref()),
+    };
+    let on_schedule = params.rate > 0.0 && acks.rate(true).0 >= ACHIEVED_MIN * params.rate;
+    let (msgs_per_s, duration_s) = acks.rate(on_schedule);
+    // The brokers are sampled until the last receipt.
+    let sampled_messages = msgs_per_s * acks.last_s.max(window_s);
     let received = || worker_totals.iter().flat_map(|totals| &totals.received);
     let lost = received().map(|one| one.lost(&measured.outcome.published));
     let brokers: Vec<_> = processes
@@ -41,10 +90,10 @@ pub(super) fn compute(
         .filter(|one| !one.name.starts_with("load-"))
         .map(|one| one.cpu_s)
         .collect();
-    let measurable = !brokers.is_empty() && counts.acked > 0;
+    let measurable = !brokers.is_empty() && msgs_per_s > 0.0;
     let results = Results {
         open_loop: params.rate > 0.0,
-        saturated: msgs_per_s < ACHIEVED_MIN * params.rate,
+        saturated: params.rate > 0.0 && !on_schedule,
         sent: counts.sent,
         acked: counts.acked,
         received: counts.received,
@@ -55,19 +104,44 @@ pub(super) fn compute(
         duration_s,
         msgs_per_s,
         mb_per_s: msgs_per_s * params.size_bytes as f64 / 1e6,
-        deliveries_per_s: counts.received as f64 / delivered_s,
+        deliveries_per_s: deliveries.rate(on_schedule).0,
         broker_cpu_s_per_million: measurable
-            .then(|| brokers.iter().sum::<f64>() * 1e6 / counts.acked as f64),
+            .then(|| brokers.iter().sum::<f64>() * 1e6 / sampled_messages),
         first_error: worker_totals.iter().find_map(|one| one.first_error.clone()),
-        ack_latency_us: measured.total.acks.summary()?,
-        e2e_latency_us: measured.total.deliveries.summary()?,
+        ack_latency_us,
+        e2e_latency_us,
         series: measured.total.series,
         ..Results::default()
     };
     Ok(WorkloadResult {
         results,
         processes,
+        costs: measured.activity.map(|activity| activity.costs(msgs_per_s)),
         intervals: measured.total.intervals,
         began: measured.from,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rate_does_not_count_the_time_on_a_slow_link() {
+        let scheduled = Answers {
+            counted: 1_000,
+            arrived: 950,
+            window_s: 5.0,
+            last_s: 5.25,
+            shortest_s: 0.25,
+        };
+        assert_eq!(scheduled.rate(true), (200.0, 5.0));
+        let queued = Answers {
+            arrived: 1_000,
+            last_s: 8.0,
+            ..scheduled
+        };
+        assert_eq!(queued.rate(false), (200.0, 5.0));
+        assert!(queued.rate(true).0 < 130.0);
+    }
 }

@@ -3,7 +3,9 @@
 mod broker;
 pub(crate) mod free_ports;
 mod layout;
+pub(crate) mod links;
 pub(crate) mod ports;
+mod relay;
 
 pub(crate) use crate::local::broker::{BrokerProcess, signal};
 #[cfg(feature = "tools")]

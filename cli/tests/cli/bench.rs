@@ -207,3 +207,55 @@ fn mixed_and_soak_report_losses_and_growth() {
     let grows = growth.iter().any(|one| one["grows"] == true);
     assert_eq!(ran.code, i32::from(grows), "{}", ran.stderr);
 }
+
+#[test]
+fn links_add_their_round_trips_and_the_report_has_costs() {
+    let home = Home::new();
+    let load = [
+        "e2e",
+        "--nodes",
+        "3",
+        "--rate",
+        "200",
+        "--partitions",
+        "3",
+        "--keys",
+        "50",
+    ];
+    let links = ["--rtt", "20ms", "--client-rtt", "30ms", "--loss", "0.5"];
+    let report = results(&home, &[&load[..], &links].concat());
+    assert!(report["results"]["ack_latency_us"]["min"].as_u64().unwrap() >= 50_000);
+    assert_eq!(report["results"]["received"], 60);
+    assert_eq!(report["params"]["links"]["client_rtt_ms"], 30.0);
+    for cost in [
+        "flushes_per_s",
+        "flushes_per_message",
+        "datagrams_per_message",
+    ] {
+        assert!(report["costs"][cost].as_f64().unwrap() > 0.0, "{cost}");
+    }
+    // The relay has the ports of all three brokers, but is none of them.
+    let processes = report["processes"].as_array().unwrap();
+    let pids: std::collections::BTreeSet<_> =
+        processes.iter().map(|one| one["pid"].as_u64()).collect();
+    assert_eq!(pids.len(), 4);
+}
+
+#[test]
+fn links_are_refused_where_they_have_no_effect() {
+    let home = Home::new();
+    let refused: [(&[&str], &str); 4] = [
+        (&["--rtt", "5ms"], "need --nodes"),
+        (
+            &["--nodes", "3", "--rtt", "5ms", "--skeleton"],
+            "--skeleton",
+        ),
+        (&["--nodes", "1", "--rtt", "5ms"], "the cluster has one"),
+        (&["--nodes", "1", "--loss", "1"], "--loss needs"),
+    ];
+    for (arguments, cause) in refused {
+        let ran = bench(&home, &[&["pub"], arguments].concat());
+        assert_eq!(ran.code, 2);
+        assert!(ran.stderr.contains(cause), "{}", ran.stderr);
+    }
+}

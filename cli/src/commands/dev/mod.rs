@@ -20,6 +20,7 @@ use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::local;
+use crate::local::links::{LinkOptions, Links, NETWORK_DATAGRAM_BYTES};
 use crate::local::{BrokerProcess, ClusterOptions, Layout};
 use crate::process::clock::Instant;
 use crate::process::signals::Stop;
@@ -47,6 +48,8 @@ pub(crate) struct Arguments {
     /// Restart a crashed broker after this delay; 0 = never
     #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "5s")]
     respawn: Duration,
+    #[command(flatten)]
+    links: LinkOptions,
     /// Run this command and exit with its status. Its environment has the context and the addresses: QUORATE_CONTEXT,
     /// QUORATE_CLIENT__*, QUORATE_GATEWAY_URL and QUORATE_GATEWAY_TOKEN_FILE
     #[arg(last = true, value_name = "CMD")]
@@ -78,14 +81,19 @@ async fn develop(
         gateways: true,
     };
     let layout = Layout::prepare(arguments.data.clone(), options)?;
-    let brokers = local::brokers(&layout, &invocation.overrides);
     let cluster = DevCluster {
         arguments,
         context,
         layout: &layout,
         events: EventPrinter::new(&invocation.output, !arguments.command.is_empty()),
     };
-    let result = cluster.develop(brokers, start, &mut stop).await;
+    let result = match Links::open(layout.ports(), arguments.links, NETWORK_DATAGRAM_BYTES) {
+        Ok(links) => {
+            let brokers = links.brokers(&layout, &invocation.overrides);
+            cluster.develop(brokers, start, &mut stop).await
+        }
+        Err(failure) => Err(failure),
+    };
     let removed = layout.remove_if_temporary();
     result.and_then(|exit| removed.map(|()| exit))
 }

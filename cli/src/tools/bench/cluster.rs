@@ -7,6 +7,7 @@ use crate::client::settings::Settings;
 use crate::failure::Failure;
 use crate::input::values;
 use crate::local;
+use crate::local::links::{LinkOptions, Links, NETWORK_DATAGRAM_BYTES};
 use crate::local::{BrokerProcess, ClusterOptions, Layout};
 use crate::tools::bench::worker;
 
@@ -21,25 +22,37 @@ const DATAGRAM_BYTES: u16 = 16_384;
 pub(super) struct BenchCluster {
     layout: Layout,
     brokers: Vec<BrokerProcess>,
+    _links: Links,
 }
 
 impl BenchCluster {
     /// Creates the brokers' files. Overrides that are not client settings go to the brokers.
-    pub(super) fn prepare(nodes: u16, overrides: &[(String, String)]) -> Result<Self, Failure> {
+    pub(super) fn prepare(
+        nodes: u16,
+        overrides: &[(String, String)],
+        links: LinkOptions,
+        mtu: Option<u16>,
+    ) -> Result<Self, Failure> {
         let options = ClusterOptions {
             nodes: Some(nodes),
             base_port: Some(0),
             gateways: false,
         };
         let layout = Layout::prepare(None, options)?;
+        let links = match Links::open(layout.ports(), links, mtu.unwrap_or(NETWORK_DATAGRAM_BYTES))
+        {
+            Ok(links) => links,
+            Err(failure) => return layout.remove_if_temporary().and(Err(failure)),
+        };
         let overrides: Vec<_> = overrides
             .iter()
             .filter(|(key, _)| !settings::is_client_setting(key))
             .cloned()
             .collect();
         Ok(Self {
-            brokers: local::brokers(&layout, &overrides),
+            brokers: links.brokers(&layout, &overrides),
             layout,
+            _links: links,
         })
     }
 

@@ -18,9 +18,9 @@ pub(super) fn load(path: &Path) -> Result<Report, Failure> {
     })
 }
 
-pub(super) fn save_report(path: &Path, report: &Report) -> Result<(), Failure> {
-    let text =
-        serde_json::to_vec(report).map_err(|error| Failure::file("write", path, &error.into()))?;
+pub(super) fn save_report(path: &Path, run: &Run) -> Result<(), Failure> {
+    let text = serde_json::to_vec(&run.document())
+        .map_err(|error| Failure::file("write", path, &error.into()))?;
     save(path, &text)
 }
 

@@ -20,6 +20,7 @@ use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
+use crate::local::links::{LinkOptions, NETWORK_DATAGRAM_BYTES};
 use crate::logging;
 use crate::process::runtime;
 use crate::process::signals::Stop;
@@ -86,8 +87,8 @@ pub(crate) struct Arguments {
     /// the slowest subscriber [default: 65536; fanout 4096]
     #[arg(long, value_name = "N", value_parser = values::number::<u64>)]
     in_flight: Option<u64>,
-    /// Number of distinct message keys, for `keys` and for `queue`, which then keeps each key's
-    /// messages in order [default: queue 0, keys 100000]
+    /// Number of distinct message keys, for `pub`, `e2e`, `keys` and `queue`. The key chooses the partition, and `queue`
+    /// keeps each key's messages in order [default: none; keys 100000]
     #[arg(long, value_name = "N", value_parser = values::number::<u32>)]
     keys: Option<u32>,
     /// Number of runs; the median run is reported, with the range of all runs
@@ -102,9 +103,12 @@ pub(crate) struct Arguments {
     /// servers must be installed
     #[arg(long, value_name = "BROKER", requires = "nodes", value_delimiter = ',')]
     against: Vec<Rival>,
-    /// Largest datagram of clients and brokers in bytes; ordinary networks support 1452 [default: 16384 on loopback]
+    /// Largest datagram of clients and brokers in bytes; ordinary networks support 1452 [default: 16384 on loopback; 1452
+    /// with `--rtt` or `--client-rtt`]
     #[arg(long, value_name = "BYTES", requires = "nodes", value_parser = values::bytes::<u16>)]
     mtu: Option<u16>,
+    #[command(flatten)]
+    links: LinkOptions,
     /// Write the report to this file as JSON
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -188,6 +192,7 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let params = arguments.params();
     params.validate()?;
     arguments.check_skeleton(&params)?;
+    arguments.check_links()?;
     for rival in &arguments.against {
         rival.check(&params)?;
     }
@@ -196,12 +201,13 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         let Some(mut run) = measured else {
             return Ok(Exit::Failed);
         };
+        arguments.describe_links(&mut run.report);
         // The results are printed even if the comparison or writing a file fails.
         let compared = old.as_ref().map(|old| {
             quorate_bench::compare(old, &run.report, arguments.threshold)
                 .map(|rows| run.report.compare = rows)
         });
-        summary::print(&run.report, &invocation.output)?;
+        summary::print(&run, &invocation.output)?;
         arguments.write_files(&run, old.as_ref())?;
         compared
             .transpose()
@@ -224,7 +230,7 @@ impl Arguments {
         };
         let overrides = self.overrides(params, invocation);
         let mut stop = Stop::listen()?;
-        let mut cluster = BenchCluster::prepare(nodes, &overrides)?;
+        let mut cluster = BenchCluster::prepare(nodes, &overrides, self.links, self.mtu)?;
         let settings = cluster.settings(&overrides);
         let running = async {
             cluster.start().await?;
@@ -300,7 +306,8 @@ impl Arguments {
     fn overrides(&self, params: &Params, invocation: &Invocation) -> Vec<(String, String)> {
         let mut overrides = invocation.overrides.clone();
         let mut add = |key: &str, value: String| overrides.push((key.to_owned(), value));
-        if let Some(mtu) = self.mtu {
+        let relayed = self.links.is_set().then_some(NETWORK_DATAGRAM_BYTES);
+        if let Some(mtu) = self.mtu.or(relayed) {
             add("client.datagram_bytes_max", mtu.to_string());
             add("limits.datagram_bytes_max", mtu.to_string());
         }
@@ -323,9 +330,43 @@ impl Arguments {
         }
     }
 
+    fn check_links(&self) -> Result<(), Failure> {
+        let (problem, help) = match self {
+            _ if !self.links.is_set() => return Ok(()),
+            Self { nodes: None, .. } => (
+                "need --nodes: the links of a running cluster cannot be changed",
+                "add --nodes 3, or give these options to `quorate dev`",
+            ),
+            _ if self.skeleton || !self.against.is_empty() => (
+                "cannot be combined with --against or --skeleton",
+                "only the links of Quorate would be slow; measure it alone",
+            ),
+            _ => return Ok(()),
+        };
+        Err(Failure::usage(format!("--rtt, --client-rtt and --loss {problem}")).with_help(help))
+    }
+
+    /// Adds delay and loss to the parameters of a report.
+    fn describe_links(&self, report: &mut Report) {
+        let ms = |time: Option<Duration>| time.map(|time| time.as_secs_f64() * 1e3);
+        let LinkOptions {
+            rtt,
+            client_rtt,
+            loss,
+        } = self.links;
+        if let Some(params) = report
+            .params
+            .as_object_mut()
+            .filter(|_| self.links.is_set())
+        {
+            let links = serde_json::json!({"rtt_ms": ms(rtt), "client_rtt_ms": ms(client_rtt), "loss_percent": loss});
+            params.insert("links".to_owned(), links);
+        }
+    }
+
     fn write_files(&self, run: &Run, old: Option<&Report>) -> Result<(), Failure> {
         if let Some(path) = &self.out {
-            files::save_report(path, &run.report)?;
+            files::save_report(path, run)?;
         }
         if let Some(path) = &self.hdr {
             files::save_latencies(path, run)?;

@@ -1,8 +1,8 @@
 //! Prints the report of a benchmark as text.
 
 use quorate_bench::{
-    Comparison, Connections, Failover, Growth, Latency, MemberCosts, MetricChange, Report, Results,
-    RivalMetric, RivalReport, SkeletonComparison, Spread, Tool, Usage,
+    Comparison, Connections, Costs, Failover, Growth, Latency, MemberCosts, MetricChange, Results,
+    RivalMetric, RivalReport, Run, SkeletonComparison, Spread, ThreadUsage, Tool, Usage,
 };
 
 use crate::failure::Failure;
@@ -10,12 +10,15 @@ use crate::output::quota_notes::rate_text;
 use crate::output::{Output, encoding};
 
 const MIB: f64 = 1024.0 * 1024.0;
+/// The text leaves out threads that used less of a core.
+const THREAD_CORES_MIN: f64 = 0.01;
 
 /// Prints the most important results first.
-pub(super) fn print(report: &Report, output: &Output) -> Result<(), Failure> {
+pub(super) fn print(run: &Run, output: &Output) -> Result<(), Failure> {
     if output.is_json() {
-        return output.object(report);
+        return output.object(&run.document());
     }
+    let report = &run.report;
     let results = &report.results;
     print_build(&report.tool, output)?;
     if let Some(connections) = &results.connections {
@@ -46,6 +49,9 @@ pub(super) fn print(report: &Report, output: &Output) -> Result<(), Failure> {
         ))?;
     }
     print_processes(&report.processes, output)?;
+    if let Some(costs) = run.costs() {
+        print_costs(costs, output)?;
+    }
     print_repeats(&report.repeats, output)?;
     if let Some(skeleton) = &report.skeleton {
         print_skeleton(skeleton, output)?;
@@ -242,6 +248,54 @@ fn print_processes(processes: &[Usage], output: &Output) -> Result<(), Failure> 
     table(output, &["process", "CPU, s", "RSS, MiB", "files"], rows)
 }
 
+fn print_costs(costs: &Costs, output: &Output) -> Result<(), Failure> {
+    let busy = costs
+        .threads
+        .iter()
+        .filter(|thread| thread.cores >= THREAD_CORES_MIN);
+    let row = |thread: &ThreadUsage| {
+        vec![
+            thread.process.clone(),
+            thread.name.clone(),
+            format!("{:.0}", thread.cores * 100.0),
+        ]
+    };
+    table(
+        output,
+        &["process", "thread", "% of a core"],
+        busy.map(row).collect(),
+    )?;
+    let figures = [
+        ("flushes per second, all brokers", costs.flushes_per_s),
+        ("flushes per message", costs.flushes_per_message),
+        (
+            "datagrams per message, this machine",
+            costs.datagrams_per_message,
+        ),
+        ("CPU per message, all brokers, µs", costs.cpu_us_per_message),
+        (
+            "CPU per message, busiest thread, µs",
+            costs.busiest_thread_us_per_message,
+        ),
+    ];
+    let row = |(name, value): (&str, Option<f64>)| {
+        vec![
+            name.to_owned(),
+            value.map_or_else(|| "unknown".to_owned(), format_cost),
+        ]
+    };
+    table(output, &["cost", ""], figures.map(row).into())
+}
+
+/// Costs range from thousands to thousandths.
+fn format_cost(value: f64) -> String {
+    match value {
+        100.0.. => grouped(value),
+        1.0.. => format!("{value:.2}"),
+        _ => format!("{value:.5}"),
+    }
+}
+
 fn print_repeats(repeats: &[Spread], output: &Output) -> Result<(), Failure> {
     let row = |spread: &Spread| {
         let values = [spread.median, spread.min, spread.max]
@@ -322,6 +376,7 @@ fn print_rival_report(rival_report: &RivalReport, output: &Output) -> Result<(),
 /// Formats a value with the unit that the metric's name contains.
 fn format_metric(metric: &str, value: f64) -> String {
     match metric {
+        _ if metric.starts_with("costs.") => format_cost(value),
         _ if metric.contains("_us") => format!("{:.3} ms", value / 1e3),
         _ if metric.contains("bytes") => format!("{:.1} MiB", value / MIB),
         // Large values need no decimals.

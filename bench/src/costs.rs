@@ -1,0 +1,110 @@
+//! What a message costs the brokers: flushes, datagrams, and the CPU time of each thread.
+
+use serde::Serialize;
+
+use crate::schema::Spread;
+
+/// What the brokers did during the measured time. A figure that could not be read is `None`.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Costs {
+    /// Flushes per second of all brokers together.
+    pub flushes_per_s: Option<f64>,
+    /// The same per acked message.
+    pub flushes_per_message: Option<f64>,
+    /// UDP datagrams that this machine sent per acked message.
+    pub datagrams_per_message: Option<f64>,
+    /// CPU time of all threads of all brokers per acked message.
+    pub cpu_us_per_message: Option<f64>,
+    /// CPU time of the busiest thread of any broker per acked message.
+    pub busiest_thread_us_per_message: Option<f64>,
+    /// The threads of the brokers that used CPU time, the busiest first.
+    pub threads: Vec<ThreadUsage>,
+}
+
+/// The CPU time of one thread of a broker.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct ThreadUsage {
+    /// The name of the broker.
+    pub process: String,
+    /// The name of the thread.
+    pub name: String,
+    /// CPU seconds per second; 1 is a whole core.
+    pub cores: f64,
+}
+
+/// The same per second, before the number of messages is known.
+#[derive(Debug)]
+pub(crate) struct Activity {
+    pub(crate) flushes_per_s: Option<f64>,
+    pub(crate) datagrams_per_s: Option<f64>,
+    pub(crate) threads: Vec<ThreadUsage>,
+}
+
+impl Activity {
+    pub(crate) fn costs(mut self, msgs_per_s: f64) -> Costs {
+        let each = |per_s: Option<f64>| Some(per_s? / msgs_per_s).filter(|cost| cost.is_finite());
+        self.threads
+            .sort_by(|left, right| right.cores.total_cmp(&left.cores));
+        let micros = || self.threads.iter().map(|thread| thread.cores * 1e6);
+        Costs {
+            flushes_per_s: self.flushes_per_s,
+            flushes_per_message: each(self.flushes_per_s),
+            datagrams_per_message: each(self.datagrams_per_s),
+            cpu_us_per_message: each(micros().reduce(|sum, one| sum + one)),
+            busiest_thread_us_per_message: each(micros().next()),
+            threads: self.threads,
+        }
+    }
+}
+
+/// The range of each figure that all runs have.
+pub(crate) fn spreads(runs: &[Option<&Costs>]) -> Vec<Spread> {
+    let spread = |name, figure: fn(&Costs) -> Option<f64>| {
+        let values: Option<_> = runs.iter().map(|costs| figure((*costs)?)).collect();
+        Spread::of(name, values?)
+    };
+    let spreads = [
+        spread("costs.flushes_per_s", |costs| costs.flushes_per_s),
+        spread("costs.flushes_per_message", |costs| {
+            costs.flushes_per_message
+        }),
+        spread("costs.datagrams_per_message", |costs| {
+            costs.datagrams_per_message
+        }),
+        spread("costs.cpu_us_per_message", |costs| costs.cpu_us_per_message),
+        spread("costs.busiest_thread_us_per_message", |costs| {
+            costs.busiest_thread_us_per_message
+        }),
+    ];
+    spreads.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn activity() -> Activity {
+        let thread = |cores| ThreadUsage {
+            process: "broker-1".to_owned(),
+            name: "net".to_owned(),
+            cores,
+        };
+        Activity {
+            flushes_per_s: Some(500.0),
+            datagrams_per_s: None,
+            threads: vec![thread(0.25), thread(0.5)],
+        }
+    }
+
+    #[test]
+    fn costs_are_divided_by_the_rate_of_messages() {
+        let costs = activity().costs(1_000.0);
+        assert_eq!(costs.flushes_per_message, Some(0.5));
+        assert_eq!(costs.datagrams_per_message, None);
+        assert_eq!(costs.cpu_us_per_message, Some(750.0));
+        assert_eq!(costs.busiest_thread_us_per_message, Some(500.0));
+        assert_eq!(activity().costs(0.0).flushes_per_message, None);
+    }
+}

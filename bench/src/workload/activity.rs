@@ -1,0 +1,102 @@
+//! Reads the counters of the brokers and of the machine at both ends of the measured time.
+
+use std::collections::BTreeMap;
+
+use quorate::{BrokerId, Client, DebugPart};
+
+use crate::clock::MonotonicTime;
+use crate::costs::{Activity, ThreadUsage};
+use crate::machine;
+use crate::params::Mode;
+use crate::workers::TargetConfig;
+use crate::workload::context::RunContext;
+
+const FLUSHES: &str = "quorate_fsync_latency_seconds_count ";
+
+struct Counters {
+    at: MonotonicTime,
+    /// Name and CPU seconds, by broker and thread id.
+    threads: BTreeMap<(String, u32), (String, f64)>,
+    datagrams: Option<u64>,
+    flushes: Option<Vec<(MonotonicTime, u64)>>,
+}
+
+/// What the brokers do between `from` and `until`. `None` for other brokers than Quorate, and for workloads that do not
+/// publish steadily for that time.
+pub(super) async fn measure(
+    context: &RunContext<'_>,
+    from: MonotonicTime,
+    until: MonotonicTime,
+) -> Option<Activity> {
+    let steady = matches!(
+        context.params.mode,
+        Mode::Pub | Mode::E2e | Mode::Fanout | Mode::Mixed | Mode::Keys | Mode::Soak
+    );
+    if !steady || !matches!(context.target, TargetConfig::Quorate { .. }) {
+        return None;
+    }
+    let cluster = context.environment.client.admin().cluster().await.ok()?;
+    let brokers: Vec<_> = cluster.brokers.iter().map(|broker| broker.id).collect();
+    let first = read(context, &brokers, from).await;
+    let last = read(context, &brokers, until).await;
+    let seconds = last.at.since(first.at).as_secs_f64();
+    let threads = last.threads.into_iter().filter_map(|(key, (name, cpu_s))| {
+        let before = first.threads.get(&key).map_or(0.0, |(_, cpu_s)| *cpu_s);
+        (cpu_s > before).then(|| ThreadUsage {
+            process: key.0,
+            name,
+            cores: (cpu_s - before) / seconds,
+        })
+    });
+    let flushes = first.flushes.zip(last.flushes).and_then(|(first, last)| {
+        first
+            .into_iter()
+            .zip(last)
+            .map(|(first, last)| per_second(first, last))
+            .sum()
+    });
+    let datagrams = first.datagrams.zip(last.datagrams);
+    Some(Activity {
+        flushes_per_s: flushes,
+        datagrams_per_s: datagrams
+            .and_then(|(before, after)| per_second((first.at, before), (last.at, after))),
+        threads: threads.collect(),
+    })
+}
+
+/// `None` if the counter went back, as it does when a broker restarts.
+fn per_second(first: (MonotonicTime, u64), last: (MonotonicTime, u64)) -> Option<f64> {
+    Some(last.1.checked_sub(first.1)? as f64 / last.0.since(first.0).as_secs_f64().max(1e-9))
+}
+
+async fn read(context: &RunContext<'_>, brokers: &[BrokerId], at: MonotonicTime) -> Counters {
+    tokio::time::sleep(at.since(MonotonicTime::now())).await;
+    let threads = context.servers.iter().flat_map(|server| {
+        let threads = machine::threads(server.pid).into_iter();
+        threads.map(|(id, name, cpu_s)| ((server.name.clone(), id), (name, cpu_s)))
+    });
+    Counters {
+        at: MonotonicTime::now(),
+        threads: threads.collect(),
+        datagrams: machine::datagrams_sent().filter(|_| context.has_local_servers()),
+        flushes: flushes(context.environment.client, brokers).await,
+    }
+}
+
+/// The flushes of each broker so far. `None` unless all brokers tell this client their metrics: only administrators may ask.
+async fn flushes(client: &Client, brokers: &[BrokerId]) -> Option<Vec<(MonotonicTime, u64)>> {
+    let mut asking = tokio::task::JoinSet::new();
+    for &broker in brokers {
+        let admin = client.admin();
+        asking.spawn(async move {
+            let metrics = admin.debug_report(broker, DebugPart::METRICS).await.ok()?;
+            let count = metrics
+                .text
+                .lines()
+                .find_map(|line| line.strip_prefix(FLUSHES))?;
+            Some((broker, (MonotonicTime::now(), count.parse().ok()?)))
+        });
+    }
+    let counts: Option<BTreeMap<_, _>> = asking.join_all().await.into_iter().collect();
+    Some(counts?.into_values().collect())
+}
