@@ -38,6 +38,9 @@ pub const FEATURE_QUOTAS: u64 = 16;
 /// The bit in `features` of a broker whose cluster has an id, and of a client that knows the frame [`ClusterIdentity`].
 pub const FEATURE_CLUSTER_ID: u64 = 32;
 
+/// The bit in `features` of a broker or client that knows the request `FIND_SPOOL` and the batches of spools.
+pub const FEATURE_SPOOLS: u64 = 128;
+
 /// The first bytes of the first body on a connection.
 const MAGIC: [u8; 4] = *b"QRT1";
 

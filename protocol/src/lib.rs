@@ -42,6 +42,7 @@ mod range_set;
 mod revocation;
 mod session;
 mod spelling;
+mod spool;
 mod stream;
 mod subscribe;
 mod topic_settings;
@@ -95,8 +96,8 @@ pub use group_admin::{
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart, retry_wait};
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_LEVELS, FEATURE_PATTERNS, FEATURE_QUOTAS, Hello, HelloAck,
-    HelloReject, PROTOCOL_VERSION,
+    FEATURE_FAILING_JOBS, FEATURE_LEVELS, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_SPOOLS, Hello,
+    HelloAck, HelloReject, PROTOCOL_VERSION,
 };
 pub use history::{HistoryEntryText, HistoryList, ListHistory};
 pub use ids::{
@@ -139,6 +140,7 @@ pub use revocation::{
 };
 pub use session::{InitProducer, MetadataReply, MetadataRequest, ProducerGranted};
 pub use spelling::{edit_distance, similar_names};
+pub use spool::{FindSpool, SpoolFound, SpoolPosition};
 pub use stream::{
     COMPACTED_KEY_BYTES_MAX, DELIVER_AT_HEADER, EXPIRES_HEADER, EndPosition, FindNewest,
     NEWEST_BYTES_MAX, NewestFound, NewestParams, ProduceParams, ReadParams, SlowPolicy, Start,

@@ -41,7 +41,8 @@ pub struct PublishHeader {
     /// Time limit for accepting the batch; 0 = default.
     pub deadline_ms: u32,
     /// Append the batch only if it gets this offset. With [`PublishHeader::EXPECT_NEWEST`]: only if the newest record of its key has
-    /// this offset, or the key has none if this is [`PublishHeader::NO_RECORD`].
+    /// this offset, or the key has none if this is [`PublishHeader::NO_RECORD`]. For the batch of a spool: only if this is the
+    /// [`mark`](crate::SpoolPosition::mark) of its position.
     pub expect_offset: Option<Offset>,
 }
 

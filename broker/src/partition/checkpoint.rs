@@ -11,7 +11,7 @@ use quorate_protocol::{
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::compaction::CompactionHistory;
 use crate::partition::cursors::Cursors;
-use crate::partition::dedup::{BatchFingerprint, BatchPosition, Dedup, WindowLimits};
+use crate::partition::dedup::{BatchFingerprint, BatchPosition, Dedup, Spools, WindowLimits};
 
 /// A state without positions of consumer groups. Every release can read it.
 const WITHOUT_CURSORS: u16 = 1;
@@ -20,6 +20,8 @@ const WITH_CURSORS: u16 = 2;
 const WITH_REMOVED: u16 = 3;
 /// The same, followed by the details of the cursors. From feature level 3 on.
 const WITH_DETAILS: u16 = 4;
+/// The same, followed by the positions of spools. From feature level 3 on.
+const WITH_SPOOLS: u16 = 5;
 
 /// What was removed from the log apart from whole segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,9 +33,12 @@ pub(crate) struct RemovedRecords {
 
 pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords) -> Bytes {
     let mut writer = Writer::default();
-    let has_details = cursors.has_details();
+    let spools = dedup.spools().read();
+    let has_details = cursors.has_details() || !spools.is_empty();
     if has_details || *removed != RemovedRecords::default() {
-        writer.u16(if has_details {
+        writer.u16(if !spools.is_empty() {
+            WITH_SPOOLS
+        } else if has_details {
             WITH_DETAILS
         } else {
             WITH_REMOVED
@@ -44,6 +49,9 @@ pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords)
         removed.compactions.encode(&mut writer);
         if has_details {
             cursors.encode_details(&mut writer);
+        }
+        if !spools.is_empty() {
+            spools.encode(&mut writer);
         }
     } else if cursors.is_empty() {
         writer.u16(WITHOUT_CURSORS);
@@ -67,7 +75,7 @@ pub(crate) fn decode(
     }
     let mut reader = Reader::new(state);
     let version = reader.u16()?;
-    if !(WITHOUT_CURSORS..=WITH_DETAILS).contains(&version) {
+    if !(WITHOUT_CURSORS..=WITH_SPOOLS).contains(&version) {
         return Err(CodecError::Version(version));
     }
     let dedup = Dedup::decode(&mut reader, window)?;
@@ -76,14 +84,17 @@ pub(crate) fn decode(
         _ => Cursors::decode(&mut reader)?,
     };
     let removed = match version {
-        WITH_REMOVED | WITH_DETAILS => RemovedRecords {
+        WITH_REMOVED.. => RemovedRecords {
             below: Offset::new(reader.u64()?),
             compactions: CompactionHistory::decode(&mut reader)?,
         },
         _ => none,
     };
-    if version == WITH_DETAILS {
+    if version >= WITH_DETAILS {
         cursors.decode_details(&mut reader)?;
+    }
+    if version >= WITH_SPOOLS {
+        *dedup.spools().write() = Spools::decode(&mut reader)?;
     }
     reader.finish()?;
     Ok((dedup, cursors, removed))
@@ -189,8 +200,8 @@ mod tests {
 
     #[test]
     fn state_of_another_version_is_refused_with_its_number() {
-        let refused = decode(&[5, 0], WindowLimits::new(0, 0)).map(drop);
-        assert_eq!(refused, Err(CodecError::Version(5)));
+        let refused = decode(&[99, 0], WindowLimits::new(0, 0)).map(drop);
+        assert_eq!(refused, Err(CodecError::Version(99)));
     }
 
     #[test]

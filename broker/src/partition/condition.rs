@@ -1,14 +1,15 @@
 //! Conditional appends: what a producer expects of the log at the moment of the append.
 
-use quorate_protocol::{DraftBatch, ErrorCode, Offset};
+use quorate_protocol::{DraftBatch, ErrorCode, Offset, SpoolPosition};
 
+use crate::partition::dedup::BatchFingerprint;
 use crate::partition::receipt::Refusal;
 use crate::partition::recent_keys::{RecentKeys, first_key};
 
 /// A batch is appended only if this holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// The first record of the batch gets this offset.
+    /// The first record of the batch gets this offset. For the batch of a spool: this is the mark of its position.
     End(Offset),
     /// The key of its record still has the expected newest record.
     Newest(NewestOfKey),
@@ -63,4 +64,21 @@ impl Condition {
         };
         Err(Refusal::new(ErrorCode::PRECONDITION_FAILED, detail))
     }
+}
+
+/// Checks that the batch of a spool follows its position in the partition. A batch that is sent twice does not.
+pub(crate) fn check_spool(
+    batch: &BatchFingerprint,
+    condition: Option<Condition>,
+    position: SpoolPosition,
+) -> Result<(), Refusal> {
+    let follows = condition == Some(Condition::End(position.mark()));
+    if follows && batch.base_sequence >= position.next {
+        return Ok(());
+    }
+    let detail = format!(
+        "the batch does not follow the position of its spool, sequence {} in epoch {}: ask for the position again",
+        position.next, position.epoch
+    );
+    Err(Refusal::new(ErrorCode::OUT_OF_ORDER_SEQUENCE, detail))
 }

@@ -15,7 +15,7 @@ use quorate_storage::{CompactionOrder, Entry, EntryKind};
 use crate::partition::batch_cache::BatchCache;
 use crate::partition::checkpoint;
 use crate::partition::checkpoint::RemovedRecords;
-use crate::partition::condition::Condition;
+use crate::partition::condition::{Condition, check_spool};
 use crate::partition::cursors::SharedCursors;
 use crate::partition::dedup::{BatchFingerprint, BatchPosition, Dedup, IdVerdict, SequenceVerdict};
 use crate::partition::progress::{Leadership, Progress};
@@ -90,7 +90,8 @@ impl PartitionMachine {
         progress: Arc<Progress>,
         cache: Arc<BatchCache>,
     ) -> Self {
-        let dedup = Dedup::new(rules.window);
+        let mut dedup = Dedup::new(rules.window);
+        dedup.share_spools(&progress.spools);
         Self {
             rules,
             dedup,
@@ -118,6 +119,13 @@ impl PartitionMachine {
             return Admission::Answer(Reply::Refused(refusal));
         }
         let fingerprint = BatchFingerprint::of_draft(&draft);
+        if fingerprint.producer.spool_owner().is_some() {
+            let position = self.dedup.spool_position(fingerprint.producer);
+            return match check_spool(&fingerprint, condition, position) {
+                Ok(()) => self.append_fresh(draft, fingerprint, None, early, entry),
+                Err(refusal) => Admission::Answer(Reply::Refused(refusal)),
+            };
+        }
         match self.dedup.check_sequence(&fingerprint) {
             SequenceVerdict::Fresh => {
                 self.append_fresh(draft, fingerprint, condition, early, entry)
@@ -379,6 +387,7 @@ impl StateMachine for PartitionMachine {
         let (dedup, cursors, removed) =
             decoded.map_err(|error| RestoreError(format!("checkpoint of a partition: {error}")))?;
         self.dedup = dedup;
+        self.dedup.share_spools(&self.progress.spools);
         *self.cursors.write() = cursors;
         self.progress.restore_deleted_below(removed.below);
         *self.progress.compactions.write() = removed.compactions;

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::metrics::{Counter, Metrics};
 use crate::partition::compaction::CompactionHistory;
+use crate::partition::dedup::Spools;
 use crate::replication::RaftRole;
 
 /// The role of a replica in its partition.
@@ -91,6 +92,8 @@ pub(crate) struct Progress {
     deleted_below: AtomicU64,
     /// The compaction passes recorded in the log.
     pub(crate) compactions: RwLock<CompactionHistory>,
+    /// The positions of spools, as far as the log is applied.
+    pub(crate) spools: Arc<RwLock<Spools>>,
 }
 
 impl Progress {
@@ -110,6 +113,7 @@ impl Progress {
             leadership: watch::Sender::new(leadership),
             deleted_below: AtomicU64::new(0),
             compactions: RwLock::default(),
+            spools: Arc::default(),
         }
     }
 

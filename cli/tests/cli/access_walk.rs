@@ -153,6 +153,7 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
         .to_bytes(),
         ClientRequest::DescribeTopic(..) => DescribeTopic { name: topic }.to_bytes(),
         ClientRequest::FindNewest(r, _) => FindNewest { topic: keys, ..r }.to_bytes(),
+        ClientRequest::FindSpool(r, _) => FindSpool { topic: walk, ..r }.to_bytes(),
         request => group_body(way, request, walk).unwrap_or(zeros),
     };
     (op, body)

@@ -6,7 +6,7 @@ use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
     access, admin, certificate, cluster, debug, gateway, group_admin, history, join, leases, quota,
-    revocation, session, stream,
+    revocation, session, spool, stream,
 };
 
 operations! {
@@ -155,6 +155,9 @@ operations! {
         /// A part of what the broker reports about itself for a debug bundle.
         DEBUG_REPORT = 88: DebugReport(debug::GetDebugReport) -> debug::DebugText,
             Read, ManageCluster, "debug.report", |_r| Resource::NONE;
+        /// How far a spool of this principal has come in a partition that the broker leads.
+        FIND_SPOOL = 94: FindSpool(spool::FindSpool) -> spool::SpoolFound,
+            Read, Publish, "publish", |r| Resource::NONE.in_topic_with_id(r.topic);
     }
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its callers.

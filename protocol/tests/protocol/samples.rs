@@ -216,6 +216,9 @@ structs! {
     DeleteRecords { name partition before dry_run }
     FindNewest { topic partition key }
     NewestFound { batch is_long }
+    FindSpool { topic partition spool }
+    SpoolFound { producer position maybe_evicted }
+    SpoolPosition { epoch next messages }
     RecordsDeleted { ranges }
     DeletedRange { partition from to }
     TopicDeleted { id }
@@ -499,6 +502,8 @@ wire_types! {
         DeleteRecords: "delete_records",
         FindNewest: "find_newest",
         NewestFound: "newest_found",
+        FindSpool: "find_spool",
+        SpoolFound: "spool_found",
         RecordsDeleted: "records_deleted",
         TopicDeleted: "topic_deleted",
         ListTopics: "list_topics",

@@ -179,5 +179,7 @@ pub fn run(input: &[u8]) {
         0xE0: ParkedList,
         0xE1: DropParked,
         0xE2: ForCaller,
+        0xF0: FindSpool,
+        0xF1: SpoolFound,
     });
 }

@@ -6,14 +6,19 @@
 mod fingerprint;
 mod position;
 mod producers;
+mod spools;
 mod window;
 
-use quorate_protocol::{HybridTime, LogIndex, MessageId};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use quorate_protocol::{HybridTime, LogIndex, MessageId, ProducerId, SpoolPosition};
 
 pub(crate) use fingerprint::BatchFingerprint;
 pub(crate) use position::BatchPosition;
 use producers::Producers;
 pub(crate) use producers::SequenceVerdict;
+pub(crate) use spools::Spools;
 pub use window::DEDUP_IDS_MAX;
 pub(crate) use window::{IdVerdict, IdWindow, WindowLimits};
 
@@ -47,6 +52,23 @@ impl Dedup {
     /// Compares a batch with those that its producer sent before.
     pub(crate) fn check_sequence(&self, fingerprint: &BatchFingerprint) -> SequenceVerdict {
         self.producers.check_sequence(fingerprint)
+    }
+
+    /// The position that the next batch of a spool has to follow.
+    pub(crate) fn spool_position(&self, producer: ProducerId) -> SpoolPosition {
+        self.producers.spool_position(producer)
+    }
+
+    /// The applied positions of spools.
+    pub(crate) fn spools(&self) -> &RwLock<Spools> {
+        &self.producers.spools
+    }
+
+    /// Moves the positions of spools to `shared`, and keeps them there.
+    pub(crate) fn share_spools(&mut self, shared: &Arc<RwLock<Spools>>) {
+        let spools = std::mem::take(&mut *self.producers.spools.write());
+        *shared.write() = spools;
+        self.producers.spools = Arc::clone(shared);
     }
 
     /// Adds the message ids of a batch that is about to be appended at `index`, unless one is a

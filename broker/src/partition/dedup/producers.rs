@@ -2,13 +2,16 @@
 //!
 //! The table is bounded, and only the log decides what is evicted: the producer with the oldest
 //! batch if there are too many, and each producer that wrote nothing for a week of log time.
+//! The positions of spools have a table of their own.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
 
-use quorate_protocol::{HybridTime, LogIndex, ProducerEpoch, ProducerId, Sequence};
+use parking_lot::RwLock;
+use quorate_protocol::{HybridTime, LogIndex, ProducerEpoch, ProducerId, Sequence, SpoolPosition};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
-use crate::partition::dedup::{BatchFingerprint, BatchPosition};
+use crate::partition::dedup::{BatchFingerprint, BatchPosition, Spools};
 
 /// Batches remembered per producer: as many as a producer may have in flight.
 pub(crate) const BATCHES_REMEMBERED: usize = 16;
@@ -76,9 +79,20 @@ pub(crate) struct Producers {
     in_flight: HashMap<ProducerId, VecDeque<InFlight>>,
     /// The same batches in the order of the log.
     order: VecDeque<(LogIndex, ProducerId)>,
+    /// The same on all replicas. Sessions read it too.
+    pub(super) spools: Arc<RwLock<Spools>>,
 }
 
 impl Producers {
+    /// The position of a spool after its batches in flight.
+    pub(crate) fn spool_position(&self, producer: ProducerId) -> SpoolPosition {
+        let applied = self.spools.read().find(producer).position;
+        let in_flight = self.in_flight.get(&producer).into_iter().flatten();
+        in_flight.fold(applied, |position, batch| {
+            moved(position, &batch.fingerprint)
+        })
+    }
+
     pub(crate) fn check_sequence(&self, fingerprint: &BatchFingerprint) -> SequenceVerdict {
         let in_flight = self.in_flight.get(&fingerprint.producer);
         let applied = self.applied.get(&fingerprint.producer);
@@ -167,7 +181,13 @@ impl Producers {
             self.order.pop_front();
             self.release(producer, VecDeque::pop_front);
         }
-        self.remember(index, fingerprint, position, log_time);
+        if fingerprint.producer.spool_owner().is_some() {
+            let mut spools = self.spools.write();
+            let before = spools.find(fingerprint.producer).position;
+            spools.set(fingerprint.producer, moved(before, &fingerprint));
+        } else {
+            self.remember(index, fingerprint, position, log_time);
+        }
         self.evict(log_time);
     }
 
@@ -272,6 +292,10 @@ impl Producers {
         }
         Ok(producers)
     }
+}
+
+fn moved(position: SpoolPosition, batch: &BatchFingerprint) -> SpoolPosition {
+    position.after(batch.epoch, batch.base_sequence, batch.count)
 }
 
 /// The sequence number after a batch.

@@ -8,8 +8,8 @@ use std::sync::atomic::AtomicU64;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_protocol::{
-    BrokerId, ByteSize, ConsumerGroupId, DraftBatch, ErrorCode, HybridTime, Offset, RecordBatch,
-    ReplicaId, Start, Term, Until,
+    BrokerId, ByteSize, ConsumerGroupId, DraftBatch, ErrorCode, HybridTime, Offset, ProducerId,
+    RecordBatch, ReplicaId, SpoolFound, Start, Term, Until,
 };
 use quorate_storage::{CompactionOrder, LogReader, ReadError};
 use tokio::sync::watch;
@@ -371,6 +371,16 @@ impl Partition {
         self.confirm().await?;
         let found = self.shared.reads.newest(key, now_micros).await;
         found.map_err(|error| self.report_damage(error))
+    }
+
+    /// The position of a spool, with all batches that were committed before the call. Cancel safe.
+    pub(crate) async fn find_spool(
+        &self,
+        producer: ProducerId,
+    ) -> Result<SpoolFound, PartitionReadError> {
+        self.serving()?;
+        self.confirm().await?;
+        Ok(self.shared.progress.spools.read().find(producer))
     }
 
     /// Reports damage. If there are other replicas, the error becomes `NotServing`, so that the reader

@@ -3,3 +3,4 @@
 mod answers;
 mod model;
 mod pair;
+mod spools;

@@ -24,6 +24,8 @@ use crate::session::stream::credit::{CreditBudget, CreditLease};
 use crate::session::stream::{Refusal, Stream};
 use crate::transport::{Connection, ConnectionLost};
 
+/// The feature level from which partitions store the positions of spools.
+const SPOOLS_LEVEL: u16 = 3;
 /// A producer id may have been assigned through another broker a moment ago. This broker looks it
 /// up every `OWNER_LOOKUP_INTERVAL`, at most `OWNER_LOOKUPS_MAX` times, until its metadata has
 /// caught up.
@@ -386,6 +388,19 @@ impl Session {
         }
         let detail = format!("producer id {producer} was not assigned to this principal");
         Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail))
+    }
+
+    /// Checks that this principal may publish under a producer id: it was assigned to it, or is that of one of its spools.
+    pub(crate) async fn check_producer(&self, producer: ProducerId) -> Result<(), Refusal> {
+        let Some(owner) = producer.spool_owner() else {
+            return self.check_owner(producer).await;
+        };
+        if ProducerId::of_spool(self.principal.get(), 0).spool_owner() != Some(owner) {
+            let detail = format!("producer id {producer} belongs to a spool of another principal");
+            return Err(Refusal::new(ErrorCode::AUTHORIZATION_FAILED, detail));
+        }
+        let metadata = self.service.metadata();
+        Ok(metadata.require_feature_level(SPOOLS_LEVEL).await?)
     }
 }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use quorate_protocol::{
     ClusterIdentity, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,
-    FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, Hello, HelloAck, HelloReject,
-    HybridTime, Limits, Message, Text,
+    FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_SPOOLS, Hello, HelloAck,
+    HelloReject, HybridTime, Limits, Message, Text,
 };
 
 use crate::auth::{Requester, Role};
@@ -140,6 +140,7 @@ fn negotiate(
                 | FEATURE_FAILING_JOBS
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
+                | FEATURE_SPOOLS
                 | service
                     .topology()
                     .cluster_id()

@@ -91,7 +91,7 @@ async fn accept(
 ) -> Result<(Partition, ProduceParams), StreamError> {
     let params: ProduceParams = open::params(opened)?;
     let partition = open::target(session, opened, Permission::Publish)?;
-    session.check_owner(params.producer).await?;
+    session.check_producer(params.producer).await?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
     Ok((partition, params))
 }

@@ -8,6 +8,7 @@ mod groups;
 mod join;
 mod quotas;
 mod running;
+mod spools;
 mod topics;
 
 use std::sync::Arc;
@@ -149,6 +150,7 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::ListTopics(_, rpc) => rpc.reply(&topics::list(session).await),
         R::DescribeTopic(r, rpc) => rpc.reply(&topics::describe(session, r).await?),
         R::FindNewest(r, rpc) => rpc.reply(&newest::find(session, r).await?),
+        R::FindSpool(r, rpc) => rpc.reply(&spools::find(session, *r).await?),
         R::ListGroups(r, rpc) => rpc.reply(&groups::list(session, r, false).await),
         R::ListGroupPage(r, rpc) => rpc.reply(&groups::list(session, r, true).await),
         R::DescribeGroup(r, rpc) => rpc.reply(&groups::describe(session, r).await?),
