@@ -54,23 +54,24 @@ async fn keep_connected(hub: &Arc<Hub>, peer: &Arc<Peer>) {
 
 /// One attempt to connect. It is restarted when the peer connects to this broker: the first packets
 /// may have been lost while the peer was starting, and QUIC would repeat them late.
+///
+/// It is restarted only once. On a long link each broker's new attempt would otherwise restart the
+/// other's before that is complete.
 async fn attempt(hub: &Hub, peer: &Peer) -> Result<DialledConnection, Disconnect> {
-    loop {
-        let began = hub.now();
-        let connecting = connect(hub, peer, PeerPurpose::RAFT);
-        let restart = async {
-            loop {
-                peer.redial.notified().await;
-                if hub.now().saturating_sub(began) > RESTART_AFTER {
-                    return;
-                }
+    let began = hub.now();
+    let restart = async {
+        loop {
+            peer.redial.notified().await;
+            if hub.now().saturating_sub(began) > RESTART_AFTER {
+                return;
             }
-        };
-        tokio::select! {
-            outcome = connecting => return outcome,
-            () = restart => {}
         }
+    };
+    tokio::select! {
+        outcome = connect(hub, peer, PeerPurpose::RAFT) => return outcome,
+        () = restart => {}
     }
+    connect(hub, peer, PeerPurpose::RAFT).await
 }
 
 /// Connects to a peer and checks its identity.
