@@ -93,7 +93,7 @@ pub(super) fn compute(
     let measurable = !brokers.is_empty() && msgs_per_s > 0.0;
     let results = Results {
         open_loop: params.rate > 0.0,
-        saturated: params.rate > 0.0 && !on_schedule,
+        saturated: msgs_per_s < ACHIEVED_MIN * params.rate,
         sent: counts.sent,
         acked: counts.acked,
         received: counts.received,
