@@ -26,7 +26,7 @@ use crate::record::Record;
 use crate::renewal::{CertificateRenewer, RenewCertificate};
 use crate::requester;
 use crate::requester::OpenRequester;
-use crate::stats::{CloseReport, Stats};
+use crate::stats::{CloseReport, LinkStats, Stats};
 use crate::table::OpenTable;
 use crate::timers::Timers;
 
@@ -225,6 +225,22 @@ impl Client {
         let core = &self.handle.core;
         let in_flight = u64::try_from(core.budget.used()).unwrap_or(u64::MAX);
         core.counters.read(in_flight)
+    }
+
+    /// Sends a request that needs no permission to any broker, and waits for the answer.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// No broker answers within `client.request_timeout_ms`.
+    pub async fn ping(&self) -> Result<()> {
+        self.handle.core.refresh_brokers().await
+    }
+
+    /// Round-trip time and lost packets of each open connection to a broker. Does not wait.
+    #[must_use]
+    pub fn links(&self) -> Vec<LinkStats> {
+        self.handle.core.pool.link_stats()
     }
 
     /// Replaces `client.cert_file` with a new certificate for the same name and private key. Await

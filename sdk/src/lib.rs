@@ -93,5 +93,5 @@ pub use reader::{Read, ReadStream};
 pub use record::{Cursor, Gap, GapReason, Headers, Page, Receipt, Record};
 pub use renewal::{RenewCertificate, RenewedCertificate};
 pub use requester::{Ask, OpenRequester, Requester};
-pub use stats::{CloseReport, Stats};
+pub use stats::{CloseReport, LinkStats, Stats};
 pub use table::{OpenTable, Table};

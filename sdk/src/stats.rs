@@ -1,6 +1,9 @@
 //! Counters of a client.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use quorate_protocol::BrokerId;
 
 /// Counters of a client since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,6 +29,20 @@ pub struct Stats {
     pub bytes_received: u64,
     /// Bytes of messages that are accepted and not yet answered.
     pub in_flight_bytes: u64,
+}
+
+/// Measurements of the connection to one broker, since it was opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LinkStats {
+    /// The broker.
+    pub broker: BrokerId,
+    /// The shortest round-trip time.
+    pub rtt_min: Duration,
+    /// Packets that this client has sent.
+    pub packets_sent: u64,
+    /// Those of them that were lost.
+    pub packets_lost: u64,
 }
 
 /// The results of the accepted messages while a client or a producer was being closed.

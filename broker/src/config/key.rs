@@ -103,7 +103,7 @@ const fn key(
 }
 
 /// Every key, grouped by section.
-pub(crate) static KEYS: [Key; 61] = [
+pub(crate) static KEYS: [Key; 63] = [
     key(
         ("node", "id"),
         number(Unit::One, 1, 65_535),
@@ -259,6 +259,12 @@ pub(crate) static KEYS: [Key; 61] = [
         "Maximum number of bytes of records in one replication message.",
     ),
     key(
+        ("raft", "window_bytes"),
+        number(Unit::Byte, MIB, 64 * MIB),
+        KeyDefault::Value("8MiB"),
+        "Bytes of records that another broker may send to this one in a round trip. Set it to the same value on all brokers.",
+    ),
+    key(
         ("raft", "preferred_leader"),
         Form::Word(&["true", "false"]),
         KeyDefault::Value("true"),
@@ -317,6 +323,12 @@ pub(crate) static KEYS: [Key; 61] = [
         number(Unit::Byte, 1_200, 16 * KIB),
         KeyDefault::Value("16KiB"),
         "The largest UDP datagram that path MTU discovery tries. Only loopback carries the maximum.",
+    ),
+    key(
+        ("limits", "congestion"),
+        Form::Word(&["cubic", "bbr"]),
+        KeyDefault::Value("cubic"),
+        "Congestion control of what this broker sends to clients and brokers. bbr is for long links that lose packets.",
     ),
     key(
         ("limits", "partitions_per_topic_max"),

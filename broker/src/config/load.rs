@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use quorate_protocol::BrokerId;
+use quorate_net::Congestion;
+use quorate_protocol::{BrokerId, ByteSize};
 
 use crate::config::error::ConfigError;
 use crate::config::files::read_text;
@@ -104,6 +105,16 @@ impl Config {
     pub(crate) fn peer_addresses(&self) -> BTreeMap<BrokerId, String> {
         let peers = self.peers.iter();
         peers.map(|peer| (peer.id, peer.address.clone())).collect()
+    }
+
+    /// The value of `raft.window_bytes`.
+    pub(crate) fn raft_window(&self) -> ByteSize {
+        self.settings.size("raft.window_bytes")
+    }
+
+    /// The value of `limits.congestion`.
+    pub(crate) fn congestion(&self) -> Congestion {
+        Congestion::named(self.settings.text("limits.congestion")).unwrap_or_default()
     }
 
     /// The effective configuration as TOML, each line with its source.

@@ -332,8 +332,8 @@ impl Startup {
             },
             timings: transport::Timings::of_peers(),
         };
-        let endpoint =
-            PeerEndpoint::bind(config, self.parts(socket)).map_err(StartError::PeerListen)?;
+        let endpoint = PeerEndpoint::bind_with(config, self.links(), self.parts(socket))
+            .map_err(StartError::PeerListen)?;
         let node = &self.config.node;
         let identity = self.data.identity();
         let known = starting_point.origin.as_ref().map(ClusterOrigin::seeds);
@@ -364,7 +364,11 @@ impl Startup {
 
     /// `used`: the data directory holds replicas, and with them their votes.
     fn start_groups(&self, peers: &Peers, used: bool) -> Result<RaftGroups, StartError> {
-        let config = replication_config(&self.config.raft, self.environment.memory);
+        let config = replication_config(
+            &self.config.raft,
+            self.config.raft_window(),
+            self.environment.memory,
+        );
         let state_log = |name| self.data.state_log(name, used);
         let metadata = self.replication(state_log("metadata"), peers, Channel::METADATA);
         let metadata = Replication::start(metadata, config.clone())?;
@@ -508,7 +512,15 @@ impl Startup {
             limits: transport::Limits::from(&self.config.limits),
             timings: transport::Timings::default(),
         };
-        Ok(Listener::bind(config, self.parts(socket))?)
+        Ok(Listener::bind_with(
+            config,
+            self.links(),
+            self.parts(socket),
+        )?)
+    }
+
+    fn links(&self) -> transport::LinkSettings {
+        transport::LinkSettings::from(&self.config)
     }
 
     fn parts(&self, socket: Socket) -> transport::EndpointParts {

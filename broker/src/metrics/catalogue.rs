@@ -188,6 +188,10 @@ catalogue! {
     tls_not_after_seconds: Labelled<Gauge> = Labelled::default(),
     /// QUIC packets that were sent and lost.
     quic_lost_packets: Counter = Counter::default(),
+    /// Packets sent on the current connection to another broker, by `peer`.
+    peer_packets_sent: Labelled<Gauge> = Labelled::default(),
+    /// Those of them that were lost, by `peer`.
+    peer_packets_lost: Labelled<Gauge> = Labelled::default(),
     /// Round trip time of client connections, measured with each ping.
     quic_rtt_seconds: Histogram = Histogram::of_times(),
     /// Size of the UDP socket's receive buffer, by `plane`.

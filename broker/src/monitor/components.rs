@@ -99,7 +99,16 @@ impl Components {
         );
         offsets.clear();
         trips.clear();
-        for (peer, state) in self.peers.states().borrow().iter() {
+        let (sent, lost) = (&metrics.peer_packets_sent, &metrics.peer_packets_lost);
+        sent.clear();
+        lost.clear();
+        let states = Arc::clone(&self.peers.states().borrow());
+        for (peer, state) in states.iter() {
+            if let Some(stats) = self.peers.stats(*peer) {
+                let peer = peer.to_string();
+                sent.of("peer", &peer).set(float(stats.sent_packets));
+                lost.of("peer", &peer).set(float(stats.lost_packets));
+            }
             // The clock of a broker is unknown until the first probe.
             if state.clock_error_us < u64::MAX {
                 let peer = peer.to_string();

@@ -18,7 +18,7 @@ use crate::peers::peer::{ControlFrame, Peer};
 use crate::peers::settings::{Config, Environment, Member};
 use crate::peers::states::PeerStates;
 use crate::peers::{accept, dial, monitor, snapshots};
-use crate::transport::{FrameReceiver, FrameSender, PeerEndpoint};
+use crate::transport::{ConnectionStats, FrameReceiver, FrameSender, PeerEndpoint};
 
 /// The other brokers of the cluster. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -44,6 +44,17 @@ impl Peers {
     /// Ticks once per `period`, at the same time as the other tickers of this broker, so that it wakes once for all of them.
     pub(crate) fn ticker(&self, period: Duration) -> Interval {
         self.0.ticker(period)
+    }
+
+    /// The round trip above which a link raises an alarm.
+    pub(crate) fn round_trip_max(&self) -> Duration {
+        self.0.endpoint.links().round_trip_max
+    }
+
+    /// The statistics of the connection on which this broker sends to `to`, if it is open.
+    pub(crate) fn stats(&self, to: BrokerId) -> Option<ConnectionStats> {
+        let connection = self.0.peer(to)?.dialled.lock().as_ref()?.upgrade()?;
+        Some(connection.stats())
     }
 
     /// Replaces the member list: brokers that are not on it are disconnected and refused.

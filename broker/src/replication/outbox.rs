@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_protocol::{BrokerId, GroupId, PeerBody, PeerMessage, ReplicaId};
 
@@ -15,11 +16,22 @@ pub trait PeerSender: Debug + Send + Sync {
     /// Never waits. Messages that cannot be sent are dropped, and the broker is reported to
     /// [`MessageReceiver::lost`](crate::peers::MessageReceiver::lost).
     fn send(&self, to: BrokerId, lane: Lane, messages: Vec<PeerMessage>);
+
+    /// The longest round trip to any other broker.
+    fn longest_round_trip(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 impl PeerSender for (Peers, Channel) {
     fn send(&self, to: BrokerId, lane: Lane, messages: Vec<PeerMessage>) {
         self.0.send(to, self.1, lane, messages);
+    }
+
+    fn longest_round_trip(&self) -> Duration {
+        let states = self.0.states();
+        let longest = states.borrow().values().map(|peer| peer.rtt).max();
+        longest.unwrap_or_default()
     }
 }
 
@@ -41,6 +53,12 @@ impl Outbox {
             waiting: BTreeMap::new(),
             undeliverable: Vec::new(),
         }
+    }
+
+    pub(super) fn longest_round_trip(&self) -> Duration {
+        self.sender
+            .as_ref()
+            .map_or(Duration::ZERO, |sender| sender.longest_round_trip())
     }
 
     pub(super) fn put(&mut self, message: PeerMessage) {

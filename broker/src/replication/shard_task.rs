@@ -24,7 +24,7 @@ use crate::replication::shard::input::{Input, PeerEvent};
 use crate::replication::shard::{INPUTS_MAX, Shard};
 use crate::replication::snapshot::transfers::SnapshotTransfers;
 
-/// Ticks between attempts to write to a full disk.
+/// Ticks between attempts to write to a full disk, and between updates of the round trip.
 const RETRY_TICKS: u32 = 20;
 /// Turns after which messages are sent and the task yields.
 const TURNS_MAX: usize = 8;
@@ -101,6 +101,9 @@ impl<M: StateMachine> ShardTask<M> {
         self.ticks = self.ticks.wrapping_add(1);
         if self.ticks.is_multiple_of(RETRY_TICKS) {
             self.parts.io.retry();
+            self.parts
+                .shard
+                .set_round_trip(self.parts.outbox.longest_round_trip());
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics, CubicConfig};
+use quinn::congestion::{Controller, ControllerFactory, ControllerMetrics};
 use quinn::{Endpoint, VarInt};
 use quinn_proto::RttEstimator;
 
@@ -36,16 +36,16 @@ impl EndpointClosing {
     }
 }
 
-/// Makes CUBIC controllers whose window is unlimited once the connection or its endpoint closes.
+/// Makes controllers whose window is unlimited once the connection or its endpoint closes.
 pub(crate) struct CloseableFactory {
-    pub(crate) cubic: Arc<CubicConfig>,
+    pub(crate) inner: Arc<dyn ControllerFactory + Send + Sync>,
     pub(crate) endpoint: EndpointClosing,
 }
 
 impl ControllerFactory for CloseableFactory {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
         Box::new(CloseableController {
-            control: Arc::clone(&self.cubic).build(now, current_mtu),
+            control: Arc::clone(&self.inner).build(now, current_mtu),
             closing: Arc::default(),
             endpoint: self.endpoint.clone(),
         })

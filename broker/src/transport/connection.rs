@@ -12,7 +12,7 @@ use crate::auth::{Credential, Principal};
 use crate::clock::Clock;
 use crate::transport::admission::{STREAMS_PER_SECOND, StreamAdmission, StreamRate};
 use crate::transport::connection_lost::ConnectionLost;
-use crate::transport::quic::{CLIENT, receive_window};
+use crate::transport::quic::client_window;
 use crate::transport::receiver::FrameReceiver;
 use crate::transport::sender::FrameSender;
 use crate::transport::settings::Timings;
@@ -34,6 +34,8 @@ pub struct Connection {
     serial: Box<str>,
     batch_bytes_max: u32,
     stream_rate: Mutex<StreamRate>,
+    /// The streams that the client may open, and the window of the connection.
+    window: Mutex<(u32, VarInt)>,
 }
 
 impl Connection {
@@ -57,6 +59,7 @@ impl Connection {
             serial,
             batch_bytes_max,
             stream_rate: Mutex::new(stream_rate),
+            window: Mutex::default(),
         }
     }
 
@@ -146,9 +149,22 @@ impl Connection {
     /// Lets the client have `streams` streams open at a time, with the connection window they need.
     /// Called once, with HelloAck.
     pub fn raise_limits(&self, streams: u32) {
-        let quinn = &self.shared.quinn;
-        quinn.set_receive_window(receive_window(streams, CLIENT.stream_window));
-        quinn.set_max_concurrent_bi_streams(VarInt::from_u32(streams));
+        self.window.lock().0 = streams;
+        self.allow_producers(0, 0);
+        self.shared
+            .quinn
+            .set_max_concurrent_bi_streams(VarInt::from_u32(streams));
+    }
+
+    /// Widens the connection window for `producers` PRODUCE streams, on which the client may leave `bytes` unread in all.
+    pub fn allow_producers(&self, producers: u64, bytes: u64) {
+        let (streams, window) = &mut *self.window.lock();
+        let needed = client_window(*streams, producers, bytes);
+        // It never shrinks: quinn grants each increase at once, also after a decrease that has not taken effect.
+        if needed > *window {
+            *window = needed;
+            self.shared.quinn.set_receive_window(needed);
+        }
     }
 
     /// Closes the connection and all its streams. `text` becomes part of the client's error

@@ -18,6 +18,7 @@ use crate::transport::congestion::EndpointClosing;
 use crate::transport::plane::Plane;
 use crate::transport::quic::Path;
 use crate::transport::runtime::TrackedRuntime;
+use crate::transport::settings::LinkSettings;
 use crate::transport::socket::Socket;
 use crate::transport::tls::TlsConfigError;
 use crate::transport::{quic, stateless_reset};
@@ -63,6 +64,7 @@ pub(crate) struct EndpointSpec<'a> {
     pub(crate) tls: &'a Arc<BrokerTls>,
     pub(crate) idle: Duration,
     pub(crate) datagram_bytes_max: u16,
+    pub(crate) links: LinkSettings,
 }
 
 /// The configurations of accepted connections. They are rebuilt after the certificates have
@@ -72,6 +74,7 @@ pub(crate) struct AcceptConfigs {
     tls: Arc<BrokerTls>,
     idle: Duration,
     datagram_bytes_max: u16,
+    links: LinkSettings,
     clock: Arc<dyn Clock>,
     closing: EndpointClosing,
     /// The certificates that the two configurations were built from.
@@ -88,8 +91,9 @@ impl AcceptConfigs {
                 idle: spec.idle,
                 loopback,
                 datagram_bytes_max: spec.datagram_bytes_max,
+                links: spec.links,
             };
-            let profile = quic::accepted_profile(spec.plane);
+            let profile = quic::accepted_profile(spec.plane, spec.links);
             let tls = Arc::clone(&made_with.accept(spec.plane).config);
             let clock = Arc::clone(clock);
             let closing = closing.clone();
@@ -102,6 +106,7 @@ impl AcceptConfigs {
             tls: Arc::clone(spec.tls),
             idle: spec.idle,
             datagram_bytes_max: spec.datagram_bytes_max,
+            links: spec.links,
             clock: Arc::clone(clock),
             closing: closing.clone(),
             made_with,
@@ -118,6 +123,7 @@ impl AcceptConfigs {
                 tls: &self.tls,
                 idle: self.idle,
                 datagram_bytes_max: self.datagram_bytes_max,
+                links: self.links,
             };
             *self = Self::new(&spec, &self.clock, &self.closing);
         }

@@ -20,7 +20,7 @@ use crate::transport::handshake::Handshaker;
 use crate::transport::metrics::PlaneMetrics;
 use crate::transport::plane::Plane;
 use crate::transport::refusal_log::RefusalLog;
-use crate::transport::settings::{Limits, Timings};
+use crate::transport::settings::{Limits, LinkSettings, Timings};
 use crate::transport::shared_connection::AuthenticatedConnection;
 
 /// The settings of the client plane's listener.
@@ -56,6 +56,15 @@ impl Listener {
     /// # Errors
     /// The certificates or the socket cannot be used.
     pub fn bind(config: ListenerConfig, parts: EndpointParts) -> Result<Self, BindError> {
+        Self::bind_with(config, LinkSettings::default(), parts)
+    }
+
+    /// Like [`Self::bind`], with settings for long links.
+    pub(crate) fn bind_with(
+        config: ListenerConfig,
+        links: LinkSettings,
+        parts: EndpointParts,
+    ) -> Result<Self, BindError> {
         let tracker = parts.tracker.clone();
         let clock = parts.clock.clone();
         let metrics = Arc::new(PlaneMetrics::new(Plane::Client, Arc::clone(&parts.metrics)));
@@ -64,6 +73,7 @@ impl Listener {
             tls: &config.tls,
             idle: config.timings.idle,
             datagram_bytes_max: config.limits.datagram_bytes_max,
+            links,
         };
         let bound = bind(&spec, parts)?;
         let (sender, accepted) = mpsc::channel(ACCEPTED_MAX);

@@ -49,6 +49,7 @@ pub use crate::transport::peer_endpoint::{DialError, PeerConfig, PeerEndpoint, T
 pub use crate::transport::receiver::{FrameReceiver, ReceiveError};
 pub use crate::transport::sampler::Sampler;
 pub use crate::transport::sender::{FrameSender, SendError};
+pub(crate) use crate::transport::settings::LinkSettings;
 pub use crate::transport::settings::{Limits, Timings};
 pub use crate::transport::shared_connection::ConnectionStats;
 pub use crate::transport::socket::Socket;

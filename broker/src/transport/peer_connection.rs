@@ -24,6 +24,7 @@ use crate::transport::shared_connection::{
 pub struct PeerConnection {
     shared: Arc<SharedConnection>,
     name: Arc<str>,
+    stream_window: u32,
 }
 
 /// Refers to a connection without keeping it open.
@@ -31,6 +32,7 @@ pub struct PeerConnection {
 pub struct WeakPeerConnection {
     shared: Weak<SharedConnection>,
     name: Arc<str>,
+    stream_window: u32,
 }
 
 impl WeakPeerConnection {
@@ -40,6 +42,7 @@ impl WeakPeerConnection {
         Some(PeerConnection {
             shared: self.shared.upgrade()?,
             name: self.name.clone(),
+            stream_window: self.stream_window,
         })
     }
 }
@@ -55,11 +58,13 @@ impl PeerConnection {
         authenticated: AuthenticatedConnection,
         clock: Arc<dyn Clock>,
         timings: Timings,
+        stream_window: u32,
     ) -> Self {
         let name = authenticated.principal.name().into();
         Self {
             shared: SharedConnection::new(authenticated, clock, timings),
             name,
+            stream_window,
         }
     }
 
@@ -96,7 +101,7 @@ impl PeerConnection {
     /// Lets the other side open all streams that a connection has. Called once, with PeerHelloAck.
     pub fn raise_limits(&self) {
         let quinn = &self.shared.quinn;
-        quinn.set_receive_window(receive_window(PEER_STREAMS, quic::PEER.stream_window));
+        quinn.set_receive_window(receive_window(PEER_STREAMS, self.stream_window));
         quinn.set_max_concurrent_bi_streams(VarInt::from_u32(PEER_STREAMS));
     }
 
@@ -122,6 +127,7 @@ impl PeerConnection {
         WeakPeerConnection {
             shared: Arc::downgrade(&self.shared),
             name: self.name.clone(),
+            stream_window: self.stream_window,
         }
     }
 

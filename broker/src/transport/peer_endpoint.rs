@@ -28,7 +28,7 @@ use crate::transport::plane::Plane;
 use crate::transport::quic;
 use crate::transport::quic::Path;
 use crate::transport::refusal_log::RefusalLog;
-use crate::transport::settings::{Limits, Timings};
+use crate::transport::settings::{Limits, LinkSettings, Timings};
 use crate::transport::shared_connection::AuthenticatedConnection;
 
 /// The server name in the TLS handshake. It identifies no broker: the URI in the certificate does.
@@ -108,6 +108,7 @@ pub struct PeerEndpoint {
     clock: Arc<dyn Clock>,
     timings: Timings,
     datagram_bytes_max: u16,
+    links: LinkSettings,
     metrics: Arc<PlaneMetrics>,
 }
 
@@ -126,6 +127,15 @@ impl PeerEndpoint {
     /// # Errors
     /// The certificates or the socket cannot be used.
     pub fn bind(config: PeerConfig, parts: EndpointParts) -> Result<Self, BindError> {
+        Self::bind_with(config, LinkSettings::default(), parts)
+    }
+
+    /// Like [`Self::bind`], with settings for long links.
+    pub(crate) fn bind_with(
+        config: PeerConfig,
+        links: LinkSettings,
+        parts: EndpointParts,
+    ) -> Result<Self, BindError> {
         let tracker = parts.tracker.clone();
         let clock = parts.clock.clone();
         let metrics = Arc::new(PlaneMetrics::new(Plane::Peer, Arc::clone(&parts.metrics)));
@@ -134,6 +144,7 @@ impl PeerEndpoint {
             tls: &config.tls,
             idle: config.timings.idle,
             datagram_bytes_max: config.limits.datagram_bytes_max,
+            links,
         };
         let bound = bind(&spec, parts)?;
         let datagram_bytes_max = config.limits.datagram_bytes_max;
@@ -164,6 +175,7 @@ impl PeerEndpoint {
             clock,
             timings: config.timings,
             datagram_bytes_max,
+            links,
             metrics,
         })
     }
@@ -178,6 +190,11 @@ impl PeerEndpoint {
     #[must_use]
     pub fn name(&self) -> &str {
         self.tls.name()
+    }
+
+    /// The settings for long links.
+    pub(crate) const fn links(&self) -> LinkSettings {
+        self.links
     }
 
     /// Notified when the certificates are replaced.
@@ -212,14 +229,15 @@ impl PeerEndpoint {
             })
         })?;
         let handshake = |lost| DialError::Handshake { address, lost };
-        let profile = match traffic {
-            Traffic::Replication => quic::PEER_DIALLED,
-            Traffic::Snapshots => quic::SNAPSHOT_DIALLED,
-        };
+        let profile = quic::dialled_profile(match traffic {
+            Traffic::Replication => self.links.peer_window,
+            Traffic::Snapshots => self.links.peer_window.max(quic::SNAPSHOT_WINDOW_MIN),
+        });
         let path = Path {
             idle: self.timings.idle,
             loopback: address.ip().to_canonical().is_loopback(),
             datagram_bytes_max: self.datagram_bytes_max,
+            links: self.links,
         };
         let tls = Arc::clone(&self.tls.current().dial);
         let closing = self.closing.clone();
@@ -274,7 +292,12 @@ impl PeerEndpoint {
     }
 
     fn connection(&self, authenticated: AuthenticatedConnection) -> PeerConnection {
-        PeerConnection::new(authenticated, self.clock.clone(), self.timings.clone())
+        PeerConnection::new(
+            authenticated,
+            self.clock.clone(),
+            self.timings.clone(),
+            self.links.peer_window,
+        )
     }
 
     /// The first address that this socket can send to.

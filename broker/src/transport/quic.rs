@@ -1,12 +1,14 @@
 //! The QUIC settings of each plane.
 //!
-//! Connection windows are derived from the stream count and the stream window, never configured.
-//! With a smaller window, streams that are left unread would stall all other streams permanently.
+//! Connection windows are derived from what the streams may leave unread, never configured. With a
+//! smaller window, streams that are left unread would stall all other streams permanently.
+//!
+//! quinn fixes the stream window of a connection before the handshake. Until the other side is
+//! admitted, a small connection window therefore limits what it can make this side buffer.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig,
@@ -17,6 +19,7 @@ use crate::clock::Clock;
 use crate::transport::congestion::{CloseableFactory, EndpointClosing};
 use crate::transport::plane::Plane;
 use crate::transport::runtime::WallTime;
+use crate::transport::settings::LinkSettings;
 
 const MIB: u32 = 1024 * 1024;
 /// Bytes that one connection attempt may buffer before it is admitted.
@@ -38,6 +41,8 @@ const PAYLOAD_NETWORK: u16 = 1_472;
 
 /// Streams the dialling broker opens on one connection: the control stream, and one for each lane.
 pub(crate) const PEER_STREAMS: u32 = 4;
+/// The smallest stream window on which snapshots are received: four of their chunks.
+pub(crate) const SNAPSHOT_WINDOW_MIN: u32 = 4 * MIB;
 /// The largest batch a broker accepts from another, in bytes: the upper limit of
 /// `limits.batch_bytes_max`.
 pub(crate) const PEER_BATCH_BYTES_MAX: u32 = 8 * MIB;
@@ -45,11 +50,11 @@ pub(crate) const PEER_BATCH_BYTES_MAX: u32 = 8 * MIB;
 /// The QUIC limits of one kind of connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionProfile {
-    /// Streams on which this side receives. For accepted connections: those before HelloAck or
+    /// Receive window of the connection, in bytes. For accepted connections: that before HelloAck or
     /// PeerHelloAck.
-    streams: u32,
+    connection_window: u64,
     /// Receive window of one stream, in bytes.
-    pub(crate) stream_window: u32,
+    stream_window: u32,
     /// Bytes this side may have sent without an acknowledgement.
     send_window: u64,
     /// The largest datagram that is sent on loopback.
@@ -60,7 +65,7 @@ pub(crate) struct ConnectionProfile {
     /// The round trip assumed before one is measured. A lost first packet is sent again after three
     /// times this.
     initial_rtt: Duration,
-    /// Initial congestion window in bytes; `None`: the default of CUBIC.
+    /// Initial congestion window in bytes; `None`: the default of the algorithm.
     initial_window: Option<u64>,
     /// Connection attempts that may wait for admission.
     incoming_max: usize,
@@ -68,10 +73,15 @@ pub(crate) struct ConnectionProfile {
     incoming_bytes_total: u64,
 }
 
+/// What a client may leave unread on a stream other than PRODUCE without stalling the others.
+const CLIENT_STREAM_BYTES: u32 = 256 * 1024;
+/// What a broker may send before PeerHelloAck.
+const PEER_GREETING_BYTES: u32 = MIB;
+
 /// The client plane, before HelloAck.
-pub(crate) const CLIENT: ConnectionProfile = ConnectionProfile {
-    streams: 1,
-    stream_window: 256 * 1024,
+const CLIENT: ConnectionProfile = ConnectionProfile {
+    connection_window: CLIENT_STREAM_BYTES as u64,
+    stream_window: 4 * MIB,
     send_window: 8 * MIB as u64,
     mtu_loopback: MTU_LOOPBACK_CLIENT,
     migration: true,
@@ -82,39 +92,42 @@ pub(crate) const CLIENT: ConnectionProfile = ConnectionProfile {
     incoming_bytes_total: 16 * MIB as u64,
 };
 
-/// The accepting side of the peer plane, before PeerHelloAck.
-pub(crate) const PEER: ConnectionProfile = ConnectionProfile {
-    streams: 1,
-    stream_window: 2 * MIB,
-    send_window: 20 * MIB as u64,
-    mtu_loopback: MTU_LOOPBACK,
-    migration: false,
-    keep_alive: Some(Duration::from_secs(3)),
-    initial_rtt: Duration::from_millis(50),
-    // Brokers are near each other, and an envelope must not need several round trips.
-    initial_window: Some(512 * 1024),
-    incoming_max: 64,
-    incoming_bytes_total: MIB as u64,
-};
-
-/// The dialling side of the peer plane.
-pub(crate) const PEER_DIALLED: ConnectionProfile = ConnectionProfile {
-    streams: PEER_STREAMS,
-    ..PEER
-};
-
-/// The dialling side of a connection for snapshot transfers. This side receives the snapshots.
-pub(crate) const SNAPSHOT_DIALLED: ConnectionProfile = ConnectionProfile {
-    stream_window: 4 * MIB,
-    ..PEER_DIALLED
-};
+/// The dialling side of the peer plane, whose streams have this window.
+pub(crate) fn dialled_profile(stream_window: u32) -> ConnectionProfile {
+    let connection_window = receive_window(PEER_STREAMS, stream_window).into_inner();
+    ConnectionProfile {
+        connection_window,
+        stream_window,
+        // Bytes that wait for a full lane must leave room for the other lanes.
+        send_window: connection_window.max(20 * u64::from(MIB)),
+        mtu_loopback: MTU_LOOPBACK,
+        migration: false,
+        keep_alive: Some(Duration::from_secs(3)),
+        initial_rtt: Duration::from_millis(50),
+        // Brokers are usually near each other, and an envelope must not need several round trips.
+        initial_window: Some(512 * 1024),
+        incoming_max: 64,
+        incoming_bytes_total: MIB.into(),
+    }
+}
 
 /// The limits of accepted connections.
-pub(crate) const fn accepted_profile(plane: Plane) -> ConnectionProfile {
+pub(crate) fn accepted_profile(plane: Plane, links: LinkSettings) -> ConnectionProfile {
     match plane {
         Plane::Client => CLIENT,
-        Plane::Peer => PEER,
+        Plane::Peer => ConnectionProfile {
+            connection_window: PEER_GREETING_BYTES.into(),
+            ..dialled_profile(links.peer_window)
+        },
     }
+}
+
+/// The connection window of a client that may open `streams` streams. `producers` of them are PRODUCE
+/// streams, on which it may leave `producer_bytes` unread in all.
+pub(crate) fn client_window(streams: u32, producers: u64, producer_bytes: u64) -> VarInt {
+    let unread = producer_bytes.min(producers.saturating_mul(CLIENT.stream_window.into()));
+    let others = receive_window(streams, CLIENT_STREAM_BYTES).into_inner();
+    VarInt::from_u64(others + (unread * 8).div_ceil(7)).unwrap_or(VarInt::MAX)
 }
 
 /// The properties of the network path of a connection.
@@ -126,6 +139,7 @@ pub(crate) struct Path {
     pub(crate) loopback: bool,
     /// The largest datagram that path MTU discovery may try.
     pub(crate) datagram_bytes_max: u16,
+    pub(crate) links: LinkSettings,
 }
 
 /// The connection window for `streams` open streams: the smallest multiple of the stream window
@@ -173,7 +187,7 @@ pub(crate) fn server_config(
 ) -> ServerConfig {
     let mut no_tokens = ValidationTokenConfig::default();
     no_tokens.sent(0);
-    let transport = transport_config(profile, path, profile.streams, endpoint);
+    let transport = transport_config(profile, path, 1, endpoint);
     let mut config = ServerConfig::with_crypto(tls);
     config
         .transport_config(Arc::new(transport))
@@ -217,7 +231,7 @@ fn transport_config(
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
         .stream_receive_window(VarInt::from_u32(profile.stream_window))
-        .receive_window(receive_window(profile.streams, profile.stream_window))
+        .receive_window(VarInt::from_u64(profile.connection_window).unwrap_or(VarInt::MAX))
         .send_window(profile.send_window)
         .max_idle_timeout(IdleTimeout::try_from(path.idle).ok())
         .keep_alive_interval(profile.keep_alive)
@@ -226,12 +240,8 @@ fn transport_config(
         .allow_spin(false)
         .ack_frequency_config(Some(quorate_net::acknowledgements()))
         .mtu_discovery_config(Some(discovery));
-    let mut cubic = CubicConfig::default();
-    if let Some(window) = profile.initial_window {
-        cubic.initial_window(window);
-    }
-    let cubic = Arc::new(cubic);
-    config.congestion_controller_factory(Arc::new(CloseableFactory { cubic, endpoint }));
+    let inner = path.links.congestion.factory(profile.initial_window);
+    config.congestion_controller_factory(Arc::new(CloseableFactory { inner, endpoint }));
     config
 }
 
@@ -252,14 +262,14 @@ mod tests {
 
     #[test]
     fn connection_window_suffices_for_every_stream_count() {
-        let window = |streams| receive_window(streams, CLIENT.stream_window).into_inner();
+        let window = |streams| client_window(streams, 0, 0).into_inner();
         assert_eq!(window(1), 5 * 256 * 1024);
         let measured_stall_free = 9_900_000;
         assert!(window(33) >= measured_stall_free);
-        for profile in [CLIENT, PEER, PEER_DIALLED, SNAPSHOT_DIALLED] {
+        for stream_window in [CLIENT_STREAM_BYTES, MIB, 8 * MIB, 64 * MIB] {
             for streams in 1..=1_025 {
-                let unread = u64::from(streams) * u64::from(profile.stream_window);
-                let window = receive_window(streams, profile.stream_window).into_inner();
+                let unread = u64::from(streams) * u64::from(stream_window);
+                let window = receive_window(streams, stream_window).into_inner();
                 assert!(window >= unread + u64::from(MIB), "{streams}");
                 assert!(window * 7 >= unread * 8, "{streams}");
             }
@@ -267,8 +277,19 @@ mod tests {
     }
 
     #[test]
+    fn window_of_a_client_grows_only_with_its_producers() {
+        let more = |producers, bytes| {
+            client_window(33, producers, bytes).into_inner() - client_window(33, 0, 0).into_inner()
+        };
+        let mib = u64::from(MIB);
+        assert_eq!(more(0, 63 * mib), 0);
+        assert_eq!(more(7, 63 * mib), 32 * mib);
+        assert_eq!(more(32, 63 * mib), 72 * mib);
+    }
+
+    #[test]
     fn send_window_covers_the_receive_window_of_a_peer() {
-        for profile in [PEER_DIALLED, SNAPSHOT_DIALLED] {
+        for profile in [MIB, 8 * MIB, 64 * MIB].map(dialled_profile) {
             let window = receive_window(PEER_STREAMS, profile.stream_window);
             assert!(profile.send_window >= window.into_inner());
         }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_net::Congestion;
+
 use crate::config;
 use crate::transport::quic::PEER_BATCH_BYTES_MAX;
 
@@ -72,6 +74,36 @@ impl From<&config::LimitsConfig> for Limits {
             batch_bytes_max: u32::try_from(limits.batch_bytes_max.get()).unwrap_or(u32::MAX),
             datagram_bytes_max: limits.datagram_bytes_max,
             ..Self::default()
+        }
+    }
+}
+
+/// The settings for long links.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LinkSettings {
+    pub(crate) congestion: Congestion,
+    /// The receive window of one stream from another broker, in bytes.
+    pub(crate) peer_window: u32,
+    /// A longer round trip to another broker is too close to the election timeout.
+    pub(crate) round_trip_max: Duration,
+}
+
+impl Default for LinkSettings {
+    fn default() -> Self {
+        Self {
+            congestion: Congestion::default(),
+            peer_window: 8 << 20,
+            round_trip_max: Duration::MAX,
+        }
+    }
+}
+
+impl From<&config::Config> for LinkSettings {
+    fn from(config: &config::Config) -> Self {
+        Self {
+            congestion: config.congestion(),
+            peer_window: u32::try_from(config.raft_window().get()).unwrap_or(u32::MAX),
+            round_trip_max: config.raft.election_min / 4,
         }
     }
 }

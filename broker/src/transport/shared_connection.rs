@@ -97,6 +97,7 @@ impl SharedConnection {
             mtu: stats.path.current_mtu,
             sent_bytes: stats.udp_tx.bytes,
             received_bytes: stats.udp_rx.bytes,
+            sent_packets: stats.path.sent_packets,
             lost_packets: stats.path.lost_packets,
         }
     }
@@ -129,6 +130,8 @@ pub struct ConnectionStats {
     pub sent_bytes: u64,
     /// Bytes received.
     pub received_bytes: u64,
+    /// Packets sent.
+    pub sent_packets: u64,
     /// Packets lost.
     pub lost_packets: u64,
 }

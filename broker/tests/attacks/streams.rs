@@ -115,6 +115,31 @@ async fn unread_streams_do_not_stall_the_control_stream() {
 }
 
 #[tokio::test]
+async fn client_may_send_256_kib_until_the_hello_ack() {
+    let world = World::start();
+    let (client, _server) = world.connect().await;
+    let (mut send, _receive) = client.connection.open_bi().await.unwrap();
+    // One write takes as much as flow control allows.
+    assert_eq!(send.write(&vec![0; 8 << 20]).await.unwrap(), 256 << 10);
+}
+
+#[tokio::test]
+async fn client_without_producers_has_a_small_window() {
+    let world = World::start();
+    let (client, server) = world.connect().await;
+    server.raise_limits(33);
+    let mut streams = Vec::new();
+    for _ in 0..3 {
+        streams.push(within(client.connection.open_bi()).await.unwrap());
+    }
+    let mut taken = Vec::new();
+    for (send, _) in &mut streams {
+        taken.push(within(send.write(&vec![0; 8 << 20])).await.unwrap());
+    }
+    assert_eq!(taken, [4 << 20, 4 << 20, 3 << 19]);
+}
+
+#[tokio::test]
 async fn client_is_disconnected_after_three_unread_streams() {
     let world = World::with(impatient());
     let (client, server) = world.connect().await;

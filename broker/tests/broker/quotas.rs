@@ -403,3 +403,30 @@ async fn quotas_need_feature_level_3() {
     );
     assert!(within(admin.quotas()).await.unwrap().quotas.is_empty());
 }
+
+#[tokio::test]
+async fn producers_that_wait_for_a_quota_stall_no_request() {
+    let limited = Limited::start(4).await;
+    within(limited.admin.admin().set_quota(TEAM).publish(KIB))
+        .await
+        .unwrap();
+    let builder = limited
+        .builder("team-a/loader")
+        .set("producer.batch_bytes_max", "256KiB");
+    let client = within(builder).await.unwrap();
+    let producer = within(client.producer("orders")).await.unwrap();
+    // Nearly all credit of four streams, and more than the window of a connection without producers.
+    let mut deliveries = Vec::new();
+    for number in 0..60 {
+        let message = Message::new(vec![7; 256 << 10]).partition(number % 4);
+        deliveries.push(within(producer.send(message)).await.unwrap());
+    }
+    let sent = async {
+        while client.stats().batches_sent < 60 {
+            client.ping().await.unwrap();
+        }
+    };
+    within(sent).await;
+    within(client.ping()).await.unwrap();
+    assert!(client.stats().messages_acked < 8);
+}

@@ -28,6 +28,7 @@ mod https;
 mod javascript;
 mod joining;
 mod limits;
+mod long_links;
 mod machines;
 mod manifests;
 mod messages;

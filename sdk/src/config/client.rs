@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net::Congestion;
 use quorate_net::without_secrets;
 use quorate_protocol::ClusterId;
 
@@ -38,6 +39,7 @@ pub(crate) struct ClientOptions {
     pub(crate) in_flight_bytes_max: usize,
     /// The largest datagram to try. The network may carry less.
     pub(crate) datagram_bytes_max: u16,
+    pub(crate) congestion: Congestion,
 }
 
 impl Default for ClientOptions {
@@ -58,6 +60,7 @@ impl Default for ClientOptions {
             reconnect_max: Duration::from_millis(10_000),
             in_flight_bytes_max: 64 << 20,
             datagram_bytes_max: 16_384,
+            congestion: Congestion::default(),
         }
     }
 }
@@ -116,6 +119,11 @@ impl ClientOptions {
             "16384",
             "the largest datagram to try; the network may carry less",
         ),
+        OptionKey::new(
+            "congestion",
+            "cubic",
+            "congestion control of what this client sends: `cubic`, or `bbr` for a long link that loses packets",
+        ),
     ];
 
     pub(super) fn set(&mut self, key: &str, text: &str) -> Result<bool, String> {
@@ -140,6 +148,9 @@ impl ClientOptions {
             "datagram_bytes_max" => {
                 let bytes = parse::bytes_between(text, 1200, 16_384)?;
                 self.datagram_bytes_max = u16::try_from(bytes).unwrap_or(u16::MAX);
+            }
+            "congestion" => {
+                self.congestion = Congestion::named(text).ok_or("it takes cubic or bbr")?
             }
             _ => return Ok(false),
         }

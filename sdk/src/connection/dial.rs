@@ -249,7 +249,12 @@ impl Dialer {
             .trim_end_matches(']');
         let connection = self
             .endpoints
-            .connect((address, host), identity, self.options.datagram_bytes_max)
+            .connect(
+                (address, host),
+                identity,
+                self.options.datagram_bytes_max,
+                self.options.congestion,
+            )
             .map_err(|error| error.at(server))?
             .await
             .map_err(|reason| connection_error(server, &reason))?;

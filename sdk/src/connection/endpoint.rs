@@ -13,7 +13,7 @@ use quinn::{
     ClientConfig, Endpoint, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TokioRuntime,
     TransportConfig, VarInt,
 };
-use quorate_net::{CappedSocket, payload_bytes_max};
+use quorate_net::{CappedSocket, Congestion, payload_bytes_max};
 use quorate_protocol::ErrorCode;
 use rustls::CipherSuite;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -100,11 +100,17 @@ impl Endpoints {
         (address, host): (SocketAddr, &str),
         identity: &Identity,
         datagram_bytes_max: u16,
+        congestion: Congestion,
     ) -> Result<quinn::Connecting> {
         let reach = Reach::of(address.ip());
         let endpoint = self.endpoint(reach)?;
         let datagram_bytes_max = reach.mtu().min(datagram_bytes_max);
-        let config = client_config(identity, &self.environment.crypto, datagram_bytes_max)?;
+        let config = client_config(
+            identity,
+            &self.environment.crypto,
+            datagram_bytes_max,
+            congestion,
+        )?;
         endpoint
             .connect_with(config, address, host)
             .map_err(|error| {
@@ -154,12 +160,17 @@ fn bind(reach: Reach, environment: &Environment) -> io::Result<Endpoint> {
     Endpoint::new_with_abstract_socket(config, None, socket, Arc::new(TokioRuntime))
 }
 
-fn client_config(identity: &Identity, crypto: &CryptoProvider, mtu: u16) -> Result<ClientConfig> {
+fn client_config(
+    identity: &Identity,
+    crypto: &CryptoProvider,
+    mtu: u16,
+    congestion: Congestion,
+) -> Result<ClientConfig> {
     let tls = tls_config(identity, crypto).map_err(|error| unusable(&error))?;
     let crypto = QuicClientConfig::try_from(tls)
         .map_err(|error| Error::new(ErrorCode::INTERNAL, error.to_string()))?;
     let mut config = ClientConfig::new(Arc::new(crypto));
-    config.transport_config(Arc::new(transport(mtu)));
+    config.transport_config(Arc::new(transport(mtu, congestion)));
     Ok(config)
 }
 
@@ -214,9 +225,10 @@ fn discovery(mtu: u16) -> MtuDiscoveryConfig {
     discovery
 }
 
-fn transport(mtu: u16) -> TransportConfig {
+fn transport(mtu: u16, congestion: Congestion) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
+        .congestion_controller_factory(congestion.factory(None))
         .mtu_discovery_config(Some(discovery(mtu)))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))

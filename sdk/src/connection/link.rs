@@ -21,6 +21,7 @@ use crate::connection::failure::connection_error;
 use crate::connection::frames::{Frame, FrameReceiver, FrameSender};
 use crate::connection::liveness::{Traffic, acknowledged_frames};
 use crate::error::{Error, Result};
+use crate::stats::LinkStats;
 use crate::timers::Timers;
 
 /// How many requests may wait for the control task.
@@ -85,6 +86,8 @@ pub(crate) struct Stream {
     pub(crate) knows_failing_jobs: bool,
     /// The round-trip time of the connection when the stream was accepted.
     pub(crate) rtt: Duration,
+    /// The shortest one until then: that of the network, without time in queues.
+    pub(crate) rtt_min: Duration,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -302,6 +305,17 @@ impl Link {
             .map_err(|error| Error::new(error.code(), error.to_string()).at(&self.address))
     }
 
+    /// What QUIC has measured on this connection.
+    pub(crate) fn stats(&self) -> LinkStats {
+        let path = self.connection.stats().path;
+        LinkStats {
+            broker: self.broker,
+            rtt_min: path.min_rtt,
+            packets_sent: path.sent_packets,
+            packets_lost: path.lost_packets,
+        }
+    }
+
     /// Opens a stream and waits until the broker accepts it.
     pub(crate) async fn open(
         &self,
@@ -323,6 +337,7 @@ impl Link {
                 name: Arc::clone(&self.name),
                 knows_failing_jobs: self.knows_failing_jobs,
                 rtt: self.connection.rtt(),
+                rtt_min: self.connection.min_rtt(),
                 _slot: slot,
             }),
             Kind::STREAM_REJECT => {

@@ -30,6 +30,7 @@ use crate::connection::{CertificateFile, Dialer, Link, Rejected, Stream};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
 use crate::pool::refusals::{Refusals, is_refusal};
+use crate::stats::LinkStats;
 use crate::timers::Timers;
 
 /// A client with producers or subscriptions keeps connections to this many brokers, if the cluster
@@ -312,6 +313,15 @@ impl Pool {
             .usable()
             .filter(|link| link.broker != broker && !link.is_suspect());
         others.next().cloned()
+    }
+
+    /// The measurements of all usable connections.
+    pub(crate) fn link_stats(&self) -> Vec<LinkStats> {
+        self.links
+            .lock()
+            .usable()
+            .map(|link| link.stats())
+            .collect()
     }
 
     /// A connection to a broker that renews certificates.

@@ -1,8 +1,8 @@
 //! Collects messages into batches: one open batch that grows, and the full ones before it.
 //!
 //! Pure: time is an argument. Without a linger, the open batch is sent at once if no batch is in flight;
-//! otherwise it grows until it is full or the batches in flight are answered. With a linger, it waits for
-//! that time.
+//! otherwise it grows until it is full or the batches in flight are answered, but on a long link for at most
+//! an eighth of the round trip. With a linger, it waits for that time.
 
 use std::collections::{HashSet, VecDeque};
 use std::num::NonZeroU64;
@@ -25,6 +25,11 @@ const OPEN_US_MAX: u64 = 100_000;
 const RESERVE_BYTES_MAX: usize = 64 << 10;
 /// The capacity of the first batch, whose size cannot be estimated yet.
 const CAPACITY_MIN: usize = 1 << 10;
+
+/// On a long link, a batch waits for at most the round trip divided by this. Twice as many batches may be in flight.
+const BATCHES_PER_ROUND_TRIP: u32 = 8;
+/// The round trip from which a link is long. Timers have steps of a millisecond.
+const LONG_LINK: Duration = Duration::from_millis(8);
 
 /// When a batch is full, and how long it waits for more messages.
 #[derive(Debug, Clone, Copy)]
@@ -121,6 +126,8 @@ pub(super) enum NextBatch {
 #[derive(Debug)]
 pub(super) struct BatchQueue {
     limits: Limits,
+    /// The longest wait for the batches in flight, on a long link.
+    wait_max: Option<Duration>,
     destination: Arc<Destination>,
     budget: ProducerBudget,
     open: Option<Box<PendingBatch>>,
@@ -144,6 +151,7 @@ impl BatchQueue {
     ) -> Self {
         Self {
             limits,
+            wait_max: None,
             destination,
             budget,
             open: None,
@@ -284,6 +292,12 @@ impl BatchQueue {
             .min(self.limits.bytes_max.saturating_add(CAPACITY_MIN));
     }
 
+    /// Sets the round trip of the network to the leader. The time to a receipt would not do: it also grows under load,
+    /// when batches must be large.
+    pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
+        self.wait_max = (round_trip >= LONG_LINK).then(|| round_trip / BATCHES_PER_ROUND_TRIP);
+    }
+
     /// The next batch to send. `idle`: no delivery waits for a batch in flight.
     pub(super) fn next(&mut self, now: Duration, idle: bool) -> NextBatch {
         if let Some(full) = self.full.pop_front() {
@@ -293,16 +307,18 @@ impl BatchQueue {
             return NextBatch::Nothing;
         };
         let hurry = open.number < self.flush_below || self.closed.is_some();
-        let lingers_until = open.opened.saturating_add(self.limits.linger);
-        let due = match self.limits.linger {
-            Duration::ZERO => idle,
-            _ => now >= lingers_until,
+        let wait = match self.limits.linger {
+            _ if hurry => Some(Duration::ZERO),
+            Duration::ZERO if idle => Some(Duration::ZERO),
+            Duration::ZERO => self.wait_max,
+            linger => Some(linger),
         };
-        if !due && !hurry {
-            return match self.limits.linger {
-                Duration::ZERO => NextBatch::Nothing,
-                _ => NextBatch::At(lingers_until),
-            };
+        let Some(wait) = wait else {
+            return NextBatch::Nothing;
+        };
+        let due = open.opened.saturating_add(wait);
+        if !wait.is_zero() && now < due {
+            return NextBatch::At(due);
         }
         self.seal();
         self.full

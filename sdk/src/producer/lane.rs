@@ -149,6 +149,11 @@ impl Lane {
         pushed
     }
 
+    /// Sets the round trip of the network to the leader.
+    pub(super) fn set_round_trip(&self, round_trip: Duration) {
+        self.queue.lock().set_round_trip(round_trip);
+    }
+
     /// What the sender has to do next on an open stream.
     pub(super) fn next_step(&self, now: Duration) -> NextStep {
         let mut window = self.window.lock();

@@ -26,10 +26,12 @@ pub(super) async fn run_stream(lane: &Lane, stream: Stream) -> Result<(), Reject
         mut receiver,
         accept,
         broker,
+        rtt_min,
         ..
     } = stream;
     let core = &lane.context.core;
     lane.window.lock().reopen(accept.credit);
+    lane.set_round_trip(rtt_min);
     let mut reading = AnswerReader {
         lane,
         receiver: &mut receiver,

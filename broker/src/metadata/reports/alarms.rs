@@ -1,5 +1,7 @@
 //! Alarms that a broker raises about its own machine and about the metadata.
 
+use std::time::Duration;
+
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{Alarm, BrokerId, Text};
 
@@ -7,6 +9,7 @@ use crate::clock::{Clock, difference};
 use crate::metadata::settings::LocalStatus;
 use crate::metadata::state::topology::Topology;
 use crate::partition::Registry;
+use crate::peers::{PeerState, Reach};
 
 /// A larger clock difference raises an alarm.
 pub(crate) const CLOCK_SKEW_US_MAX: u64 = 500_000;
@@ -15,6 +18,8 @@ pub(crate) const CLOCK_SKEW: &str = "clock_skew";
 /// The codes of alarms about free space.
 pub(crate) const DISK_LOW: &str = "disk_low";
 pub(crate) const DISK_FULL: &str = "disk_full";
+/// After this time the round trip of a connection is the shortest of several probes.
+const ROUND_TRIP_KNOWN_AFTER: Duration = Duration::from_secs(2);
 /// Topics with too few replicas that get an alarm of their own.
 const TOPIC_ALARMS_MAX: usize = 16;
 
@@ -98,6 +103,26 @@ pub(crate) fn few_replicas(topology: &Topology) -> Vec<Alarm> {
         text: Text::clipped(&text),
     };
     texts.into_iter().map(alarm).collect()
+}
+
+/// The alarm about a round trip above `limit`, a quarter of the election timeout.
+pub(crate) fn slow_link(
+    [from, to]: [BrokerId; 2],
+    peer: &PeerState,
+    now: Duration,
+    limit: Duration,
+) -> Option<Alarm> {
+    let known = peer.state == Reach::Up && now.saturating_sub(peer.since) >= ROUND_TRIP_KNOWN_AFTER;
+    (known && peer.rtt > limit).then(|| {
+        let ms = peer.rtt.as_millis();
+        let text = format!(
+            "a round trip from broker {from} takes {ms} ms, more than a quarter of raft.election_ms_min: set that to \
+             {} and raft.election_ms_max to {} on all brokers",
+            5 * ms,
+            10 * ms
+        );
+        alarm("slow_link", to, &text)
+    })
 }
 
 pub(crate) fn clock_skew(broker: BrokerId, ahead_micros: i64) -> Alarm {

@@ -11,7 +11,7 @@ use quorate_protocol::{
 use crate::clock::{Clock, offset_of};
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reports::alarms::{
-    CLOCK_SKEW_US_MAX, alarm, clock_skew, few_replicas, own_alarms,
+    CLOCK_SKEW_US_MAX, alarm, clock_skew, few_replicas, own_alarms, slow_link,
 };
 use crate::metadata::reports::describe::{holders, partition_reports};
 use crate::metadata::reports::leaders::{BrokerReport, Leaders, PartitionReport};
@@ -166,6 +166,11 @@ impl StatusBuilder<'_> {
                 alarms.push(alarm("peer_refused", *id, reason));
             }
             alarms.extend(peer_clock_skew(*id, peer, self.clock));
+        }
+        if let Some(peers) = &self.proposer.directory().peers {
+            let (now, limit) = (clock.monotonic(), peers.round_trip_max());
+            let slow = |(id, peer): (&BrokerId, _)| slow_link([own_id, *id], peer, now, limit);
+            alarms.extend(states.iter().filter_map(slow));
         }
         alarms.extend(self.low_feature_level(brokers));
         let now_s = self.clock.now_micros() / 1_000_000;

@@ -1,5 +1,7 @@
 //! Memory limits of one replica, in bytes.
 
+use std::time::Duration;
+
 use quorate_protocol::ByteSize;
 
 use crate::replication::config::ReplicationConfig;
@@ -11,6 +13,8 @@ pub(super) struct Limits {
     pub(super) uncommitted: usize,
     pub(super) tail: usize,
     pub(super) page: usize,
+    /// The longest round trip to another broker, with which the window of a follower that catches up grows.
+    pub(super) round_trip: Duration,
 }
 
 impl Limits {
@@ -21,6 +25,7 @@ impl Limits {
             uncommitted: bytes(config.uncommitted_bytes_max),
             tail: bytes(config.tail_bytes_max),
             page: bytes(config.page_bytes_max),
+            round_trip: Duration::ZERO,
         }
     }
 }

@@ -32,6 +32,7 @@ mod tickets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use quorate_protocol::{ByteSize, GroupId, HybridTime, LogIndex, Term};
 
@@ -69,6 +70,8 @@ pub struct Shard<M: StateMachine> {
     /// Entries that wait for the disk exceed their memory limit: nothing is appended until they
     /// fall below it.
     backlogged: bool,
+    /// The longest round trip to another broker.
+    round_trip: Duration,
 }
 
 impl<M: StateMachine> Shard<M> {
@@ -85,7 +88,13 @@ impl<M: StateMachine> Shard<M> {
             openings: 0,
             panics: 0,
             backlogged: false,
+            round_trip: Duration::ZERO,
         }
+    }
+
+    /// Sets the longest round trip to another broker.
+    pub(in crate::replication) const fn set_round_trip(&mut self, round_trip: Duration) {
+        self.round_trip = round_trip;
     }
 
     /// Takes inputs from the front, then at most one tick, then runs a turn of each affected group.
@@ -241,7 +250,11 @@ impl<M: StateMachine> Shard<M> {
         let due = self.idle.tick(|message| out.push(Action::Send(message)));
         self.ticking.extend(due);
         for group in self.ticking.iter().copied().collect::<Vec<_>>() {
-            self.call(group, out, Replica::tick);
+            let round_trip = self.round_trip;
+            self.call(group, out, |replica, out| {
+                replica.limits.round_trip = round_trip;
+                replica.tick(out)
+            });
             if self.groups.get(&group).is_some_and(Replica::wants_a_turn) {
                 self.dirty.insert(group);
             }

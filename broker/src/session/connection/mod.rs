@@ -362,7 +362,10 @@ impl Session {
     /// Credit for one more producer stream; `None` when the broker's memory budget is used up.
     pub(crate) fn lease(&self, identity: &Arc<AtomicU64>) -> Option<CreditLease> {
         let window_max = self.service.limits().producer_credit_bytes.get();
-        CreditLease::open(&self.budget, self.service.memory(), identity, window_max)
+        let lease = CreditLease::open(&self.budget, self.service.memory(), identity, window_max)?;
+        let (producers, bytes) = self.budget.unread_max(self.params.batch_bytes_max.into());
+        self.connection.allow_producers(producers, bytes);
+        Some(lease)
     }
 
     /// How much to read at once for a client with `bytes` of credit: never more than its largest

@@ -197,3 +197,14 @@ async fn lost_connection_is_reported_to_both_channels() {
     one.metadata.wait_for_loss().await;
     one.partitions.wait_for_loss().await;
 }
+
+#[tokio::test]
+async fn broker_may_send_1_mib_until_it_is_admitted() {
+    let cluster = Cluster::of(2);
+    let node = cluster.start(1);
+    let raw = cluster.raw(2, 1).await;
+    let mut send = raw.send;
+    // One write takes as much as flow control allows.
+    assert_eq!(send.write(&vec![0; 8 << 20]).await.unwrap(), 1 << 20);
+    node.end().await;
+}

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use quorate::{
     BrokerId, BrokerState, BrokerStatus, Cluster, ClusterHealth, ClusterStatus, ErrorCode,
+    LinkStats,
 };
 use quorate_certs::Identity;
 
 use crate::client::settings::{Settings, addresses};
 use crate::commands::acl::OpenCluster;
+use crate::commands::doctor::links;
 use crate::failure::Failure;
 use crate::output::check::{Check, Status};
 use crate::output::encoding;
@@ -70,11 +72,34 @@ pub(super) async fn examine(
         }
     }
     checks.extend(between_brokers(&reached));
+    checks.extend(longest_links(settings, &reached).await);
     let (_, any) = reached.first_key_value().unzip();
     checks.push(same_cluster(any.map(|answer| &answer.cluster), identity));
     if any.is_some() {
         checks.extend(health(settings).await);
         checks.extend(access(settings).await);
+    }
+    checks
+}
+
+/// Checks the longest link of this machine, and that of each broker.
+async fn longest_links(
+    settings: &Settings,
+    reached: &BTreeMap<BrokerId, ReachedBroker>,
+) -> Vec<Check> {
+    let mut checks = Vec::new();
+    let own = reached
+        .values()
+        .filter_map(|answer| Some((&answer.servers, answer.link?)));
+    if let Some((servers, link)) = own.max_by_key(|(_, link)| link.rtt_min) {
+        checks.push(links::to_server(settings, servers, link).await);
+    }
+    for (id, answer) in reached {
+        if let Some(status) = &answer.status {
+            let mut settings = settings.clone();
+            settings.flag("client.servers", &answer.servers);
+            checks.extend(links::of_broker(&settings, *id, status).await);
+        }
     }
     checks
 }
@@ -192,6 +217,9 @@ struct ReachedBroker {
     cluster: Cluster,
     /// `None` if this client may not see it.
     status: Option<ClusterStatus>,
+    /// The value of `client.servers` with which it was reached.
+    servers: String,
+    link: Option<LinkStats>,
 }
 
 async fn ask(settings: &Settings, server: &str) -> Result<ReachedBroker, Failure> {
@@ -207,7 +235,20 @@ async fn ask_any(settings: &Settings) -> Result<ReachedBroker, Failure> {
         .with_client(async |client| {
             let cluster = client.admin().cluster().await?;
             let status = client.admin().cluster_status().await.ok();
-            Ok(ReachedBroker { cluster, status })
+            let link = client
+                .links()
+                .into_iter()
+                .find(|link| link.broker == cluster.broker);
+            let servers = settings
+                .get("client.servers")
+                .unwrap_or_default()
+                .to_owned();
+            Ok(ReachedBroker {
+                cluster,
+                status,
+                servers,
+                link,
+            })
         })
         .await
 }

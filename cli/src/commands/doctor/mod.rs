@@ -3,6 +3,7 @@
 
 mod connection;
 mod files;
+mod links;
 
 use std::path::PathBuf;
 

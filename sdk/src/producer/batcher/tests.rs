@@ -85,6 +85,20 @@ fn batch_grows_while_others_are_in_flight() {
 }
 
 #[test]
+fn batch_waits_an_eighth_of_a_long_round_trip() {
+    let mut queue = queue(4096, Duration::ZERO);
+    push_at(&mut queue, &Message::new("a"), SECOND);
+    queue.set_round_trip(LONG_LINK - Duration::from_micros(1));
+    assert!(matches!(queue.next(2 * SECOND, false), NextBatch::Nothing));
+    queue.set_round_trip(Duration::from_millis(80));
+    let due = SECOND + Duration::from_millis(10);
+    assert!(matches!(queue.next(SECOND, false), NextBatch::At(time) if time == due));
+    assert_eq!(records(queue.next(due, false)), Some(1));
+    push_at(&mut queue, &Message::new("b"), due);
+    assert_eq!(records(queue.next(due, true)), Some(1));
+}
+
+#[test]
 fn lingering_batch_waits_for_its_time_or_a_flush() {
     let linger = Duration::from_millis(5);
     let mut queue = queue(4096, linger);

@@ -1,0 +1,41 @@
+//! The choice of congestion control.
+
+use std::sync::Arc;
+
+use quinn::congestion::{BbrConfig, ControllerFactory, CubicConfig};
+
+/// The algorithm that decides how fast one side of a connection sends. The two sides need not agree.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Congestion {
+    /// Slows down at every loss.
+    #[default]
+    Cubic,
+    /// Follows the measured rate of the path, and mostly ignores losses. quinn calls its implementation experimental.
+    Bbr,
+}
+
+impl Congestion {
+    /// The algorithm that a setting names.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        match name {
+            "cubic" => Some(Self::Cubic),
+            "bbr" => Some(Self::Bbr),
+            _ => None,
+        }
+    }
+
+    /// Makes its controllers. `initial_window` is in bytes; `None`: the algorithm's default.
+    #[must_use]
+    pub fn factory(self, initial_window: Option<u64>) -> Arc<dyn ControllerFactory + Send + Sync> {
+        let (mut cubic, mut bbr) = (CubicConfig::default(), BbrConfig::default());
+        if let Some(window) = initial_window {
+            cubic.initial_window(window);
+            bbr.initial_window(window);
+        }
+        match self {
+            Self::Cubic => Arc::new(cubic),
+            Self::Bbr => Arc::new(bbr),
+        }
+    }
+}
