@@ -233,6 +233,16 @@ impl Metadata {
             .owner_of(producer)
     }
 
+    /// Whether a producer id is so old that the metadata has dropped its owner.
+    pub(crate) fn has_dropped(&self, producer: ProducerId) -> bool {
+        self.shared
+            .applied
+            .state
+            .read()
+            .producers
+            .is_dropped(producer)
+    }
+
     /// Creates a topic and waits up to 3 s until its partitions have leaders.
     ///
     /// # Errors
@@ -380,7 +390,8 @@ impl Metadata {
             .lock()
             .get_mut(&principal)
             .and_then(ProducerIdBlock::take);
-        if let Some(producer) = cached {
+        let is_recent = |id: &ProducerId| self.shared.applied.state.read().producers.is_recent(*id);
+        if let Some(producer) = cached.filter(is_recent) {
             return Ok(producer);
         }
         let Effect::ProducerIds(mut block) = self

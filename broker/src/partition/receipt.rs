@@ -126,7 +126,7 @@ impl Refusal {
                 ErrorCode::UNKNOWN_PRODUCER,
                 format!(
                     "producer {producer} is unknown here, so the batch at sequence {base_sequence} may be \
-                     a duplicate: open a new producer"
+                     a duplicate: continue under a new producer id"
                 ),
             ),
             _ => Self::new(

@@ -174,6 +174,7 @@ impl ProducerBuilder {
             sink: self.sink,
             cancel: core.cancel.child_token(),
             name,
+            named_epoch: Arc::new(Some(identity).into()),
             core,
             budget,
         };

@@ -34,6 +34,8 @@ pub(super) struct LaneContext {
     pub(super) budget: ProducerBudget,
     /// The producer's name, if it has one.
     pub(super) name: Option<Text<128>>,
+    /// The newest id and epoch of a named producer, unless the answer to its last request for an epoch was lost.
+    pub(super) named_epoch: Arc<tokio::sync::Mutex<Option<ProducerGranted>>>,
     pub(super) topic_id: TopicId,
     pub(super) level: AckLevel,
     /// What the acknowledgement of a committed record promises in this topic.
@@ -390,7 +392,17 @@ impl Lane {
     /// Fails the messages in flight. The outcome is `Unknown` for those that may be in the log.
     pub(super) fn fail_in_flight(&self, error: &Error) {
         let in_flight = self.window.lock().drain();
-        for sent in in_flight {
+        self.fail_sent(in_flight, error);
+    }
+
+    /// Fails the messages in flight that may be in the log, with the outcome `Unknown`. The others stay.
+    pub(super) fn fail_doubtful(&self, error: &Error) {
+        let doubtful = self.window.lock().take_doubtful();
+        self.fail_sent(doubtful, error);
+    }
+
+    fn fail_sent(&self, batches: impl IntoIterator<Item = SentBatch>, error: &Error) {
+        for sent in batches {
             let error = match sent.maybe_applied {
                 true => maybe_stored(error.clone()),
                 false => error.clone().with_outcome(Outcome::NotApplied),
@@ -498,6 +510,7 @@ mod tests {
             cancel: core.cancel.child_token(),
             core,
             name: None,
+            named_epoch: Arc::default(),
             topic_id: TopicId::new(1),
             level,
             committed: AckLevel::Quorum,

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use quorate_protocol::{
-    Body, BrokerId, ErrorClass, ErrorCode, InitProducer, ProduceParams, StreamOpen, StreamType,
+    Body, BrokerId, ErrorClass, ErrorCode, InitProducer, ProduceParams, ProducerGranted,
+    StreamOpen, StreamType,
 };
 
 use crate::connection::{PRIORITY_PRODUCE, Rejected, Stream, milliseconds};
@@ -12,7 +13,7 @@ use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::level::AckLevel;
-use crate::producer::lane::Lane;
+use crate::producer::lane::{Lane, LaneContext};
 use crate::producer::stream::{StallDetector, run_stream, while_expiring};
 use crate::retry::Retry;
 use crate::topology::TriedLeader;
@@ -84,10 +85,17 @@ async fn serve(lane: &Arc<Lane>) {
         };
         *lane.last_failure.lock() = ended.failure();
         let error = ended.error.at(&lane.destination);
+        let reached_leader = attempt.tried.leader.is_some();
         match error.code().class() {
+            // Under a new id the partition would not recognise a batch that it has stored.
+            ErrorClass::Fenced if reached_leader && error.code() == ErrorCode::UNKNOWN_PRODUCER => {
+                lane.fail_doubtful(&error);
+                attempt.identity = IdentityChange::KeepInFlight;
+                wait_before_retry(lane, &error, ended.leader, &attempt, &mut retry).await;
+            }
             // With level `leader`, records that a leader acknowledged and did not replicate are lost with
             // it. The later batches continue under a new producer id.
-            ErrorClass::Fenced if attempt.tried.leader.is_some() && lost_receipts(lane, &error) => {
+            ErrorClass::Fenced if reached_leader && lost_receipts(lane, &error) => {
                 attempt.identity = IdentityChange::KeepInFlight;
                 wait_before_retry(lane, &error, ended.leader, &attempt, &mut retry).await;
             }
@@ -193,23 +201,17 @@ async fn open(lane: &Lane, attempt: &mut SendAttempt) -> Result<Stream, Rejected
 /// Whether the leader acknowledged records that are missing in the log. Then no later batch can be in the
 /// log either.
 fn lost_receipts(lane: &Lane, error: &Error) -> bool {
-    let gap = matches!(
-        error.code(),
-        ErrorCode::OUT_OF_ORDER_SEQUENCE | ErrorCode::UNKNOWN_PRODUCER
-    );
+    let gap = error.code() == ErrorCode::OUT_OF_ORDER_SEQUENCE;
     gap && lane.context.level == AckLevel::Leader && lane.answers() > 0
 }
 
 /// Gets a new producer id if the lane needs one.
 async fn change_identity(lane: &Lane, core: &Core, change: IdentityChange) -> Result<()> {
-    if change == IdentityChange::None || lane.window.lock().is_fresh() {
+    let is_unused = change == IdentityChange::DropInFlight && lane.window.lock().is_fresh();
+    if change == IdentityChange::None || is_unused {
         return Ok(());
     }
-    let request = InitProducer {
-        name: lane.context.name.clone(),
-        resume: None,
-    };
-    let granted = core.init_producer(&request).await?;
+    let granted = new_identity(&lane.context, core).await?;
     if change == IdentityChange::KeepInFlight {
         return lane.window.lock().renew(granted);
     }
@@ -218,6 +220,25 @@ async fn change_identity(lane: &Lane, core: &Core, change: IdentityChange) -> Re
         lane.context.budget.give_back(sent.reserved);
     }
     Ok(())
+}
+
+/// A new producer id, or the next epoch of a named producer. That would fence a newer producer with the same name, so the
+/// metadata first confirms that there is none.
+async fn new_identity(context: &LaneContext, core: &Core) -> Result<ProducerGranted> {
+    let request = |resume| InitProducer {
+        name: context.name.clone(),
+        resume,
+    };
+    if context.name.is_none() {
+        return core.init_producer(&request(None)).await;
+    }
+    let mut newest = context.named_epoch.lock().await;
+    if let Some(ProducerGranted { producer, epoch }) = *newest {
+        core.init_producer(&request(Some((producer, epoch))))
+            .await?;
+    }
+    *newest = None;
+    Ok(*newest.insert(core.init_producer(&request(None)).await?))
 }
 
 fn stream_open(lane: &Lane, core: &Core) -> StreamOpen {

@@ -153,8 +153,18 @@ impl Window {
         self.batches.drain(..).collect()
     }
 
-    /// Continues under a new producer id and keeps the batches in flight. They are not in the log, because
-    /// a batch before them is missing there.
+    /// Removes the batches that may be in the log. [`Self::renew`] must follow, because their sequences are missing.
+    pub(super) fn take_doubtful(&mut self) -> VecDeque<SentBatch> {
+        let (doubtful, refused) = self
+            .batches
+            .drain(..)
+            .partition(|batch| batch.maybe_applied);
+        self.batches = refused;
+        self.cursor = 0;
+        doubtful
+    }
+
+    /// Continues under a new producer id and keeps the batches in flight, which must not be in the log.
     pub(super) fn renew(&mut self, producer: ProducerGranted) -> Result<()> {
         self.producer = producer;
         let mut next = Sequence::ZERO;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerId, Client, Delivery, Event, Producer, Start, Subscription};
+use quorate::{
+    BrokerId, Client, Delivery, ErrorCode, Event, Outcome, Producer, Start, Subscription,
+};
 
 use crate::fake::{FakeCluster, LeaderBehavior, timed};
 use crate::setup::within;
@@ -104,6 +106,59 @@ async fn batch_stored_without_an_ack_is_not_stored_twice() {
     fakes.lead(3);
     assert!(receipts(deliveries, 0).await > 0);
     assert_eq!(fakes.end(), 300);
+}
+
+#[tokio::test]
+async fn forgotten_producer_continues_under_a_new_id() {
+    let fakes = FakeCluster::start(1).await;
+    let client = fakes.client().await;
+    let producer = producer(&client).await;
+    receipts(send(&producer, 0..10).await, 0).await;
+    fakes.forget_producers(false);
+    assert_eq!(receipts(send(&producer, 10..300).await, 10).await, 0);
+    assert_eq!(fakes.end(), 300);
+}
+
+#[tokio::test]
+async fn forgotten_producer_is_unsure_only_of_unanswered_batches() {
+    let fakes = FakeCluster::start(3).await;
+    let client = fakes.client().await;
+    let producer = producer(&client).await;
+    receipts(send(&producer, 0..1).await, 0).await;
+    fakes.set_behavior(1, LeaderBehavior::StoreSilently);
+    let unanswered = send(&producer, 1..2).await.remove(0);
+    fakes.until(|fakes| fakes.end() == 2).await;
+    two_brokers_connected(&fakes, &client).await;
+    fakes.forget_producers(false);
+    fakes.lead(3);
+    let error = within(unanswered).await.unwrap_err();
+    assert_eq!(
+        (error.code(), error.outcome()),
+        (ErrorCode::UNKNOWN_PRODUCER, Outcome::Unknown)
+    );
+    receipts(send(&producer, 2..100).await, 2).await;
+    assert_eq!(fakes.end(), 100);
+}
+
+#[tokio::test]
+async fn forgotten_producer_does_not_take_its_name_back() {
+    let fakes = FakeCluster::start(1).await;
+    let client = fakes.client().await;
+    let producer = within(client.producer("orders").name("till").into_future())
+        .await
+        .unwrap();
+    receipts(send(&producer, 0..1).await, 0).await;
+    fakes.forget_producers(false);
+    receipts(send(&producer, 1..2).await, 1).await;
+    fakes.forget_producers(true);
+    let error = within(send(&producer, 2..3).await.remove(0))
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (error.code(), error.outcome()),
+        (ErrorCode::PRODUCER_FENCED, Outcome::NotApplied)
+    );
+    assert_eq!(fakes.end(), 2);
 }
 
 #[tokio::test]

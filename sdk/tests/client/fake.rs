@@ -69,6 +69,10 @@ struct State {
     stopping: BTreeSet<u16>,
     log: Vec<Stored>,
     producers: u64,
+    /// The log has forgotten the producers up to this id.
+    forgotten: u64,
+    /// A newer producer has taken the name of every named one.
+    names_taken: bool,
     /// The brokers that received a request for a stream.
     asked: Vec<u16>,
     /// Requests that no broker answers.
@@ -300,6 +304,12 @@ impl FakeCluster {
     pub(crate) fn set_updates(&self, sends_updates: bool) {
         self.shared
             .change(|state| state.sends_updates = sends_updates);
+    }
+
+    /// Makes the log forget all producers so far. With `names_taken`, those with a name have a successor.
+    pub(crate) fn forget_producers(&self, names_taken: bool) {
+        self.shared
+            .change(|state| (state.forgotten, state.names_taken) = (state.producers, names_taken));
     }
 
     /// Makes a broker name another one as the leader.
@@ -537,6 +547,12 @@ impl FakeStream {
 
     fn answer(&self, request: &Request) -> Reply {
         let mut state = self.shared.state.lock();
+        let is_fenced = request.op == Op::INIT_PRODUCER
+            && state.names_taken
+            && quorate_protocol::InitProducer::from_bytes(request.body.as_bytes())
+                .unwrap()
+                .resume
+                .is_some();
         let body = match request.op {
             Op::METADATA => MetadataReply {
                 epoch: 1,
@@ -556,7 +572,11 @@ impl FakeStream {
         };
         Reply {
             correlation: request.correlation,
-            code: ErrorCode::OK,
+            code: if is_fenced {
+                ErrorCode::PRODUCER_FENCED
+            } else {
+                ErrorCode::OK
+            },
             detail: Text::default(),
             retry_after_ms: 0,
             body: Blob::new(body).unwrap(),
@@ -662,12 +682,17 @@ impl FakeStream {
             let draft = DraftBatch::parse(batch).unwrap();
             let base = draft.base_sequence().get();
             let leads = self.shared.state.lock().leader == Some(self.id);
-            if !leads {
+            let is_forgotten = draft.producer_id().get() <= self.shared.state.lock().forgotten;
+            if !leads || is_forgotten {
                 let leader = self.shared.state.lock().leader;
                 let nack = Nack {
                     from_sequence: draft.base_sequence(),
                     unproposed_sequence: draft.base_sequence(),
-                    code: ErrorCode::NOT_LEADER,
+                    code: if leads {
+                        ErrorCode::UNKNOWN_PRODUCER
+                    } else {
+                        ErrorCode::NOT_LEADER
+                    },
                     detail: Text::default(),
                     leader: leader.map(BrokerId::new),
                     retry_after_ms: 0,

@@ -26,7 +26,7 @@ use crate::metadata::state::limits::{
     DELETED_MAX, PARTITIONS_TOTAL_MAX, PROPOSERS_MAX, REPLICAS_DEFAULT, TOPICS_MAX, to_usize,
 };
 use crate::metadata::state::placement::Placement;
-use crate::metadata::state::producers::{IdsExhausted, NamedProducer, ProducerIds};
+use crate::metadata::state::producers::{IdsExhausted, NamedProducer, ProducerIds, RANGES_LEVEL};
 use crate::metadata::state::topology::{
     AssignedReplica, Assignment, BrokerRecord, Registration, Topic, Topology,
 };
@@ -220,7 +220,10 @@ impl State {
     }
 
     fn allocate_producer_ids(&mut self, principal: PrincipalKey) -> Result<Effect, MetadataError> {
-        let block = self.producers.allocate_block(principal);
+        let block = match self.feature_level >= RANGES_LEVEL {
+            true => self.producers.allocate_in_range(principal),
+            false => self.producers.allocate_block(principal),
+        };
         block.map(Effect::ProducerIds).map_err(exhausted_error)
     }
 
@@ -568,7 +571,9 @@ pub(crate) fn not_member(broker: BrokerId) -> MetadataError {
 fn exhausted_error(reason: IdsExhausted) -> MetadataError {
     let detail = match reason {
         IdsExhausted::Names => "too many named producers: use fewer names, or none",
-        IdsExhausted::Blocks => "no producer ids are left",
+        IdsExhausted::Blocks => {
+            "no producer ids are left: finish the upgrade with `quorate cluster finalize`"
+        }
     };
     MetadataError::new(ErrorCode::QUOTA_EXCEEDED, detail.to_owned())
 }

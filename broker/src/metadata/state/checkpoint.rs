@@ -52,6 +52,8 @@ const CLUSTER_ID: u8 = 9;
 /// The topics with the default number of replicas. Feature level 3.
 const DEFAULT_REPLICAS: u8 = 10;
 const GATEWAY_TOKENS: u8 = 11;
+/// The ranges of producer ids. Feature level 3.
+const PRODUCER_RANGES: u8 = 12;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -143,6 +145,10 @@ fn encode_parts(writer: &mut Writer, state: &State) {
     if state.topology.gateway_tokens.version > 0 {
         writer.u8(GATEWAY_TOKENS);
         state.topology.gateway_tokens.encode(writer);
+    }
+    if state.producers.has_ranges() {
+        writer.u8(PRODUCER_RANGES);
+        state.producers.encode_ranges(writer);
     }
     writer.u8(END_OF_PARTS);
 }
@@ -247,6 +253,10 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     if part == GATEWAY_TOKENS {
         Arc::make_mut(&mut state.topology).gateway_tokens =
             Arc::new(GatewayTokens::decode(reader)?);
+        part = reader.u8()?;
+    }
+    if part == PRODUCER_RANGES {
+        state.producers.decode_ranges(reader)?;
         part = reader.u8()?;
     }
     match part {
@@ -364,6 +374,39 @@ fn decode_deleted(reader: &mut Reader<'_>) -> Result<(GroupId, DeletedGroup), Co
 mod tests {
     use super::*;
     use crate::metadata::state::command::Command;
+
+    /// The worst case: no broker has an id left from an earlier block, and no two producers in a row have one owner.
+    #[test]
+    fn many_identities_open_many_producers_each() {
+        let mut state = State::default();
+        state.apply(Command::RaiseLevel { level: 3 }).unwrap();
+        let mut opened = Vec::new();
+        for principal in (0..100)
+            .flat_map(|_| 0..10_000)
+            .map(crate::auth::PrincipalKey::new)
+        {
+            let Ok(crate::metadata::state::effect::Effect::ProducerIds(mut block)) =
+                state.apply(Command::AllocateProducerIds { principal })
+            else {
+                panic!("no id after {} producers", opened.len());
+            };
+            opened.push((block.take().unwrap(), principal));
+        }
+        let bytes = encode(&state);
+        assert!(bytes.len() < 200_000, "{} bytes", bytes.len());
+        let read = decode(&bytes).unwrap();
+        assert_eq!(read, state);
+        assert!(
+            opened
+                .iter()
+                .all(|(id, owner)| read.producers.owner_of(*id) == Some(*owner))
+        );
+        let mut same_owner = opened.iter().skip(10_000).zip(&opened);
+        assert!(
+            same_owner.all(|(later, earlier)| later.0 > earlier.0),
+            "no id is given twice"
+        );
+    }
 
     #[test]
     fn first_cluster_id_stays_and_is_in_the_checkpoint() {

@@ -1,7 +1,8 @@
 //! Producer ids and the principals that own them.
 //!
 //! Ids are allocated in blocks of 1,024 to one principal, so that a short list of blocks is enough
-//! to find the owner of any id.
+//! to find the owner of any id. From feature level 3 on, the blocks of a principal come from a range
+//! that it has to itself, and a full list drops its oldest entry. Ids are never used twice.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,14 @@ pub(crate) const NAMED_PER_PRINCIPAL_MAX: usize = 10_000;
 pub(crate) const NAME_BYTES_MAX: usize = 128;
 /// Runs of consecutive blocks that have the same owner.
 const RUNS_MAX: usize = 100_000;
+/// The feature level from which blocks come from ranges.
+pub(crate) const RANGES_LEVEL: u16 = 3;
+/// The blocks of a range.
+const RANGE_BLOCKS: u64 = 1_024;
+/// Only the newest so many blocks give new ids, so an id keeps its owner for at least 50,000 more ranges.
+const RECENT_BLOCKS: u64 = RUNS_MAX as u64 / 2 * RANGE_BLOCKS;
+/// The first block that is never allocated. Ids with the highest bit belong to spools.
+const BLOCKS_END: u64 = 1 << (63 - BLOCK_BITS);
 
 /// The unused ids of one block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,12 +82,22 @@ pub(crate) enum IdsExhausted {
     Blocks,
 }
 
+/// The newest range of a principal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct BlockRange {
+    first: u64,
+    /// How many of its blocks are allocated.
+    used: u64,
+}
+
 /// All allocated producer ids.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ProducerIds {
     next_block: u64,
     /// The first block of each run of blocks with the same owner.
     runs: BTreeMap<u64, PrincipalKey>,
+    /// Each is one of the runs.
+    ranges: BTreeMap<PrincipalKey, BlockRange>,
     named: BTreeMap<PrincipalKey, BTreeMap<String, NamedProducer>>,
     named_total: usize,
 }
@@ -88,6 +107,7 @@ impl Default for ProducerIds {
         Self {
             next_block: 1,
             runs: BTreeMap::new(),
+            ranges: BTreeMap::new(),
             named: BTreeMap::new(),
             named_total: 0,
         }
@@ -95,15 +115,99 @@ impl Default for ProducerIds {
 }
 
 impl ProducerIds {
-    /// The principal that may use an id, if the id was allocated.
+    /// The principal that may use an id, if the id was allocated and its run is still listed. A named producer keeps its id.
     pub(crate) fn owner_of(&self, producer: ProducerId) -> Option<PrincipalKey> {
+        if self.is_dropped(producer) {
+            let has_it = |names: &BTreeMap<String, NamedProducer>| {
+                names.values().any(|named| named.producer == producer)
+            };
+            return self
+                .named
+                .iter()
+                .find(|(_, names)| has_it(names))
+                .map(|(owner, _)| *owner);
+        }
         let block = producer.get() >> BLOCK_BITS;
         let known = block < self.next_block;
         let run = self.runs.range(..=block).next_back().filter(|_| known);
         run.map(|(_, owner)| *owner)
     }
 
-    /// Allocates the next block to a principal.
+    /// Whether an id is from a run that was dropped from the list.
+    pub(crate) fn is_dropped(&self, producer: ProducerId) -> bool {
+        let first = self.runs.first_key_value().map_or(0, |(first, _)| *first);
+        (1..first).contains(&(producer.get() >> BLOCK_BITS))
+    }
+
+    /// Whether an id that was allocated earlier may still be given to a new producer.
+    pub(crate) fn is_recent(&self, producer: ProducerId) -> bool {
+        !self.is_dropped(producer)
+            && self.next_block.saturating_sub(producer.get() >> BLOCK_BITS) <= RECENT_BLOCKS
+    }
+
+    /// Allocates the next block of a principal's range, or the first of a new range.
+    pub(crate) fn allocate_in_range(
+        &mut self,
+        owner: PrincipalKey,
+    ) -> Result<ProducerIdBlock, IdsExhausted> {
+        let first = self.next_block;
+        if let Some(range) = self.ranges.get_mut(&owner)
+            && (range.used < RANGE_BLOCKS && first.saturating_sub(range.first) <= RECENT_BLOCKS)
+        {
+            range.used += 1;
+            return Ok(ProducerIdBlock::new(range.first + range.used - 1));
+        }
+        if first > BLOCKS_END - RANGE_BLOCKS {
+            return Err(IdsExhausted::Blocks);
+        }
+        if self.runs.len() == RUNS_MAX
+            && let Some((oldest, former)) = self.runs.pop_first()
+            && self
+                .ranges
+                .get(&former)
+                .is_some_and(|range| range.first == oldest)
+        {
+            self.ranges.remove(&former);
+        }
+        self.runs.insert(first, owner);
+        self.ranges.insert(owner, BlockRange { first, used: 1 });
+        self.next_block = first + RANGE_BLOCKS;
+        Ok(ProducerIdBlock::new(first))
+    }
+
+    pub(crate) fn has_ranges(&self) -> bool {
+        !self.ranges.is_empty()
+    }
+
+    pub(crate) fn encode_ranges(&self, writer: &mut Writer) {
+        writer.count(self.ranges.len());
+        for range in self.ranges.values() {
+            writer.varint(range.first);
+            writer.varint(range.used);
+        }
+    }
+
+    /// Reads the ranges, after the runs.
+    pub(crate) fn decode_ranges(&mut self, reader: &mut Reader<'_>) -> Result<(), CodecError> {
+        for _ in 0..reader.count("ranges of producer ids", RUNS_MAX)? {
+            let range = BlockRange {
+                first: reader.varint()?,
+                used: reader.varint()?,
+            };
+            let last = self.ranges.last_key_value().map(|(last, _)| last);
+            let owner = self
+                .runs
+                .get(&range.first)
+                .filter(|owner| last < Some(owner) && range.used <= RANGE_BLOCKS);
+            let owner = owner.ok_or(CodecError::Invalid(
+                "a range of producer ids does not fit the runs",
+            ))?;
+            self.ranges.insert(*owner, range);
+        }
+        Ok(())
+    }
+
+    /// Allocates the next block to a principal, below [`RANGES_LEVEL`].
     pub(crate) fn allocate_block(
         &mut self,
         owner: PrincipalKey,
@@ -230,6 +334,47 @@ impl ProducerIds {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn first_id(ids: &mut ProducerIds, owner: u64) -> ProducerId {
+        ids.allocate_in_range(PrincipalKey::new(owner))
+            .unwrap()
+            .take()
+            .unwrap()
+    }
+
+    #[test]
+    fn full_list_drops_its_oldest_run_but_not_named_ids() {
+        let mut ids = ProducerIds::default();
+        let owner = PrincipalKey::new(0);
+        let (plain, named) = (first_id(&mut ids, 0), first_id(&mut ids, 0));
+        ids.claim(owner, "till", named).unwrap();
+        for other in 1..RUNS_MAX as u64 {
+            first_id(&mut ids, other);
+            assert_eq!(ids.is_recent(plain), other < RUNS_MAX as u64 / 2);
+        }
+        assert_eq!(ids.owner_of(plain), Some(owner));
+        assert_eq!(ids.allocate_block(owner), Err(IdsExhausted::Blocks));
+        let newest = first_id(&mut ids, u64::MAX);
+        assert!(ids.is_dropped(plain) && ids.owner_of(plain).is_none());
+        assert_eq!(ids.owner_of(named), Some(owner));
+        assert_eq!((ids.runs.len(), ids.ranges.len()), (RUNS_MAX, RUNS_MAX));
+        // Principal 2 has a range, but one that is about to be dropped.
+        assert!(first_id(&mut ids, 0) > newest && first_id(&mut ids, 2) > newest);
+    }
+
+    #[test]
+    fn principal_gets_a_new_range_when_its_own_is_used_up() {
+        let mut ids = ProducerIds::default();
+        let (first, other) = (first_id(&mut ids, 1), first_id(&mut ids, 2));
+        assert!((1..RANGE_BLOCKS).all(|_| (first..other).contains(&first_id(&mut ids, 1))));
+        let next = first_id(&mut ids, 1);
+        assert!(next > other && ids.owner_of(next) == Some(PrincipalKey::new(1)));
+        ids.next_block = BLOCKS_END - RANGE_BLOCKS + 1;
+        assert_eq!(
+            ids.allocate_in_range(PrincipalKey::new(3)),
+            Err(IdsExhausted::Blocks)
+        );
+    }
 
     #[test]
     fn refused_name_changes_nothing() {

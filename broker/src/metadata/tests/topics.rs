@@ -378,7 +378,7 @@ fn producer_ids_have_owners_and_names_fence() {
             .await
             .unwrap();
         assert!(
-            third.producer > other.producer,
+            third.producer > till.producer && third.producer != other.producer,
             "ids from before the restart are not reused"
         );
         assert_eq!(broker.metadata.owner_of(second.producer), Some(alice));

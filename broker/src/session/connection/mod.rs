@@ -379,6 +379,10 @@ impl Session {
     /// an id that this broker does not know yet.
     pub(crate) async fn check_owner(&self, producer: ProducerId) -> Result<(), Refusal> {
         let mut owner = self.service.owner_of(producer);
+        if owner.is_none() && self.service.metadata().has_dropped(producer) {
+            let detail = format!("producer id {producer} has expired: continue under a new one");
+            return Err(Refusal::new(ErrorCode::UNKNOWN_PRODUCER, detail));
+        }
         for _ in 0..OWNER_LOOKUPS_MAX {
             if owner.is_some() {
                 break;
