@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 
 use quorate::Start;
-use quorate_json::{AlteredView, ClusterView, DeletedRecordsView, DescriptionView, TopicsView};
+use quorate_json::{AlteredView, ClusterView, DeletedRecordsView, TopicDetailsView, TopicsView};
 
 use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::AdminCall;
@@ -220,8 +220,12 @@ pub unsafe extern "C" fn quorate_topic_describe(
         let call = AdminCall::new(client, timeout_ms)?;
         // SAFETY: guaranteed by the caller.
         let topic = unsafe { boundary::text(topic, "topic") }?;
-        let description = call.query(call.admin.topic(topic))?;
-        write_json(out, &DescriptionView::from(&description))
+        let details = call.query(async {
+            let description = call.admin.topic(topic).await?;
+            let window = call.admin.actual_dedup_window(&description).await;
+            Ok(TopicDetailsView::new(&description, window))
+        })?;
+        write_json(out, &details)
     })
 }
 

@@ -64,7 +64,7 @@ function Settings({ topic }) {
     ["Storage", topic.storage],
     ["Flush", topic.flush === "batch" ? "before each ack" : topic.flush],
     ["Ack level", topic.ack],
-    ["Deduplication window", `${duration(topic.dedup_window_ms / 1000)}, at most ${count(topic.dedup_ids_max)} ids`],
+    ["Deduplication window", `${duration(topic.dedup_window_ms / 1000)}${topic.dedup_ids_max < 0xffffffff ? `, at most ${count(topic.dedup_ids_max)} ids` : ""}`],
     ["Largest message", bytes(topic.record_bytes_max)],
     ["Id", html`<code>${topic.id}</code>`],
   ];

@@ -185,7 +185,15 @@ pub struct PartitionDescription {
     pub bytes: u64,
 }
 
+/// How far back the partitions of a topic that one broker leads remember message ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DedupWindow {
+    /// The shortest time among them, in milliseconds, if it is less than the topic's window.
+    pub short_ms: Option<u64>,
+}
+
 bodies! {
+    DedupWindow,
     CreateTopic,
     TopicCreated,
     AlterTopic,

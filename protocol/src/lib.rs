@@ -56,8 +56,8 @@ pub use access::{
     ShowAccessTrial, TestAccess, TryAccessRules, UsedAccessList, UsedAccessText,
 };
 pub use admin::{
-    AlterTopic, CreateTopic, DeleteRecords, DeleteTopic, DeletedRange, DescribeTopic, ListTopics,
-    PartitionDescription, RecordsDeleted, TopicAltered, TopicCreated, TopicDeleted,
+    AlterTopic, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic, DeletedRange, DescribeTopic,
+    ListTopics, PartitionDescription, RecordsDeleted, TopicAltered, TopicCreated, TopicDeleted,
     TopicDescription, TopicList, TopicSummary,
 };
 pub use batch::{

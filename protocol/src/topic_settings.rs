@@ -141,8 +141,8 @@ impl TopicSetting {
         Self {
             name: "dedup_ids_max",
             kind: SettingKind::Count,
-            default: "131072",
-            about: "how many message ids a partition remembers",
+            default: "none",
+            about: "a cap on the message ids that a partition remembers, or `none`; 0: it remembers no ids",
             update: field!(5, dedup_ids_max),
         },
         Self {
@@ -176,6 +176,14 @@ impl TopicSetting {
         match self.update {
             SettingUpdate::Field { tag, .. } => Some(tag),
             SettingUpdate::Never | SettingUpdate::Partitions | SettingUpdate::Replicas => None,
+        }
+    }
+
+    /// Parses a value of this setting, as [`SettingKind::number`] does. A cap can also be `none`.
+    pub fn number(&self, text: &str) -> Option<u64> {
+        match (self.name, text) {
+            ("dedup_ids_max", "none") => Some(TopicSettings::NO_DEDUP_CAP.into()),
+            _ => self.kind.number(text),
         }
     }
 
@@ -303,7 +311,7 @@ creates. A number without a unit is in bytes, or in milliseconds if the name end
     fn defaults_in_the_table_are_those_of_the_wire_type() {
         for setting in TopicSetting::ALL.iter().filter(|one| one.tag().is_some()) {
             let mut settings = TopicSettings::default();
-            let value = setting.kind.number(setting.default).unwrap();
+            let value = setting.number(setting.default).unwrap();
             setting.apply(&mut settings, value).unwrap();
             assert_eq!(settings, TopicSettings::default(), "{}", setting.name);
         }

@@ -71,6 +71,9 @@ pub struct TopicSettings {
 }
 
 impl TopicSettings {
+    /// The value of `dedup_ids_max` that means no cap: every id within the window is remembered.
+    pub const NO_DEDUP_CAP: u32 = u32::MAX;
+
     /// Whether only the newest record of each key is kept.
     #[must_use]
     pub fn is_compacted(&self) -> bool {
@@ -87,7 +90,7 @@ impl Default for TopicSettings {
             flush_interval_us: 0,
             ack: AckLevel::QUORUM,
             dedup_window_ms: 60 * 60 * 1000,
-            dedup_ids_max: 131_072,
+            dedup_ids_max: Self::NO_DEDUP_CAP,
             segment_age_ms: 7 * 24 * 60 * 60 * 1000,
             record_bytes_max: 1024 * 1024,
         }

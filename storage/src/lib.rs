@@ -13,6 +13,7 @@ mod entry;
 mod error;
 mod file;
 mod identity;
+mod ids;
 mod index;
 mod json_file;
 mod known_starts;
@@ -39,6 +40,7 @@ pub use file::{
     Space, Storage, Work, read_file, write_file,
 };
 pub use identity::LogIdentity;
+pub use ids::{IdCheck, IdFiles, IdMergeLimits, IdPosition, IdTables, NewIds};
 pub use known_starts::{KnownStart, KnownStarts};
 pub use log::{
     InstallError, LogConfig, LogReader, LogWriter, OpenedLog, ReadOutcome, Recovery, SegmentInfo,

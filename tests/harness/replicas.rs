@@ -172,8 +172,12 @@ fn read(storage: &Arc<dyn Storage>, dir: PathBuf) -> Result<ReplicaLog, String> 
     let checkpoints = indices.filter_map(|index| opened.checkpoints.load(*index).ok());
     // The checkpoint that a log is created with has no state.
     let checkpoints = checkpoints.filter(|one| !one.state.is_empty());
-    let checkpoints =
-        checkpoints.map(|one| ((one.index.get(), one.term.get()), crc32c(&one.state)));
+    let checkpoints = checkpoints.map(|one| {
+        (
+            (one.index.get(), one.term.get()),
+            crc32c(common_part(&one.state)),
+        )
+    });
     Ok(ReplicaLog {
         checkpoints: checkpoints.collect(),
         compacted,
@@ -181,6 +185,16 @@ fn read(storage: &Arc<dyn Storage>, dir: PathBuf) -> Result<ReplicaLog, String> 
         first,
         entries,
     })
+}
+
+/// A partition's state without the part that says which message ids this replica has in memory and which in files.
+fn common_part(state: &[u8]) -> &[u8] {
+    match state.split_last_chunk() {
+        Some((rest, length)) if state.starts_with(&[6, 0]) => {
+            &rest[..rest.len() - usize::try_from(u32::from_le_bytes(*length)).unwrap()]
+        }
+        _ => state,
+    }
 }
 
 fn compare_checkpoints(logs: &[ReplicaLog], comparison: &mut Comparison) {

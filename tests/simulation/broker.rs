@@ -252,6 +252,8 @@ fn config(
         ("tls.key_file", path(&identity.key)),
         // Small, so that segments are closed within a simulation.
         ("storage.segment_bytes", "1MiB".to_owned()),
+        // Small, so that nearly all message ids are in files, and those are merged.
+        ("storage.dedup_table_ids", "16".to_owned()),
     ];
     let flags = flags.map(|(key, value)| (key.to_owned(), value));
     Config::load(Some(&file), [], &flags).unwrap()

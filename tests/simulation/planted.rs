@@ -151,6 +151,21 @@ const CORE: &[Planted] = &[
         wrong: "        if draft.attributes().has_ids && !PLANTED {",
     },
     Planted {
+        name: "merge-drops-ids",
+        file: "storage/src/ids/merge.rs",
+        right: "entry.saturating_add(self.pages_before)",
+        wrong: "entry.saturating_add(if PLANTED { 0 } else { self.pages_before })",
+    },
+    Planted {
+        name: "ids-released-early",
+        file: "broker/src/partition/dedup/filed.rs",
+        right: "            self.adding = Some(end);",
+        wrong: "            self.adding = Some(end);
+            if PLANTED {
+                window.release(end);
+            }",
+    },
+    Planted {
         name: "failed-fsync-repeated",
         file: "storage/src/log/active_file.rs",
         right: "            .sync_data()

@@ -103,7 +103,7 @@ const fn key(
 }
 
 /// Every key, grouped by section.
-pub(crate) static KEYS: [Key; 63] = [
+pub(crate) static KEYS: [Key; 64] = [
     key(
         ("node", "id"),
         number(Unit::One, 1, 65_535),
@@ -215,6 +215,12 @@ pub(crate) static KEYS: [Key; 63] = [
         number(Unit::Byte, MIB, 4 * GIB),
         KeyDefault::Value("256MiB"),
         "Size at which a partition's log begins a new segment. Retention removes whole segments.",
+    ),
+    key(
+        ("storage", "dedup_table_ids"),
+        number(Unit::One, 4, 262_144),
+        KeyDefault::Value("65536"),
+        "Message ids that a partition collects in memory before it writes them to a file. A lower number saves memory and costs flushes.",
     ),
     key(
         ("storage", "disk_warn_percent"),

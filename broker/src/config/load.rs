@@ -157,6 +157,11 @@ impl Config {
         }
     }
 
+    /// The message ids that a partition collects in memory for one table.
+    pub(crate) fn dedup_table_ids(&self) -> usize {
+        self.settings.narrow("storage.dedup_table_ids")
+    }
+
     /// The violated rules between keys.
     fn conflicts(&self) -> Vec<ConfigError> {
         let raft = &self.raft;

@@ -423,7 +423,9 @@ impl Startup {
             stop: self.stop.clone(),
             metrics: Arc::clone(&self.metrics),
         };
-        Registry::new(config, environment)
+        let registry = Registry::new(config, environment);
+        registry.set_table_ids(self.config.dedup_table_ids());
+        registry
     }
 
     async fn start_metadata(

@@ -17,10 +17,14 @@ use crate::metadata::state::limits::to_usize;
 use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::Topic;
 use crate::metadata::state::validate;
+use crate::partition::DEDUP_IDS_MAX;
 use crate::partition::needs_smaller_segments;
 
 /// Timeout for another broker to report how many bytes its partitions would lose.
 const EXPIRED_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Brokers of this feature level keep older message ids in files.
+const ID_FILES_LEVEL: u16 = 3;
 
 impl Metadata {
     /// Changes a topic, and waits up to 3 s until new partitions have leaders. Replicas are copied or removed
@@ -41,6 +45,7 @@ impl Metadata {
             .cloned()
             .ok_or_else(|| MetadataError::unknown_topic(name.as_str()))?;
         self.check_change(&before, &change)?;
+        self.check_cap(&change.apply_to(&before.settings)?).await?;
         let context = &self.shared.context;
         let command = context.placed(Command::AlterTopic {
             id: before.id,
@@ -77,6 +82,27 @@ impl Metadata {
             settings: after.settings,
             effects: Bounded::clipped(effects.iter().map(|effect| Text::clipped(effect))),
         })
+    }
+
+    /// The settings of a new topic. Having no cap on message ids is the default, so the topic gets the largest one until
+    /// every broker can keep ids in files.
+    pub(super) async fn with_supported_cap(
+        &self,
+        mut settings: TopicSettings,
+    ) -> Result<TopicSettings, MetadataError> {
+        if settings.dedup_ids_max == TopicSettings::NO_DEDUP_CAP
+            && self.feature_level() < ID_FILES_LEVEL
+        {
+            settings.dedup_ids_max = DEDUP_IDS_MAX;
+        }
+        self.check_cap(&settings).await.map(|()| settings)
+    }
+
+    async fn check_cap(&self, settings: &TopicSettings) -> Result<(), MetadataError> {
+        match settings.dedup_ids_max > DEDUP_IDS_MAX {
+            true => self.require_feature_level(ID_FILES_LEVEL).await,
+            false => Ok(()),
+        }
     }
 
     /// Checks the changed values against this broker's limits. Unchanged values may exceed them.
@@ -170,6 +196,10 @@ impl Metadata {
                 "keys change partitions: records of one key are not in order across this change"
                     .to_owned(),
             );
+        }
+        let (old, new) = (&before.settings, &after.settings);
+        if new.dedup_window_ms < old.dedup_window_ms || new.dedup_ids_max < old.dedup_ids_max {
+            effects.push("forgets the message ids beyond the new limits: raising them again does not bring them back".to_owned());
         }
         let planned = after.planned_replica_count();
         let moves = after

@@ -252,6 +252,7 @@ impl Metadata {
         let name = validate::topic_name(request.name.as_str())?;
         validate::counts(request.partitions, request.replicas, limits)?;
         let settings = validate::settings(&request.settings, limits)?;
+        let settings = self.with_supported_cap(settings).await?;
         if settings.is_compacted() {
             self.require_feature_level(2).await?;
         }

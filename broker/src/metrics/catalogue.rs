@@ -155,6 +155,8 @@ catalogue! {
     group_commit_records: Histogram = Histogram::of_counts(),
     /// Size of the logs on this broker, by `topic`.
     log_size_bytes: Labelled<Gauge> = Labelled::default(),
+    /// How far back the partitions led here remember message ids, by `topic`. Present only while that is less than `dedup_window_ms`.
+    dedup_window_short_seconds: Labelled<Gauge> = Labelled::default(),
     /// Segment files of the logs on this broker.
     segments: Gauge = Gauge::default(),
     /// Free space on the volume of the data directory.

@@ -136,6 +136,20 @@ impl Components {
             led += u64::from(partition.is_ready_leader());
             segments += partition.segment_count();
         }
+        let windows = &metrics.dedup_window_short_seconds;
+        windows.clear();
+        // Several topics can share a label, which gets the shortest window.
+        for (partition, window) in self
+            .metadata
+            .registry()
+            .short_dedup_windows(now_micros)
+            .iter()
+            .rev()
+        {
+            windows
+                .of("topic", partition.meter().label())
+                .set(window.as_secs_f64());
+        }
         metrics.raft_groups_led.set(float(led));
         let segments = u64::try_from(segments).unwrap_or(u64::MAX);
         metrics.segments.set(float(segments));

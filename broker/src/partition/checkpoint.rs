@@ -11,7 +11,9 @@ use quorate_protocol::{
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::compaction::CompactionHistory;
 use crate::partition::cursors::Cursors;
-use crate::partition::dedup::{BatchFingerprint, BatchPosition, Dedup, Spools, WindowLimits};
+use crate::partition::dedup::{
+    BatchFingerprint, BatchPosition, Dedup, IdWindow, Spools, WindowLimits,
+};
 
 /// A state without positions of consumer groups. Every release can read it.
 const WITHOUT_CURSORS: u16 = 1;
@@ -22,6 +24,9 @@ const WITH_REMOVED: u16 = 3;
 const WITH_DETAILS: u16 = 4;
 /// The same, followed by the positions of spools. From feature level 3 on.
 const WITH_SPOOLS: u16 = 5;
+/// The same with an empty window of message ids, followed by the replica's own part and its u32 length. That part has the ids
+/// that this replica has not written to files yet, and how far its files must reach. From feature level 3 on.
+const WITH_ID_FILES: u16 = 6;
 
 /// What was removed from the log apart from whole segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,9 +39,13 @@ pub(crate) struct RemovedRecords {
 pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords) -> Bytes {
     let mut writer = Writer::default();
     let spools = dedup.spools().read();
-    let has_details = cursors.has_details() || !spools.is_empty();
+    let has_id_files = dedup.window.has_files_part();
+    let has_spools = !spools.is_empty() || has_id_files;
+    let has_details = cursors.has_details() || has_spools;
     if has_details || *removed != RemovedRecords::default() {
-        writer.u16(if !spools.is_empty() {
+        writer.u16(if has_id_files {
+            WITH_ID_FILES
+        } else if has_spools {
             WITH_SPOOLS
         } else if has_details {
             WITH_DETAILS
@@ -50,7 +59,7 @@ pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords)
         if has_details {
             cursors.encode_details(&mut writer);
         }
-        if !spools.is_empty() {
+        if has_spools {
             spools.encode(&mut writer);
         }
     } else if cursors.is_empty() {
@@ -61,7 +70,26 @@ pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords)
         dedup.encode(&mut writer);
         cursors.encode(&mut writer);
     }
-    Bytes::from(writer.into_bytes())
+    let mut state = writer.into_bytes();
+    if has_id_files {
+        let mut own = Writer::default();
+        dedup.window.encode_with_files(&mut own);
+        let own = own.into_bytes();
+        state.extend_from_slice(&own);
+        state.extend_from_slice(&u32::try_from(own.len()).unwrap_or(u32::MAX).to_le_bytes());
+    }
+    Bytes::from(state)
+}
+
+/// Splits a state into what all replicas have alike, and the replica's own part if there is one.
+fn split(state: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
+    if !state.starts_with(&WITH_ID_FILES.to_le_bytes()) {
+        return Some((state, None));
+    }
+    let (rest, length) = state.split_last_chunk()?;
+    let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
+    let (common, own) = rest.split_at(rest.len().checked_sub(length)?);
+    Some((common, Some(own)))
 }
 
 /// Decodes a state; no bytes represent the state of a new partition.
@@ -73,12 +101,13 @@ pub(crate) fn decode(
     if state.is_empty() {
         return Ok((Dedup::new(window), Cursors::default(), none));
     }
-    let mut reader = Reader::new(state);
+    let (common, own) = split(state).ok_or(CodecError::Truncated)?;
+    let mut reader = Reader::new(common);
     let version = reader.u16()?;
-    if !(WITHOUT_CURSORS..=WITH_SPOOLS).contains(&version) {
+    if !(WITHOUT_CURSORS..=WITH_ID_FILES).contains(&version) {
         return Err(CodecError::Version(version));
     }
-    let dedup = Dedup::decode(&mut reader, window)?;
+    let mut dedup = Dedup::decode(&mut reader, window)?;
     let mut cursors = match version {
         WITHOUT_CURSORS => Cursors::default(),
         _ => Cursors::decode(&mut reader)?,
@@ -97,6 +126,11 @@ pub(crate) fn decode(
         *dedup.spools().write() = Spools::decode(&mut reader)?;
     }
     reader.finish()?;
+    if let Some(own) = own {
+        let mut reader = Reader::new(own);
+        dedup.window = IdWindow::decode_with_files(&mut reader, window)?;
+        reader.finish()?;
+    }
     Ok((dedup, cursors, removed))
 }
 
@@ -170,7 +204,7 @@ mod tests {
 
     #[test]
     fn largest_state_fits_into_a_checkpoint() {
-        let window = WindowLimits::new(u32::MAX, u64::MAX);
+        let window = WindowLimits::new(crate::partition::DEDUP_IDS_MAX, u64::MAX);
         let mut dedup = Dedup::new(window);
         for number in 0..160_000u64 {
             let producer = number % 10_000;

@@ -1,5 +1,5 @@
 //! The compactor: runs the compaction passes recorded in the logs of compacted topics, one at a
-//! time, and maintains their key indexes.
+//! time, and maintains their key indexes. It also retries failed work on tables of message ids.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,8 @@ use crate::partition::registry::Registry;
 
 /// Interval between searches for logs with a new pass.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between attempts to write a table of message ids after an error.
+const IDS_INTERVAL: Duration = Duration::from_secs(1);
 /// A pass reads and writes at most this many bytes per second, so that publishers do not notice it.
 const BYTES_PER_SECOND: u32 = 64 << 20;
 /// The same for an index. It must not fall behind the publishers: the next search for a key would wait for it.
@@ -28,8 +30,15 @@ impl Compactor {
     pub(crate) async fn run(self, stop: CancellationToken) {
         let compact = self.each_second(|partition| self.compact(partition));
         let index = self.each_second(|partition| self.index(partition));
-        let both = async { tokio::join!(compact, index) };
-        stop.run_until_cancelled(both).await;
+        let all = async { tokio::join!(compact, index, self.maintain_ids()) };
+        stop.run_until_cancelled(all).await;
+    }
+
+    async fn maintain_ids(&self) {
+        loop {
+            tokio::time::sleep(IDS_INTERVAL).await;
+            self.registry.all().iter().for_each(Partition::maintain_ids);
+        }
     }
 
     async fn each_second<F: Future<Output = ()>>(&self, work: impl Fn(Partition) -> F) {

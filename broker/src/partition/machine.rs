@@ -4,20 +4,23 @@
 //! applied yet; that state is dropped when the leadership ends.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use quorate_protocol::{
     ControlRecord, DraftBatch, ErrorCode, LogIndex, Offset, RecordBatch, ReplicaId, Stamp, Term,
     control_batch,
 };
-use quorate_storage::{CompactionOrder, Entry, EntryKind};
+use quorate_storage::{CompactionOrder, Entry, EntryKind, LogReader, OpenError, ReadError};
 
 use crate::partition::batch_cache::BatchCache;
 use crate::partition::checkpoint;
 use crate::partition::checkpoint::RemovedRecords;
 use crate::partition::condition::{Condition, check_spool};
 use crate::partition::cursors::SharedCursors;
-use crate::partition::dedup::{BatchFingerprint, BatchPosition, Dedup, IdVerdict, SequenceVerdict};
+use crate::partition::dedup::{
+    BatchFingerprint, BatchPosition, Dedup, FiledIds, IdVerdict, SequenceVerdict,
+};
 use crate::partition::progress::{Leadership, Progress};
 use crate::partition::receipt::{Receipt, Refusal};
 use crate::partition::recent_keys::RecentKeys;
@@ -69,6 +72,7 @@ pub enum Reply {
 pub struct PartitionMachine {
     rules: Rules,
     dedup: Dedup,
+    filed_ids: FiledIds,
     cursors: Arc<SharedCursors>,
     progress: Arc<Progress>,
     cache: Arc<BatchCache>,
@@ -95,11 +99,38 @@ impl PartitionMachine {
         Self {
             rules,
             dedup,
+            filed_ids: FiledIds::new(Arc::clone(&progress.ids)),
             cursors,
             progress,
             cache,
             recent_keys: RecentKeys::default(),
         }
+    }
+
+    /// The same machine, which writes its message ids to a table once it has so many in memory.
+    pub(crate) const fn with_table_ids(mut self, ids: usize) -> Self {
+        self.filed_ids.table_ids = ids;
+        self
+    }
+
+    /// Publishes how far back this replica remembers message ids.
+    fn report_window(&self) {
+        let cut = self.dedup.window.cut().micros();
+        self.progress.ids.cut_micros.store(cut, Ordering::Relaxed);
+    }
+
+    /// Refuses a batch that may be a duplicate. A damaged replica is replaced, and the producer tries again.
+    fn unreadable_ids(&self, error: &ReadError) -> Admission<Reply> {
+        if matches!(error, ReadError::Damaged { .. })
+            && self.progress.note_damage(error.to_string())
+        {
+            tracing::error!(%error, "a replica's stored message ids are damaged");
+        }
+        let detail = format!("cannot search the stored message ids: {error}");
+        Admission::Answer(Reply::Refused(Refusal::new(
+            ErrorCode::LEADER_NOT_READY,
+            detail,
+        )))
     }
 
     /// Adopts the settings of the topic, which can change while the partition is open.
@@ -161,7 +192,12 @@ impl PartitionMachine {
         let NextEntry { index, stamp } = entry;
         let position = BatchPosition::from(&stamp);
         if draft.attributes().has_ids {
-            match self.dedup.reserve_ids(index, position, draft.message_ids()) {
+            let window = &mut self.dedup.window;
+            let filed = match self.filed_ids.found(&draft, window, stamp.append_time) {
+                Ok(filed) => filed,
+                Err(error) => return self.unreadable_ids(&error),
+            };
+            match window.reserve(index, position, draft.message_ids(), &filed) {
                 IdVerdict::Fresh => {}
                 IdVerdict::Known(first) => {
                     return self.append_duplicates(fingerprint, first, entry);
@@ -296,6 +332,17 @@ impl StateMachine for PartitionMachine {
         }
     }
 
+    fn prepare(&mut self, proposal: &Proposal, slot: EntrySlot) -> bool {
+        match proposal {
+            Proposal::Publish { draft, .. } if draft.attributes().has_ids => {
+                self.refresh_rules();
+                self.filed_ids
+                    .prepare(draft, &mut self.dedup.window, slot.append_time)
+            }
+            _ => true,
+        }
+    }
+
     fn admit(&mut self, proposal: Proposal, slot: EntrySlot) -> Admission<Reply> {
         // An entry that was admitted at this index or a later one was never appended.
         self.dedup.drop_in_flight(slot.index);
@@ -314,7 +361,9 @@ impl StateMachine for PartitionMachine {
                 early,
             } => {
                 let index = slot.index;
-                return self.publish(draft, condition, early, NextEntry { index, stamp });
+                let admission = self.publish(draft, condition, early, NextEntry { index, stamp });
+                self.filed_ids.end_search();
+                return admission;
             }
             Proposal::Trim { up_to } => ControlRecord::Trim { up_to },
             Proposal::Roll => ControlRecord::Blank,
@@ -335,6 +384,16 @@ impl StateMachine for PartitionMachine {
         append_control(&record, stamp, Some(Reply::Noted))
     }
 
+    fn can_apply(&mut self) -> bool {
+        let has_room = self.filed_ids.make_room(&mut self.dedup.window);
+        self.report_window();
+        has_room
+    }
+
+    fn catch_up(&mut self) {
+        self.filed_ids.write_now();
+    }
+
     fn apply(&mut self, entry: &Entry) -> Applied<Reply> {
         self.refresh_rules();
         let trim = match entry.kind {
@@ -346,6 +405,9 @@ impl StateMachine for PartitionMachine {
             EntryKind::Control => self.apply_control(entry.index, &entry.batch),
             EntryKind::Blank | EntryKind::Membership => None,
         };
+        self.filed_ids
+            .age(&self.dedup.window, entry.batch.append_time());
+        self.report_window();
         Applied {
             reply: Some(Reply::Noted),
             trim,
@@ -359,6 +421,8 @@ impl StateMachine for PartitionMachine {
     fn role_changed(&mut self, role: RaftRole, term: Term, ready: bool, leader: Option<ReplicaId>) {
         if role != RaftRole::Leader || !ready {
             self.dedup.drop_in_flight(LogIndex::new(0));
+            self.dedup.window.drop_index();
+            self.filed_ids.unload();
             self.recent_keys.clear();
         }
         self.progress.set_leadership(Leadership {
@@ -391,6 +455,12 @@ impl StateMachine for PartitionMachine {
         *self.cursors.write() = cursors;
         self.progress.restore_deleted_below(removed.below);
         *self.progress.compactions.write() = removed.compactions;
+        Ok(())
+    }
+
+    fn attach(&mut self, log: &LogReader) -> Result<(), OpenError> {
+        self.filed_ids.attach(log, &mut self.dedup.window)?;
+        self.report_window();
         Ok(())
     }
 }

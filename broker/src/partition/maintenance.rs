@@ -1,11 +1,14 @@
 //! Starts the periodic tasks on a broker's partitions (retention, compaction, scrubbing), and
 //! previews the effect of other retention limits.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_protocol::{PeerExpired, TopicSettings};
 
 use crate::partition::compactor::Compactor;
+use crate::partition::handle::Partition;
 use crate::partition::registry::{Config, Environment, Registry};
 use crate::partition::scrub::Scrubber;
 
@@ -25,6 +28,21 @@ impl Registry {
             .filter(|partition| partition.spec().topic == request.topic);
         led.map(|partition| partition.expired_bytes(&limits, now_micros))
             .sum()
+    }
+
+    /// The topics whose partitions on this broker lead with a deduplication window that is cut short: of each the partition
+    /// with the shortest one, and its length. The shortest comes first.
+    pub(crate) fn short_dedup_windows(&self, now_micros: u64) -> Vec<(Partition, Duration)> {
+        let with_window = |partition: Partition| {
+            partition
+                .short_dedup_window(now_micros)
+                .map(|window| (partition, window))
+        };
+        let mut short: Vec<_> = self.led().into_iter().filter_map(with_window).collect();
+        short.sort_by_key(|(_, window)| *window);
+        let mut topics = BTreeSet::new();
+        short.retain(|(partition, _)| topics.insert(partition.spec().topic));
+        short
     }
 
     /// An empty registry with its periodic tasks, which end with `stop`.

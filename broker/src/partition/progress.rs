@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::metrics::{Counter, Metrics};
 use crate::partition::compaction::CompactionHistory;
-use crate::partition::dedup::Spools;
+use crate::partition::dedup::{SharedIds, Spools};
 use crate::replication::RaftRole;
 
 /// The role of a replica in its partition.
@@ -85,6 +85,7 @@ pub(crate) struct Progress {
     last_leader: AtomicU64,
     /// Why the stored records are damaged, once they are.
     damage: OnceLock<String>,
+    pub(crate) ids: Arc<SharedIds>,
     high_watermark: watch::Sender<Offset>,
     log_start: watch::Sender<Offset>,
     leadership: watch::Sender<Leadership>,
@@ -108,6 +109,7 @@ impl Progress {
             changes,
             last_leader: AtomicU64::new(0),
             damage: OnceLock::new(),
+            ids: Arc::default(),
             high_watermark: watch::Sender::new(Offset::ZERO),
             log_start: watch::Sender::new(Offset::ZERO),
             leadership: watch::Sender::new(leadership),

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use crate::clock::{Clock, settled};
 use crate::metrics::{Metrics, TracedBatches};
 use crate::partition::batch_cache::{BatchCache, CacheTotal};
 use crate::partition::cursors::SharedCursors;
+use crate::partition::dedup::TABLE_IDS_DEFAULT;
 use crate::partition::handle::{Partition, PartitionMetrics};
 use crate::partition::machine::PartitionMachine;
 use crate::partition::open_error::{DeleteError, PartitionOpenError};
@@ -137,6 +139,8 @@ struct RegistryInner {
     leadership_changes: Arc<LeadershipChanges>,
     metrics: Arc<Metrics>,
     space: SpaceReports,
+    /// The message ids that a partition collects in memory for one table.
+    table_ids: AtomicUsize,
     /// The cluster's feature level, once it is known.
     feature_level: OnceLock<watch::Receiver<u16>>,
 }
@@ -175,6 +179,7 @@ impl Registry {
                 cached_bytes: Arc::default(),
                 leadership_changes: Arc::new(LeadershipChanges::new(&metrics)),
                 metrics,
+                table_ids: AtomicUsize::new(TABLE_IDS_DEFAULT),
                 feature_level: OnceLock::new(),
             }),
         }
@@ -184,6 +189,11 @@ impl Registry {
     #[must_use]
     pub fn segment_bytes(&self) -> ByteSize {
         self.shared.config.segment_bytes
+    }
+
+    /// Sets `storage.dedup_table_ids` for the partitions that are opened from now on.
+    pub(crate) fn set_table_ids(&self, ids: usize) {
+        self.shared.table_ids.store(ids, Ordering::Relaxed);
     }
 
     /// Which disks are low on space, and what blocks freeing it.
@@ -302,7 +312,8 @@ impl Registry {
             Arc::clone(&cursors),
             Arc::clone(&progress),
             Arc::clone(&cache),
-        );
+        )
+        .with_table_ids(self.shared.table_ids.load(Ordering::Relaxed));
         let group = GroupSpec {
             group: spec.group,
             tag: spec.tag,
@@ -319,6 +330,7 @@ impl Registry {
             partition: label,
             source,
         })?;
+        progress.ids.resume_with(group.resumer());
         let reads = CommittedReader {
             log: group.reader().clone(),
             storage: Arc::clone(&self.shared.storage),

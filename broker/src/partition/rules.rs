@@ -70,7 +70,7 @@ impl Rules {
             topic_hash: topic.hash32(),
             batch_bytes_max: batch_bytes_max.get(),
             record_bytes_max: settings.record_bytes_max,
-            window: WindowLimits::new(settings.dedup_ids_max, settings.dedup_window_ms),
+            window: WindowLimits::of_topic(settings),
             compacted: settings.is_compacted(),
             place: (0, 1),
         }
@@ -93,7 +93,7 @@ impl Rules {
             let settings = self.settings.get();
             self.version = version;
             self.record_bytes_max = settings.record_bytes_max;
-            self.window = WindowLimits::new(settings.dedup_ids_max, settings.dedup_window_ms);
+            self.window = WindowLimits::of_topic(&settings);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The scrubber: slowly rereads the sealed segments, and the compacted records with their keys, of all replicas, to find damage before
+//! The scrubber: slowly rereads the sealed segments, the compacted records with their keys, and the message ids of all replicas, to find damage before
 //! they are needed.
 
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ impl Scrubber {
         }
     }
 
-    /// Reads the compacted records, their keys, and all sealed segments of one replica.
+    /// Reads the compacted records, their keys, the tables of message ids, and all sealed segments of one replica.
     async fn read(&self, partition: &Partition) {
         let log = partition.log();
         let mut next = log.log_start();
@@ -78,6 +78,15 @@ impl Scrubber {
             }
         }
         let mut checking = log.check_keys();
+        while let Some(check) = checking {
+            let Some(rest) = self.step(partition, || check.step()).await else {
+                return;
+            };
+            checking = rest;
+        }
+        let mut checking = Some(log.ids().tables())
+            .filter(|ids| ids.count() > 0)
+            .map(|ids| ids.check());
         while let Some(check) = checking {
             let Some(rest) = self.step(partition, || check.step()).await else {
                 return;

@@ -99,6 +99,16 @@ impl<M: StateMachine> Group<M> {
         self.request(GroupRequest::Discard { group, below });
     }
 
+    /// A function that gives the group a turn, for a state machine that has waited. It can be called on any thread.
+    pub fn resumer(&self) -> impl Fn() + Send + Sync + use<M> {
+        let (group, inbox, below) = (self.id, Arc::downgrade(&self.inbox), Offset::ZERO);
+        move || {
+            if let Some(inbox) = inbox.upgrade() {
+                inbox.put(Input::Request(GroupRequest::Discard { group, below }));
+            }
+        }
+    }
+
     /// Starts an election now instead of after an election timeout. Has no effect while there is a
     /// leader, while this replica waits for votes, or if it is not a voter.
     pub fn campaign(&self) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_protocol::{
     GroupId, HybridTime, LogIndex, Offset, RecordBatch, ReplicaId, Stamp, Term,
 };
-use quorate_storage::Entry;
+use quorate_storage::{Entry, LogReader, OpenError};
 
 /// The state machine of one Raft group. One task makes all calls, never two at a time.
 ///
@@ -27,8 +27,22 @@ pub trait StateMachine: Send + 'static {
     /// Bytes of memory that a proposal holds until its outcome is known.
     fn size(proposal: &Self::Proposal) -> usize;
 
+    /// Leader only: whether `admit` can decide on this proposal without waiting for the disk. If not, no later proposal
+    /// overtakes it, and the machine calls the [`resumer`](super::Group::resumer) of its group when the wait is over.
+    fn prepare(&mut self, _proposal: &Self::Proposal, _slot: EntrySlot) -> bool {
+        true
+    }
+
     /// Leader only: turns a proposal into the batch of the entry at `slot`, or replies at once.
     fn admit(&mut self, proposal: Self::Proposal, slot: EntrySlot) -> Admission<Self::Reply>;
+
+    /// Whether the machine has memory for the next entry. If not, it calls the resumer of its group once it has.
+    fn can_apply(&mut self) -> bool {
+        true
+    }
+
+    /// Does what `can_apply` waits for on this thread, while the replica is being opened. Blocks on disk I/O.
+    fn catch_up(&mut self) {}
 
     /// Applies one committed entry. Must lead to the same state on every replica.
     fn apply(&mut self, entry: &Entry) -> Applied<Self::Reply>;
@@ -52,6 +66,14 @@ pub trait StateMachine: Send + 'static {
     /// # Errors
     /// If the bytes are not a state of this machine.
     fn restore(&mut self, state: &[u8]) -> Result<(), RestoreError>;
+
+    /// Hands the log to a machine that keeps a part of its state in the log's files, after `restore`. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// If files that the restored state needs are missing or damaged.
+    fn attach(&mut self, _log: &LogReader) -> Result<(), OpenError> {
+        Ok(())
+    }
 }
 
 /// The position in the log that a proposal's entry would get.

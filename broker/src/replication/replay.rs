@@ -74,6 +74,9 @@ impl<'a, M: StateMachine> Replay<'a, M> {
         machine
             .restore(&newest.state)
             .map_err(|error| context.state(error))?;
+        machine
+            .attach(&files.reader)
+            .map_err(|error| context.storage(error))?;
         let membership =
             Membership::decode(&newest.membership).map_err(|error| context.state(error))?;
         let segments = files.reader.segments();
@@ -223,6 +226,9 @@ impl<'a, M: StateMachine> Replay<'a, M> {
             .after(entry)
             .map_err(|error| self.context.state(error))?;
         self.note_stored(entry);
+        if !self.machine.can_apply() {
+            self.machine.catch_up();
+        }
         if let Some(point) = self.machine.apply(entry).trim {
             self.note_trim(point);
         }

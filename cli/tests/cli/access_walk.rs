@@ -42,7 +42,7 @@ use Way::*;
 #[rustfmt::skip]
 const ROWS: &[&[Way]] = &[
     &[Ask(Op::LIST_TOPICS), Http("GET /v1/topics", "", ""), Http("GET /topics", "", ""), Http("GET /stats", "", "")],
-    &[Ask(Op::DESCRIBE_TOPIC), Http("GET /v1/topics/{name}", "", "")],
+    &[Ask(Op::DESCRIBE_TOPIC), Ask(Op::DESCRIBE_DEDUP_WINDOW), Http("GET /v1/topics/{name}", "", "")],
     &[Ask(Op::CREATE_TOPIC), Http("PUT /v1/topics/{name}", "", "{}"), Http("POST /topics", "", r#"{"name":"walk"}"#)],
     &[Ask(Op::ALTER_TOPIC), Http("PATCH /v1/topics/{name}", "", r#"{"retention_bytes":"9999999999"}"#)],
     &[Ask(Op::DELETE_TOPIC), Http("DELETE /v1/topics/{name}", "", ""), Http("DELETE /topics/{name}", "", "")],
@@ -151,7 +151,9 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
             ..r
         }
         .to_bytes(),
-        ClientRequest::DescribeTopic(..) => DescribeTopic { name: topic }.to_bytes(),
+        ClientRequest::DescribeTopic(..) | ClientRequest::DescribeDedupWindow(..) => {
+            DescribeTopic { name: topic }.to_bytes()
+        }
         ClientRequest::FindNewest(r, _) => FindNewest { topic: keys, ..r }.to_bytes(),
         ClientRequest::FindSpool(r, _) => FindSpool { topic: walk, ..r }.to_bytes(),
         request => group_body(way, request, walk).unwrap_or(zeros),

@@ -47,6 +47,13 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} finished records stay on disk, because an earlier record is parked, delayed or not finished"
           description: "The topic grows until that record is done. quorate cluster status names its group, partition and offset, and the next step."
+      - alert: QuorateDedupWindowShort
+        expr: min by (job, topic) (quorate_dedup_window_short_seconds)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.topic }} remembers message ids for only {{ $value | humanizeDuration }}"
+          description: "A later duplicate is stored again. quorate cluster status names the cause and the next step."
       - alert: QuorateCertificateExpires
         expr: quorate_tls_not_after_seconds - time() < 7 * 86400
         labels: {severity: warning}

@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use quorate::{CreateTopic, ErrorCode, TopicDescription};
-use quorate_json::{AlteredView, CreatedView, DescriptionView, TopicsView};
+use quorate::{CreateTopic, ErrorCode, TopicDescription, TopicSettings};
+use quorate_json::{AlteredView, CreatedView, TopicDetailsView, TopicsView};
 use quorate_protocol::rpc;
 use serde::Serialize;
 
@@ -52,9 +52,11 @@ async fn describe(
     State(app): State<App>,
     caller: Caller,
     TopicPath(topic): TopicPath,
-) -> Result<Json<DescriptionView>, Problem> {
-    let topic = app.admin_for(&caller).topic(&topic).await?;
-    Ok(Json(DescriptionView::from(&topic)))
+) -> Result<Json<TopicDetailsView>, Problem> {
+    let admin = app.admin_for(&caller);
+    let topic = admin.topic(&topic).await?;
+    let window = admin.actual_dedup_window(&topic).await;
+    Ok(Json(TopicDetailsView::new(&topic, window)))
 }
 
 #[derive(Serialize)]
@@ -130,11 +132,17 @@ async fn alter(
 }
 
 /// Compares the number of replicas only if the request names one: its default depends on how many
-/// brokers there were when the topic was created.
+/// brokers there were when the topic was created. The default cap on message ids depends on the feature level at that time.
 fn is_same(wanted: &CreateTopic, has_replicas: bool, found: &TopicDescription) -> bool {
     let summary = &found.summary;
     let (partitions, replicas) = wanted.shape();
+    let mut settings = wanted.settings();
+    if (settings.dedup_ids_max, summary.settings.dedup_ids_max)
+        == (TopicSettings::NO_DEDUP_CAP, TopicSettings::LEGACY_DEDUP_CAP)
+    {
+        settings.dedup_ids_max = summary.settings.dedup_ids_max;
+    }
     partitions == summary.partitions
         && (!has_replicas || replicas == summary.replicas)
-        && wanted.settings() == summary.settings
+        && settings == summary.settings
 }

@@ -34,5 +34,5 @@ pub use record::{HeadersView, PageView, RecordView};
 pub use time::{parse_time, seconds, timestamp};
 pub use topic::{
     AlteredView, CreatedView, DeletedRangeView, DeletedRecordsView, DescriptionView, PartitionView,
-    TopicView, TopicsView,
+    TopicDetailsView, TopicView, TopicsView,
 };

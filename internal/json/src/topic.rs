@@ -74,7 +74,7 @@ impl From<&TopicSummary> for TopicView {
     }
 }
 
-/// A topic, in the form of `quorate topic describe --json`.
+/// The settings and partitions of a topic.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DescriptionView {
@@ -87,7 +87,7 @@ pub struct DescriptionView {
     pub retention_time_ms: u64,
     /// How long message ids are remembered, in milliseconds.
     pub dedup_window_ms: u64,
-    /// The maximum number of remembered message ids.
+    /// The cap on the message ids that a partition remembers; 4294967295 = no cap.
     pub dedup_ids_max: u32,
     /// Age in milliseconds at which a segment is closed.
     pub segment_age_ms: u64,
@@ -97,6 +97,30 @@ pub struct DescriptionView {
     pub id: String,
     /// The partitions.
     pub partition_list: Vec<PartitionView>,
+}
+
+/// A topic with the time for which it really remembers message ids, in the form of `quorate topic describe --json`.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct TopicDetailsView {
+    /// Its settings and partitions.
+    #[serde(flatten)]
+    pub description: DescriptionView,
+    /// How far back all partitions remember message ids, in milliseconds. Less than `dedup_window_ms` if a cap, storage in
+    /// memory or a full disk cuts the window short. Null if a leader did not answer.
+    pub dedup_window_actual_ms: Option<u64>,
+}
+
+impl TopicDetailsView {
+    /// Combines the results of `Admin::topic` and `Admin::actual_dedup_window`.
+    #[must_use]
+    pub fn new(described: &TopicDescription, actual_window: Option<Duration>) -> Self {
+        Self {
+            description: DescriptionView::from(described),
+            dedup_window_actual_ms: actual_window.map(millis),
+        }
+    }
 }
 
 /// A partition.

@@ -32,6 +32,9 @@ operations! {
         /// Describe a topic.
         DESCRIBE_TOPIC = 19: DescribeTopic(admin::DescribeTopic) -> admin::TopicDescription,
             Read, Describe, "describe_topic", |r| Resource::topic(&r.name);
+        /// How far back the partitions that the broker leads remember message ids.
+        DESCRIBE_DEDUP_WINDOW = 93: DescribeDedupWindow(admin::DescribeTopic) -> admin::DedupWindow,
+            Read, Describe, "describe_topic", |r| Resource::topic(&r.name);
         /// Change a topic.
         ALTER_TOPIC = 20: AlterTopic(admin::AlterTopic) -> admin::TopicAltered,
             Change, Alter, "topic.alter", |r| Resource::topic(&r.name);

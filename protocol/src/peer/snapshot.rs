@@ -35,6 +35,10 @@ wire_code! {
         KEYS = 4,
         /// Compacted records. `base` is the first offset, `last` the number of the pass.
         PART = 5,
+        /// The offset from which on message ids are in tables. From feature level 3 on.
+        ID_START = 6,
+        /// A table of message ids. `base` is its first offset, `last` the one after its last.
+        ID_TABLE = 7,
     }
 }
 
@@ -80,7 +84,7 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Whether it has entries of the log, or the state after them. Compacted files have neither.
+    /// Whether it has entries of the log, or the state after them. Compacted files and message ids have neither.
     pub fn has_entries(&self) -> bool {
         [SnapshotFileKind::CHECKPOINT, SnapshotFileKind::SEGMENT].contains(&self.kind)
     }

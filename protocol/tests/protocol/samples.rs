@@ -226,6 +226,7 @@ structs! {
     TopicList { topics }
     TopicSummary { name id partitions replicas settings records bytes subscribers }
     DescribeTopic { name }
+    DedupWindow { short_ms }
     TopicDescription { summary partitions }
     PartitionDescription { partition leader preferred term replicas in_sync log_start
         high_watermark bytes }
@@ -509,6 +510,7 @@ wire_types! {
         ListTopics: "list_topics",
         TopicList: "topic_list",
         DescribeTopic: "describe_topic",
+        DedupWindow: "dedup_window",
         TopicDescription: "topic_description",
         ClusterStatusRequest: "cluster_status_request",
         ClusterStatus: "cluster_status",

@@ -5,6 +5,7 @@ mod alter_topic;
 mod cluster;
 mod dead_letters;
 mod debug_report;
+mod dedup_window;
 mod delete_records;
 mod description;
 mod gateway_tokens;

@@ -155,10 +155,22 @@ impl CreateTopic {
         TopicSettings::from(&self.options.settings.to_wire())
     }
 
-    async fn create(self) -> Result<CreatedTopic> {
+    async fn create(mut self) -> Result<CreatedTopic> {
         if let Some(error) = self.error {
             return Err(error);
         }
+        let is_uncapped = self.options.settings.dedup_ids_max == TopicSettings::NO_DEDUP_CAP;
+        match self.send().await {
+            // The answer of brokers before 0.3, which need a cap.
+            Err(error) if is_uncapped && error.to_string().contains("dedup_ids_max is at most") => {
+                self.options.settings.dedup_ids_max = TopicSettings::LEGACY_DEDUP_CAP;
+                self.send().await
+            }
+            created => created,
+        }
+    }
+
+    async fn send(&self) -> Result<CreatedTopic> {
         let request = CreateTopicBody {
             name: valid(&self.name)?.to_text(),
             partitions: self.options.partitions,
@@ -185,7 +197,7 @@ impl CreateTopic {
             }
         };
         Ok(CreatedTopic {
-            topic: self.name,
+            topic: self.name.clone(),
             id: created.id,
             partitions: created.partitions,
             replicas: created.replicas,

@@ -48,7 +48,7 @@ pub struct TopicSettings {
     pub ack: AckLevel,
     /// How long message ids are remembered to detect duplicates.
     pub dedup_window: Duration,
-    /// How many message ids are remembered.
+    /// The cap on the message ids that a partition remembers, or [`Self::NO_DEDUP_CAP`].
     pub dedup_ids_max: u32,
     /// The age at which a segment file is closed.
     pub segment_age: Duration,
@@ -80,6 +80,11 @@ impl From<&SettingsBody> for TopicSettings {
 }
 
 impl TopicSettings {
+    /// The value of `dedup_ids_max` that means no cap, `none` as text.
+    pub const NO_DEDUP_CAP: u32 = quorate_protocol::TopicSettings::NO_DEDUP_CAP;
+    /// The cap that a new topic gets instead of none, until an upgrade to 0.3 is finalized.
+    pub const LEGACY_DEDUP_CAP: u32 = 131_072;
+
     pub(crate) fn to_wire(self) -> SettingsBody {
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         SettingsBody {
@@ -141,6 +146,9 @@ impl TopicOptions {
             "flush" => self.settings.flush = flush(text)?,
             "ack" => self.settings.ack = parse::word(text, AckLevel::REQUESTABLE)?,
             "dedup_window_ms" => self.settings.dedup_window = wait()?,
+            "dedup_ids_max" if text == "none" => {
+                self.settings.dedup_ids_max = TopicSettings::NO_DEDUP_CAP
+            }
             "dedup_ids_max" => self.settings.dedup_ids_max = parse::count(text)?,
             "segment_age_ms" => self.settings.segment_age = wait()?,
             "record_bytes_max" => {

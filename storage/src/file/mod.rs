@@ -31,7 +31,7 @@ pub use simulated::Crash;
 #[cfg(feature = "simulation")]
 pub use simulated::SimulatedStorage;
 
-pub(crate) use fault::{Fault, is_temporary};
+pub(crate) use fault::{Fault, is_full, is_temporary};
 pub(crate) use replace::{Staged, TEMPORARY, create_dir_durably, replace};
 pub use replace::{read_file, write_file};
 pub use reserve::{CheckSpace, ReservedStorage};

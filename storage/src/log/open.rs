@@ -22,6 +22,7 @@ use crate::compacted::view::CompactedView;
 use crate::error::{OpenError, ReadError};
 use crate::file::{Storage, TEMPORARY};
 use crate::identity::LogIdentity;
+use crate::ids::IdFiles;
 use crate::layout::Crc;
 use crate::segment::{SegmentHeader, SegmentRoller, checkpoint_path, segment_base, segment_path};
 
@@ -143,8 +144,10 @@ pub(crate) fn open_with(
         .map_err(|error| error.into_open_error(dir))?;
     let newest = newest_checkpoint(&checkpoints, &indices, &state, dir)?;
     let compacted = open_compacted(storage, dir, config, &state)?;
+    let ids = IdFiles::open(storage, dir, identity.tag, state.log_end())?;
     let shared = match shared {
         Some(shared) => {
+            *shared.ids.write() = ids;
             shared.replace_state(state.sealed, state.active);
             let mut lock = shared.compaction.lock();
             *shared.compacted.write() = compacted;
@@ -160,6 +163,7 @@ pub(crate) fn open_with(
             pins: Mutex::default(),
             compacted: RwLock::new(compacted),
             keys: KeyIndex::new("index", (storage, dir), Offset::ZERO),
+            ids: RwLock::new(ids),
             compaction: Mutex::default(),
         }),
     };

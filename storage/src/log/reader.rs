@@ -15,6 +15,7 @@ use crate::compacted::view::CompactedRead;
 use crate::entry::Entry;
 use crate::error::ReadError;
 use crate::file::Storage;
+use crate::ids::IdFiles;
 use crate::read_mode::ReadMode;
 
 /// Attempts of a read before it gives up because the log is truncated again and again.
@@ -77,6 +78,12 @@ pub struct LogReader {
 }
 
 impl LogReader {
+    /// The message ids of older records. Installing a snapshot replaces them.
+    #[must_use]
+    pub fn ids(&self) -> Arc<IdFiles> {
+        Arc::clone(&self.shared.ids.read())
+    }
+
     pub(crate) fn new(shared: Arc<SharedLog>) -> Self {
         Self { shared }
     }

@@ -17,6 +17,7 @@ use crate::compacted::manifest::Manifest;
 use crate::compacted::view::CompactedView;
 use crate::file::{Access, Fault, IoPool, Storage};
 use crate::identity::LogIdentity;
+use crate::ids::IdFiles;
 
 /// Maximum number of sealed segments whose handle and index are kept in memory.
 const LOADED_MAX: usize = 2;
@@ -33,6 +34,8 @@ pub(crate) struct SharedLog {
     pub(crate) compacted: RwLock<Option<Arc<CompactedView>>>,
     /// Finds the newest record of a key written since the last pass.
     pub(crate) keys: KeyIndex,
+    /// The message ids of older records.
+    pub(crate) ids: RwLock<Arc<IdFiles>>,
     /// Held while files of the compacted log change.
     pub(crate) compaction: Mutex<CompactionLock>,
 }

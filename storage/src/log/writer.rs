@@ -19,6 +19,7 @@ use super::spare::SpareFiles;
 use crate::entry::Entry;
 use crate::error::{CheckError, TrimError, WriteError};
 use crate::file::Fault;
+use crate::ids::IdFilesGuard;
 use crate::layout::{ZEROS, in_memory};
 use crate::segment::{
     BatchSummary, DurableMark, FRAME_LEN, Frame, LogCursor, PADDING, SegmentRoller,
@@ -44,6 +45,7 @@ pub struct LogWriter {
     failed: Option<(PathBuf, String)>,
     scratch: Vec<u8>,
     pub(crate) spares: SpareFiles,
+    _ids: IdFilesGuard,
 }
 
 impl LogWriter {
@@ -54,7 +56,9 @@ impl LogWriter {
             SegmentRoller::new(config.segment_bytes, config.segment_age)
                 .at(active.end.position, active.first_time)
         };
+        let ids = Arc::clone(&shared.ids.read());
         Self {
+            _ids: IdFilesGuard(ids),
             shared,
             config,
             active_file,

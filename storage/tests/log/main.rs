@@ -15,6 +15,7 @@ mod disk;
 mod faults;
 mod fixture;
 mod golden;
+mod ids;
 mod index;
 mod model;
 mod reading;

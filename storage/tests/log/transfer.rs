@@ -13,6 +13,7 @@ use quorate_storage::{
 };
 
 use crate::fixture::*;
+use crate::ids;
 
 const SEGMENT: u64 = 8_000;
 const SEEDS: u64 = 2;
@@ -142,6 +143,38 @@ fn installed(
     reader: &LogReader,
 ) -> OpenedLog {
     install_snapshot(storage, &dir(), config(SEGMENT), snapshot, reader).unwrap()
+}
+
+#[test]
+fn snapshot_replaces_the_message_ids_at_any_crash() {
+    let source = Source::new(40);
+    let files = source.opened.reader.ids();
+    [0..10, 10..20, 20..1_000]
+        .into_iter()
+        .for_each(|offsets| ids::add(&files, offsets));
+    files.forget(offset(10), Default::default());
+    let mut export = source.export_snapshot();
+    // The export keeps the files that it has listed.
+    files.forget(offset(1_000), Default::default());
+    for step in 0.. {
+        let (memory, storage, old) = receiver(&source.all[..12]);
+        let own_end = old.reader.log_end();
+        ids::add(&old.reader.ids(), 0..10);
+        let snapshot = receive(&storage, &mut export);
+        drop(old.writer);
+        memory.stop_after(step);
+        let completed =
+            install_snapshot(&storage, &dir(), config(SEGMENT), &snapshot, &old.reader).is_ok();
+        memory.crash(Crash::Seeded(step));
+        let reader = open(&storage, SEGMENT).reader;
+        let end = reader.log_end();
+        let expected = if end == own_end { 0..10 } else { 10..end.get() };
+        ids::assert_finds(&reader.ids().tables(), expected, 1_000);
+        if completed {
+            assert!(end > own_end && end > offset(20));
+            break;
+        }
+    }
 }
 
 #[test]

@@ -102,6 +102,7 @@ pub fn run(input: &[u8]) {
         0xA0: CertificateRenewed,
         0xA1: DeleteRecords,
         0xA2: FindNewest,
+        0xD4: DedupWindow,
         0xA3: NewestFound,
         0xA4: RecordsDeleted,
         0xA5: ListAccessRules,

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use quorate_protocol::quantity::counted;
-use quorate_protocol::{Alarm, BrokerId, Text};
+use quorate_protocol::{Alarm, BrokerId, StorageMode, Text, TopicSettings};
 
 use crate::clock::{Clock, difference};
 use crate::metadata::settings::LocalStatus;
 use crate::metadata::state::topology::Topology;
-use crate::partition::Registry;
+use crate::partition::{DEDUP_IDS_MAX, Partition, Registry};
 use crate::peers::{PeerState, Reach};
 
 /// A larger clock difference raises an alarm.
@@ -20,7 +20,7 @@ pub(crate) const DISK_LOW: &str = "disk_low";
 pub(crate) const DISK_FULL: &str = "disk_full";
 /// After this time the round trip of a connection is the shortest of several probes.
 const ROUND_TRIP_KNOWN_AFTER: Duration = Duration::from_secs(2);
-/// Topics with too few replicas that get an alarm of their own.
+/// Topics that get an alarm of their own, of each kind.
 const TOPIC_ALARMS_MAX: usize = 16;
 
 /// The alarms that only this broker can raise. It reports them to the others.
@@ -56,11 +56,41 @@ pub(crate) fn own_alarms(
     for text in registry.space().release_alarms() {
         alarms.push(alarm("release_blocked", own_id, &text));
     }
+    let short = registry.short_dedup_windows(clock.now_micros());
+    for (partition, window) in short.iter().take(TOPIC_ALARMS_MAX) {
+        alarms.push(alarm(
+            "dedup_window_short",
+            own_id,
+            &short_window(partition, *window),
+        ));
+    }
     let ahead = clock.machine_ahead_micros();
     if ahead.unsigned_abs() > CLOCK_SKEW_US_MAX {
         alarms.push(clock_skew(own_id, ahead));
     }
     alarms
+}
+
+/// How long a deduplication window really is, why, and what to do.
+fn short_window(partition: &Partition, window: Duration) -> String {
+    let (name, settings) = (&partition.spec().name, partition.settings().get());
+    let cap = settings.dedup_ids_max;
+    let cause = match settings.storage {
+        StorageMode::MEMORY if cap >= DEDUP_IDS_MAX => {
+            format!(
+                "a partition in memory keeps {DEDUP_IDS_MAX} ids: add partitions, or lower --dedup-window"
+            )
+        }
+        _ if cap == TopicSettings::NO_DEDUP_CAP => {
+            "a full disk or an earlier cap has removed older ones; the window grows back by itself"
+                .to_owned()
+        }
+        _ => format!(
+            "its cap is {cap} ids: run `quorate topic set {name} --dedup-ids-max none`, or lower --dedup-window"
+        ),
+    };
+    let (actual, wanted) = (window.as_secs(), settings.dedup_window_ms.div_ceil(1_000));
+    format!("topic {name} remembers message ids for {actual} s instead of {wanted} s: {cause}")
 }
 
 /// Alarms about topics that have fewer replicas than the current default, unless that number was

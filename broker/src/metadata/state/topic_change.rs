@@ -47,7 +47,9 @@ impl TopicChange {
                 }
                 SettingUpdate::Field { tag, .. } => {
                     let kind = setting.kind;
-                    let value = kind.number(text).ok_or_else(|| invalid(kind.expected()))?;
+                    let value = setting
+                        .number(text)
+                        .ok_or_else(|| invalid(kind.expected()))?;
                     change.settings.insert(tag, value);
                 }
             }

@@ -8,7 +8,6 @@ use quorate_protocol::{AckLevel, StorageMode, TopicName, TopicSettings};
 use crate::config::LimitsConfig;
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::limits::{PARTITIONS_MAX, REPLICAS_MAX};
-use crate::partition::DEDUP_IDS_MAX;
 
 /// The configured limits of a broker.
 #[derive(Debug, Clone, Copy)]
@@ -89,12 +88,6 @@ pub(crate) fn settings(
     weak_storage(&settings)?;
     if ![AckLevel::NONE, AckLevel::LEADER, AckLevel::QUORUM].contains(&settings.ack) {
         return Err(MetadataError::invalid("ack is one of quorum, leader, none"));
-    }
-    if settings.dedup_ids_max > DEDUP_IDS_MAX {
-        return Err(MetadataError::invalid(format!(
-            "dedup_ids_max is at most {DEDUP_IDS_MAX}, not {}",
-            settings.dedup_ids_max
-        )));
     }
     if settings.segment_age_ms < SEGMENT_AGE_MS_MIN {
         return Err(MetadataError::invalid(format!(

@@ -45,7 +45,7 @@ fn create(id: u128, name: &str) -> Command {
         name: TopicName::try_from(name).unwrap(),
         partitions: 2,
         replicas: 2,
-        settings: TopicSettings::default(),
+        settings: capped(),
         segment_bytes: ByteSize::new(1 << 30),
     }
 }
@@ -396,7 +396,7 @@ fn placed_topics_have_stable_bytes_and_replicas() {
             name: TopicName::try_from("placed").unwrap(),
             partitions: 8,
             replicas: 0,
-            settings: TopicSettings::default(),
+            settings: capped(),
             segment_bytes: ByteSize::new(1 << 30),
         }),
     };
@@ -422,4 +422,12 @@ fn unsupported_level_is_refused_with_advice() {
         error.contains("install the version of the other brokers"),
         "{error}"
     );
+}
+
+/// The settings in the golden files.
+fn capped() -> TopicSettings {
+    TopicSettings {
+        dedup_ids_max: 131_072,
+        ..TopicSettings::default()
+    }
 }

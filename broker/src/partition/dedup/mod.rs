@@ -1,9 +1,12 @@
 //! Deduplication: a batch that is already in the log gets a receipt and is not written again.
 //!
-//! Applied state depends only on the applied entries, so that all replicas have the same. A leader
+//! Applied state depends only on the applied entries, so that all replicas give the same answers. A leader
 //! keeps the entries that are appended but not applied separately, and may drop them at any time.
 
+mod filed;
 mod fingerprint;
+mod id_map;
+mod limits;
 mod position;
 mod producers;
 mod spools;
@@ -14,13 +17,15 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use quorate_protocol::{HybridTime, LogIndex, MessageId, ProducerId, SpoolPosition};
 
+pub(crate) use filed::{FiledIds, SharedIds, TABLE_IDS_DEFAULT};
 pub(crate) use fingerprint::BatchFingerprint;
+pub use limits::DEDUP_IDS_MAX;
+pub(crate) use limits::WindowLimits;
 pub(crate) use position::BatchPosition;
 use producers::Producers;
 pub(crate) use producers::SequenceVerdict;
 pub(crate) use spools::Spools;
-pub use window::DEDUP_IDS_MAX;
-pub(crate) use window::{IdVerdict, IdWindow, WindowLimits};
+pub(crate) use window::{IdVerdict, IdWindow};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 
@@ -28,7 +33,7 @@ use crate::partition::codec::{CodecError, Reader, Writer};
 #[derive(Debug)]
 pub(crate) struct Dedup {
     producers: Producers,
-    window: IdWindow,
+    pub(crate) window: IdWindow,
 }
 
 impl Dedup {
@@ -71,17 +76,6 @@ impl Dedup {
         self.producers.spools = Arc::clone(shared);
     }
 
-    /// Adds the message ids of a batch that is about to be appended at `index`, unless one is a
-    /// duplicate.
-    pub(crate) fn reserve_ids(
-        &mut self,
-        index: LogIndex,
-        position: BatchPosition,
-        ids: impl Iterator<Item = MessageId>,
-    ) -> IdVerdict {
-        self.window.reserve(index, position, ids)
-    }
-
     /// Removes the message ids of entries from `index` on: those entries were not appended.
     pub(crate) fn release_ids(&mut self, index: LogIndex) {
         self.window.drop_in_flight(index);
@@ -109,7 +103,7 @@ impl Dedup {
         index: LogIndex,
         fingerprint: BatchFingerprint,
         position: BatchPosition,
-        ids: Option<impl Iterator<Item = MessageId>>,
+        ids: Option<impl ExactSizeIterator<Item = MessageId>>,
     ) {
         self.producers
             .apply(index, fingerprint, position, position.append_time);
@@ -132,9 +126,13 @@ impl Dedup {
         self.window.age(log_time);
     }
 
+    /// Writes an empty window in the place of one with files, which differs between replicas.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         self.producers.encode(writer);
-        self.window.encode(writer);
+        match self.window.has_files_part() {
+            true => IdWindow::new(self.window.limits()).encode(writer),
+            false => self.window.encode(writer),
+        }
     }
 
     pub(crate) fn decode(

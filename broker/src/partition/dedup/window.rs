@@ -1,37 +1,22 @@
-//! The deduplication window: recent message ids set by applications, each with the offset of its
-//! record.
+//! The part of the deduplication window that is in memory: recent message ids set by applications, each with the offset of
+//! its record.
 //!
 //! Invariants: `ids` holds the ids of all `runs` in order; the last `in_flight.len()` runs are not
 //! applied; nothing depends on the iteration order of the hash map, so that replicas agree.
 
+use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
 
 use quorate_protocol::{HybridTime, LogIndex, MessageId, Offset};
+use quorate_storage::{IdPosition, NewIds};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
-use crate::partition::dedup::BatchPosition;
+use crate::partition::dedup::id_map::{IdMap, Key, id_of, key_of};
+use crate::partition::dedup::limits::{DEDUP_IDS_MAX, WindowLimits};
+use crate::partition::dedup::position::BatchPosition;
 
-/// The largest number of ids that a topic may remember per partition; bounds memory and checkpoints.
-pub const DEDUP_IDS_MAX: u32 = 131_072;
-const IDS_MAX: usize = 131_072;
-
-/// How many ids are remembered, and for how much log time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct WindowLimits {
-    ids_max: usize,
-    micros_max: u64,
-}
-
-impl WindowLimits {
-    pub(crate) fn new(ids_max: u32, window_ms: u64) -> Self {
-        let ids_max = usize::try_from(ids_max.min(DEDUP_IDS_MAX)).unwrap_or(IDS_MAX);
-        Self {
-            ids_max,
-            micros_max: window_ms.saturating_mul(1_000),
-        }
-    }
-}
+/// More ids than a checkpoint has space for.
+const IDS_MAX: usize = 1 << 22;
 
 /// How the message ids of a batch relate to the remembered ones.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,9 +36,6 @@ pub(crate) enum IdVerdict {
     /// The batch has one id twice, the second time at this index.
     Repeated(u32),
 }
-
-/// A message id aligned to 8 bytes, which makes an entry of the map a quarter smaller.
-type Key = (u64, u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct IdRun {
@@ -82,10 +64,17 @@ pub(crate) struct IdWindow {
     limits: WindowLimits,
     ids: VecDeque<Key>,
     runs: VecDeque<IdRun>,
-    offsets: HashMap<Key, Offset>,
+    /// Only a leader searches, so the first search builds this.
+    offsets: Option<IdMap>,
     in_flight: VecDeque<InFlightRun>,
     ids_in_flight: usize,
     reused: VecDeque<ReusedId>,
+    /// The ids of earlier records are in files, or forgotten. After a restart this can be ahead of the applied entries.
+    filed_until: Offset,
+    /// The offset after the last applied record with an id.
+    applied_until: Offset,
+    /// The time of the newest id that was forgotten before it had expired; zero if none was.
+    cut: HybridTime,
 }
 
 impl IdWindow {
@@ -94,10 +83,13 @@ impl IdWindow {
             limits,
             ids: VecDeque::new(),
             runs: VecDeque::new(),
-            offsets: HashMap::new(),
+            offsets: None,
             in_flight: VecDeque::new(),
             ids_in_flight: 0,
             reused: VecDeque::new(),
+            filed_until: Offset::ZERO,
+            applied_until: Offset::ZERO,
+            cut: HybridTime::default(),
         }
     }
 
@@ -110,12 +102,13 @@ impl IdWindow {
         self.limits = limits;
     }
 
-    /// Adds the ids of a batch that is about to be appended, if none is known.
+    /// Adds the ids of a batch that is about to be appended, if none is known. `filed` are those that were found in files.
     pub(crate) fn reserve(
         &mut self,
         index: LogIndex,
         position: BatchPosition,
         ids: impl Iterator<Item = MessageId>,
+        filed: &[(u32, IdPosition)],
     ) -> IdVerdict {
         if self.limits.is_closed() {
             return IdVerdict::Fresh;
@@ -124,10 +117,18 @@ impl IdWindow {
         let mut repeated = None;
         let mut total = 0u32;
         let mut next = position.base_offset;
+        let mut offsets = self
+            .offsets
+            .take()
+            .unwrap_or_else(|| self.index(IdMap::default()));
+        let mut in_files = filed.iter().peekable();
         self.begin_run(index, position);
         for id in ids {
             let key = key_of(id);
-            match self.earlier(index, position, key, next) {
+            let found = in_files
+                .next_if(|(at, _)| *at == total)
+                .map(|(_, found)| found.offset);
+            match found.or_else(|| self.earlier(&mut offsets, index, position, key, next)) {
                 None => self.push_id(key),
                 Some(offset) if offset >= position.base_offset => {
                     repeated = repeated.or(Some(total))
@@ -137,25 +138,40 @@ impl IdWindow {
             total = total.saturating_add(1);
             next = next.next();
         }
+        self.offsets = Some(offsets);
         if known.is_empty() && repeated.is_none() {
             return IdVerdict::Fresh;
         }
         self.drop_in_flight(index);
         match repeated {
             Some(at) => IdVerdict::Repeated(at),
-            None => self.describe_known(known, total),
+            None => self.describe_known(known, total, filed),
         }
+    }
+
+    /// Fills an empty map with the newest offset of each id.
+    fn index(&self, mut offsets: IdMap) -> IdMap {
+        let of_run = |run: &IdRun| (run.position.base_offset.get()..).take(length(run.count));
+        let all = self.runs.iter().flat_map(of_run).map(Offset::new);
+        offsets.extend(self.ids.iter().copied().zip(all));
+        offsets
+    }
+
+    /// Frees the memory that only a leader needs.
+    pub(crate) fn drop_index(&mut self) {
+        self.offsets = None;
     }
 
     /// The earlier offset of an id. An unknown or expired id is bound to `next` instead.
     fn earlier(
         &mut self,
+        offsets: &mut IdMap,
         index: LogIndex,
         position: BatchPosition,
         key: Key,
         next: Offset,
     ) -> Option<Offset> {
-        let mut occupied = match self.offsets.entry(key) {
+        let mut occupied = match offsets.entry(key) {
             Entry::Vacant(vacant) => {
                 vacant.insert(next);
                 return None;
@@ -194,21 +210,31 @@ impl IdWindow {
         }
     }
 
-    fn describe_known(&self, known: Vec<(u32, Offset)>, total: u32) -> IdVerdict {
+    fn describe_known(
+        &self,
+        known: Vec<(u32, Offset)>,
+        total: u32,
+        filed: &[(u32, IdPosition)],
+    ) -> IdVerdict {
         let first = known.first().map_or(Offset::ZERO, |(_, offset)| *offset);
         let contiguous = known
             .iter()
             .all(|(index, offset)| first.checked_add(u64::from(*index)) == Some(*offset));
         let all = u32::try_from(known.len()) == Ok(total);
         let last = known.last().map_or(first, |(_, offset)| *offset);
-        if let (Some((_, run)), Some((_, last))) =
-            (run_at(&self.runs, first), run_at(&self.runs, last))
+        let appended = |offset| match filed.iter().find(|(_, found)| found.offset == offset) {
+            Some((_, found)) => Some((found.term, found.time)),
+            None => run_at(&self.runs, offset)
+                .map(|(_, run)| (run.position.term, run.position.append_time)),
+        };
+        if let (Some((term, append_time)), Some((last_term, _))) = (appended(first), appended(last))
             // Terms never decrease: if the first and the last are equal, so are all between.
-            && (all && contiguous && run.position.term == last.position.term)
+            && (all && contiguous && term == last_term)
         {
             return IdVerdict::Known(BatchPosition {
                 base_offset: first,
-                ..run.position
+                term,
+                append_time,
             });
         }
         let applied = self.runs.len().saturating_sub(self.in_flight.len());
@@ -246,15 +272,18 @@ impl IdWindow {
             .filter(|reused| reused.index >= from)
         {
             self.reused.pop_back();
-            if run_at(&self.runs, reused.earlier).is_some() {
-                self.offsets.insert(reused.key, reused.earlier);
+            if let Some(offsets) = &mut self.offsets
+                && run_at(&self.runs, reused.earlier).is_some()
+            {
+                offsets.insert(reused.key, reused.earlier);
             }
         }
     }
 
     /// Removes an id unless it belongs to a record before `base`.
     fn remove_from(&mut self, key: Key, base: Offset) {
-        if let Entry::Occupied(occupied) = self.offsets.entry(key)
+        if let Some(Entry::Occupied(occupied)) =
+            self.offsets.as_mut().map(|offsets| offsets.entry(key))
             && *occupied.get() >= base
         {
             occupied.remove();
@@ -266,8 +295,10 @@ impl IdWindow {
         &mut self,
         index: LogIndex,
         position: BatchPosition,
-        ids: impl Iterator<Item = MessageId>,
+        ids: impl ExactSizeIterator<Item = MessageId>,
     ) {
+        self.applied_until =
+            Offset::new(position.base_offset.get().saturating_add(ids.len() as u64));
         self.age(position.append_time);
         self.reused.retain(|reused| reused.index > index);
         if let Some(in_flight) = self
@@ -277,18 +308,19 @@ impl IdWindow {
             .filter(|run| run.index == index)
         {
             self.in_flight.pop_front();
-            self.ids_in_flight -= usize::try_from(in_flight.count).unwrap_or(usize::MAX);
+            self.ids_in_flight -= length(in_flight.count);
         } else {
             self.drop_in_flight(LogIndex::new(0));
             self.add_applied(position, ids);
         }
-        while self.applied_len() > self.limits.ids_max {
+        while !self.limits.uses_files() && self.applied_len() as u64 > self.limits.cap() {
+            self.note_cut(self.oldest_time());
             self.evict_oldest();
         }
     }
 
     fn add_applied(&mut self, position: BatchPosition, ids: impl Iterator<Item = MessageId>) {
-        if self.limits.is_closed() {
+        if self.limits.is_closed() || position.base_offset < self.filed_until {
             return;
         }
         let mut count = 0u32;
@@ -296,7 +328,9 @@ impl IdWindow {
         for id in ids {
             let key = key_of(id);
             self.ids.push_back(key);
-            self.offsets.insert(key, offset);
+            if let Some(offsets) = &mut self.offsets {
+                offsets.insert(key, offset);
+            }
             count += 1;
             offset = offset.next();
         }
@@ -317,8 +351,106 @@ impl IdWindow {
         }
     }
 
-    fn applied_len(&self) -> usize {
+    /// The number of ids in memory.
+    pub(crate) fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    /// The number of those whose entries are applied.
+    pub(crate) fn applied_len(&self) -> usize {
         self.ids.len() - self.ids_in_flight
+    }
+
+    fn applied_runs(&self) -> impl ExactSizeIterator<Item = &IdRun> {
+        self.runs
+            .iter()
+            .take(self.runs.len().saturating_sub(self.in_flight.len()))
+    }
+
+    fn oldest_time(&self) -> HybridTime {
+        self.runs
+            .front()
+            .map(|run| run.position.append_time)
+            .unwrap_or_default()
+    }
+
+    pub(crate) const fn cut(&self) -> HybridTime {
+        self.cut
+    }
+
+    /// Records that an id of this time was forgotten before it had expired.
+    pub(crate) fn note_cut(&mut self, time: HybridTime) {
+        self.cut = self.cut.max(time);
+    }
+
+    /// A copy of the applied ids for a table, and the offset at which it ends.
+    pub(crate) fn new_table(&self) -> (NewIds, Offset) {
+        let (mut new, mut end, mut from) = (NewIds::default(), Offset::ZERO, 0);
+        for run in self.applied_runs() {
+            let BatchPosition {
+                base_offset: offset,
+                term,
+                append_time: time,
+            } = run.position;
+            let to = from + length(run.count);
+            new.push(
+                IdPosition { offset, term, time },
+                self.ids.range(from..to).map(id_of),
+            );
+            (end, from) = (
+                Offset::new(offset.get().saturating_add(run.count.into())),
+                to,
+            );
+        }
+        (new, end)
+    }
+
+    /// Drops the ids below an offset from memory: they are in files.
+    pub(crate) fn release(&mut self, until: Offset) {
+        self.filed_until = until;
+        let filed = self
+            .applied_runs()
+            .take_while(|run| run.position.base_offset < until)
+            .count();
+        let ids: usize = self.runs.drain(..filed).map(|run| length(run.count)).sum();
+        self.ids.drain(..ids);
+        // Few ids stay, so indexing them is cheaper than removing the others.
+        if let Some(mut offsets) = self.offsets.take_if(|_| ids > 0) {
+            offsets.clear();
+            self.offsets = Some(self.index(offsets));
+        }
+    }
+
+    /// The offset that the files must reach for the applied state to be complete.
+    pub(crate) fn needs_files_until(&self) -> Offset {
+        self.filed_until.min(self.applied_until)
+    }
+
+    /// Whether some ids are in files, or may be on another replica. Only brokers of feature level 3 store such a state.
+    pub(crate) fn has_files_part(&self) -> bool {
+        (self.limits.uses_files() && self.applied_until > Offset::ZERO)
+            || self.needs_files_until() > Offset::ZERO
+            || self.applied_len() > length(DEDUP_IDS_MAX)
+    }
+
+    pub(crate) fn encode_with_files(&self, writer: &mut Writer) {
+        self.encode(writer);
+        writer.u64(self.needs_files_until().get());
+        writer.u64(self.applied_until.get());
+        writer.u64(self.cut.get());
+    }
+
+    pub(crate) fn decode_with_files(
+        reader: &mut Reader<'_>,
+        limits: WindowLimits,
+    ) -> Result<Self, CodecError> {
+        let in_memory = Self::decode(reader, limits)?;
+        Ok(Self {
+            filed_until: Offset::new(reader.u64()?),
+            applied_until: Offset::new(reader.u64()?),
+            cut: HybridTime::new(reader.u64()?),
+            ..in_memory
+        })
     }
 
     fn evict_oldest(&mut self) {
@@ -331,7 +463,8 @@ impl IdWindow {
         if run.count == 0 {
             self.runs.pop_front();
         }
-        if let Entry::Occupied(occupied) = self.offsets.entry(key)
+        if let Some(Entry::Occupied(occupied)) =
+            self.offsets.as_mut().map(|offsets| offsets.entry(key))
             && *occupied.get() == offset
         {
             occupied.remove();
@@ -339,21 +472,17 @@ impl IdWindow {
     }
 
     pub(crate) fn encode(&self, writer: &mut Writer) {
-        let applied = self.runs.len().saturating_sub(self.in_flight.len());
-        writer.count(applied);
+        writer.count(self.applied_runs().len());
         let mut last = IdRun {
             position: BatchPosition::ZERO,
             count: 0,
         };
         let mut ids = self.ids.iter();
-        for run in self.runs.iter().take(applied) {
+        for run in self.applied_runs() {
             writer.varint(u64::from(run.count));
             run.position.encode(writer, &last.position);
             last = *run;
-            for (low, high) in ids
-                .by_ref()
-                .take(usize::try_from(run.count).unwrap_or(usize::MAX))
-            {
+            for (low, high) in ids.by_ref().take(length(run.count)) {
                 writer.u64(*low);
                 writer.u64(*high);
             }
@@ -379,6 +508,11 @@ impl IdWindow {
             last = position;
             end = window.decode_run(reader, position, count)?;
         }
+        window.applied_until = end;
+        // Without the part about files, a full window is the only sign that its cap has evicted ids.
+        if window.ids.len() as u64 >= limits.cap().min(DEDUP_IDS_MAX.into()) {
+            window.cut = window.oldest_time();
+        }
         Ok(window)
     }
 
@@ -392,23 +526,11 @@ impl IdWindow {
         for _ in 0..count {
             let key = (reader.u64()?, reader.u64()?);
             self.ids.push_back(key);
-            self.offsets.insert(key, offset);
             offset = offset.next();
         }
         let count = u32::try_from(count).map_err(|_| CodecError::Number)?;
         self.runs.push_back(IdRun { position, count });
         Ok(offset)
-    }
-}
-
-impl WindowLimits {
-    /// Whether no ids are remembered.
-    pub(crate) const fn is_closed(self) -> bool {
-        self.ids_max == 0 || self.micros_max == 0
-    }
-
-    fn expired(self, appended: HybridTime, now: HybridTime) -> bool {
-        now.micros().saturating_sub(appended.micros()) > self.micros_max
     }
 }
 
@@ -421,9 +543,6 @@ fn run_at(runs: &VecDeque<IdRun>, offset: Offset) -> Option<(usize, IdRun)> {
     inside.then_some((at, run))
 }
 
-fn key_of(id: MessageId) -> Key {
-    let bits = id.get();
-    let low = u64::try_from(bits & u128::from(u64::MAX)).unwrap_or(u64::MAX);
-    let high = u64::try_from(bits >> 64).unwrap_or(u64::MAX);
-    (low, high)
+fn length(count: u32) -> usize {
+    usize::try_from(count).unwrap_or(usize::MAX)
 }

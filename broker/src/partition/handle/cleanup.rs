@@ -68,6 +68,9 @@ impl Partition {
             *self.shared.segment_ages.lock() = SegmentAges::default();
             return Ok(None);
         }
+        if self.keeps_expired_ids(now_micros) {
+            self.propose_step(RetentionStep::Roll).await?;
+        }
         let settings = self.shared.settings.get();
         if settings.is_compacted() {
             return self.order_compaction(&settings, now_micros).await;

@@ -1,6 +1,7 @@
 //! [`Partition`]: the handle of one open partition, to append, read, watch and describe it.
 
 mod cleanup;
+mod ids;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -12,7 +12,7 @@ use crate::replication::ticket::GroupError;
 use crate::replication::{engine, membership};
 
 impl<M: StateMachine> Replica<M> {
-    /// Applies the committed entries, up to the first one that must be read from disk.
+    /// Applies the committed entries, up to the first one that must be read from disk, or that the state machine has no memory for.
     pub(super) fn apply(&mut self, out: &mut Vec<Action<M>>) -> Result<(), Halt> {
         while let Some(index) = self.applying.next() {
             let Some(entry) = self.raw.store().tail().entry(index).cloned() else {
@@ -22,7 +22,20 @@ impl<M: StateMachine> Replica<M> {
                 }
                 return Ok(());
             };
+            if !self.machine.can_apply() {
+                return Ok(());
+            }
             self.apply_one(&entry, out)?;
+        }
+        Ok(())
+    }
+
+    /// Continues with the entries and proposals for which the state machine was not ready.
+    pub(super) fn resume_machine(&mut self, out: &mut Vec<Action<M>>) -> Result<(), Halt> {
+        self.preparing = false;
+        if self.machine.can_apply() && self.applying.next().is_some() {
+            self.apply(out)?;
+            self.raw.advance_apply_to(self.applying.index().get());
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Dispatches each input to its replica.
 
-use quorate_protocol::{GroupId, HybridTime, PeerBody, PeerMessage};
+use quorate_protocol::{GroupId, HybridTime, Offset, PeerBody, PeerMessage};
 
 use crate::replication::machine::StateMachine;
 use crate::replication::shard::Shard;
@@ -50,6 +50,10 @@ impl<M: StateMachine> Shard<M> {
             GroupRequest::Campaign(group) => {
                 self.drive(group, out, |replica, _| replica.campaign())
             }
+            GroupRequest::Discard {
+                group,
+                below: Offset::ZERO,
+            } => self.drive(group, out, Replica::resume_machine),
             GroupRequest::Discard { group, below } => {
                 self.drive(group, out, |replica, out| replica.discard(below, out));
             }

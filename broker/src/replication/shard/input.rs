@@ -61,7 +61,8 @@ pub enum GroupRequest<M: StateMachine> {
     },
     /// Start an election now.
     Campaign(GroupId),
-    /// Remove the segments that end below an offset. The start of the log stays.
+    /// Remove the segments that end below an offset. The start of the log stays. No segment ends below offset 0: that
+    /// request resumes the work for which the state machine was not ready.
     Discard {
         /// The group.
         group: GroupId,

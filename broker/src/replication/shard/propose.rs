@@ -42,6 +42,7 @@ impl<M: StateMachine> Replica<M> {
         let Some(error) = self.refusal() else {
             return;
         };
+        self.preparing = false;
         for (_, responder) in self.waiting.drain(..) {
             responder.settle(Err(error));
         }
@@ -50,7 +51,7 @@ impl<M: StateMachine> Replica<M> {
     /// Whether another turn would append something.
     pub(super) fn can_propose(&self) -> bool {
         let next = self.waiting.front().map(|(proposal, _)| M::size(proposal));
-        next.is_some_and(|size| self.fits(0, size)) && self.is_open()
+        next.is_some_and(|size| self.fits(0, size)) && self.is_open() && !self.preparing
     }
 
     /// Whether entries can be appended now. During a transfer of the leadership proposals wait.
@@ -91,7 +92,7 @@ impl<M: StateMachine> Replica<M> {
         let mut entries = Vec::new();
         let mut early = Vec::new();
         let mut bytes = 0_usize;
-        while let Some((proposal, responder)) = self.next_waiting(bytes, entries.is_empty()) {
+        while let Some((proposal, responder)) = self.next_waiting(slot, bytes, entries.is_empty()) {
             match self.machine.admit(proposal, slot) {
                 Admission::Append {
                     batch,
@@ -135,15 +136,20 @@ impl<M: StateMachine> Replica<M> {
 
     fn next_waiting(
         &mut self,
+        slot: EntrySlot,
         bytes: usize,
         first: bool,
     ) -> Option<(M::Proposal, Responder<M::Reply>)> {
-        let size = M::size(&self.waiting.front()?.0);
+        let (proposal, _) = self.waiting.front()?;
+        let size = M::size(proposal);
         let in_message = first || bytes.saturating_add(size) <= self.limits.append;
-        if in_message && self.fits(bytes, size) {
-            self.waiting.pop_front()
-        } else {
-            None
+        if !in_message || !self.fits(bytes, size) {
+            return None;
+        }
+        self.preparing = !self.machine.prepare(proposal, slot);
+        match self.preparing {
+            true => None,
+            false => self.waiting.pop_front(),
         }
     }
 

@@ -40,6 +40,8 @@ pub(super) struct Replica<M: StateMachine> {
     pub(super) leadership: Leadership,
     /// Proposals that are not appended yet.
     pub(super) waiting: VecDeque<(M::Proposal, Responder<M::Reply>)>,
+    /// The state machine is not ready for the first of them.
+    pub(super) preparing: bool,
     pub(super) tickets: Tickets<M::Reply>,
     pub(super) reads: Reads,
     /// Entries that the engine holds and has not returned in a `Ready` yet.
@@ -86,6 +88,7 @@ impl<M: StateMachine> Replica<M> {
             ticks: 0,
             leadership: Leadership::new(term),
             waiting: VecDeque::new(),
+            preparing: false,
             tickets: Tickets::new(),
             reads: Reads::default(),
             staged: BTreeMap::new(),

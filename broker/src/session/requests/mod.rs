@@ -149,6 +149,7 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::DeleteRecords(r, rpc) => rpc.reply(&topics::delete_records(at, r).await?),
         R::ListTopics(_, rpc) => rpc.reply(&topics::list(session).await),
         R::DescribeTopic(r, rpc) => rpc.reply(&topics::describe(session, r).await?),
+        R::DescribeDedupWindow(r, rpc) => rpc.reply(&topics::dedup_window(session, r)?),
         R::FindNewest(r, rpc) => rpc.reply(&newest::find(session, r).await?),
         R::FindSpool(r, rpc) => rpc.reply(&spools::find(session, *r).await?),
         R::ListGroups(r, rpc) => rpc.reply(&groups::list(session, r, false).await),

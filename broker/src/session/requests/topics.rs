@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use quorate_protocol::{
-    Access, AlterTopic, Bounded, CreateTopic, DeleteRecords, DeleteTopic, DeletedRange,
-    DescribeTopic, ErrorCode, MetadataReply, MetadataRequest, PartitionId, Permission,
-    RecordsDeleted, Start, Text, TopicAltered, TopicCreated, TopicDeleted, TopicDescription,
-    TopicList, TopicName, TopicPatterns, is_pattern, similar_names,
+    Access, AlterTopic, Bounded, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic,
+    DeletedRange, DescribeTopic, ErrorCode, MetadataReply, MetadataRequest, PartitionId,
+    Permission, RecordsDeleted, Start, Text, TopicAltered, TopicCreated, TopicDeleted,
+    TopicDescription, TopicList, TopicName, TopicPatterns, is_pattern, similar_names,
 };
 
 use crate::metadata;
@@ -199,6 +199,26 @@ pub(super) async fn describe(
     let leaders = service.metadata().leaders();
     refresh(session, [topic]).await;
     Ok(metadata::describe::topic_description(topic, leaders))
+}
+
+pub(super) fn dedup_window(
+    session: &Session,
+    wanted: &DescribeTopic,
+) -> Result<DedupWindow, Refusal> {
+    let service = session.service();
+    let name = TopicName::try_from(wanted.name.as_str()).map_err(invalid)?;
+    let topology = service.topology();
+    let topic = topology.topic_named(&name);
+    let topic = topic.ok_or_else(|| unknown_topic(session, name.as_str()))?;
+    let held = (0..)
+        .zip(&topic.partitions)
+        .filter_map(|(number, _)| service.partition(topic.id, PartitionId::new(number)));
+    let led = held.filter(|partition| partition.is_ready_leader());
+    let shortest = led
+        .filter_map(|partition| partition.short_dedup_window(session.now_micros()))
+        .min();
+    let short_ms = shortest.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    Ok(DedupWindow { short_ms })
 }
 
 /// Fetches the newest offsets of these topics from their leaders.

@@ -51,6 +51,9 @@ pub(crate) struct Arguments {
     /// How long message ids are remembered to detect duplicates, such as 24h [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     dedup_window: Option<Duration>,
+    /// A cap on the message ids that a partition remembers, or none [default: none]
+    #[arg(long, value_name = "COUNT")]
+    dedup_ids_max: Option<String>,
     /// Succeed if the topic exists
     #[arg(long)]
     if_not_exists: bool,
@@ -78,6 +81,7 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         "topic.dedup_window_ms",
         arguments.dedup_window.map(values::setting),
     );
+    settings.flag_if("topic.dedup_ids_max", arguments.dedup_ids_max.clone());
     runtime::run(create(&arguments, &settings, &invocation.output))
 }
 

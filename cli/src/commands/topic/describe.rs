@@ -1,6 +1,7 @@
 //! `quorate topic describe NAME`: shows the settings and partitions of a topic.
 
-use quorate_json::{DescriptionView, PartitionView};
+use quorate::TopicSettings;
+use quorate_json::{PartitionView, TopicDetailsView};
 
 use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::failure::{Exit, Failure};
@@ -25,10 +26,13 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
 }
 
 async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
-    let described = settings
-        .with_client(async |client| Ok(client.admin().topic(name).await?))
+    let description = settings
+        .with_client(async |client| {
+            let described = client.admin().topic(name).await?;
+            let window = client.admin().actual_dedup_window(&described).await;
+            Ok(TopicDetailsView::new(&described, window))
+        })
         .await?;
-    let description = DescriptionView::from(&described);
     if output.is_json() {
         output.object(&description)?;
     } else {
@@ -37,7 +41,19 @@ async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Ex
     Ok(Exit::Done)
 }
 
-fn print(description: &DescriptionView, output: &Output) -> Result<(), Failure> {
+fn print(details: &TopicDetailsView, output: &Output) -> Result<(), Failure> {
+    let description = &details.description;
+    let window = match (description.dedup_window_ms, details.dedup_window_actual_ms) {
+        (set, Some(actual)) if actual < set => {
+            format!("{set} (cut short: ids are remembered for {actual} ms)")
+        }
+        (set, Some(_)) => set.to_string(),
+        (set, None) => format!("{set} (a leader did not say whether it is cut short)"),
+    };
+    let cap = match description.dedup_ids_max {
+        TopicSettings::NO_DEDUP_CAP => "none".to_owned(),
+        cap => cap.to_string(),
+    };
     let summary = &description.summary;
     let settings = [
         ("id", description.id.clone()),
@@ -50,8 +66,8 @@ fn print(description: &DescriptionView, output: &Output) -> Result<(), Failure> 
             "retention_time_ms",
             description.retention_time_ms.to_string(),
         ),
-        ("dedup_window_ms", description.dedup_window_ms.to_string()),
-        ("dedup_ids_max", description.dedup_ids_max.to_string()),
+        ("dedup_window_ms", window),
+        ("dedup_ids_max", cap),
         ("segment_age_ms", description.segment_age_ms.to_string()),
         ("record_bytes_max", description.record_bytes_max.to_string()),
     ];

@@ -43,6 +43,9 @@ pub(crate) struct Arguments {
     /// How long message ids are remembered to detect duplicates, such as 24h
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     dedup_window: Option<Duration>,
+    /// A cap on the message ids that a partition remembers, or none
+    #[arg(long, value_name = "COUNT")]
+    dedup_ids_max: Option<String>,
     /// The largest record, such as 2MiB
     #[arg(long, value_name = "BYTES")]
     record_bytes: Option<String>,
@@ -68,6 +71,7 @@ impl Arguments {
             ),
             ("ack", self.ack.clone()),
             ("dedup_window_ms", self.dedup_window.map(values::setting)),
+            ("dedup_ids_max", self.dedup_ids_max.clone()),
             ("record_bytes_max", self.record_bytes.clone()),
             ("storage", self.storage.clone()),
             ("flush", self.flush.clone()),

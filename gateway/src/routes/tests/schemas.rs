@@ -21,7 +21,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("CreatedView", "CreatedTopic"),
     ("Deleted", "DeletedTopic"),
     ("DeletedRecordsView", "DeletedRecords"),
-    ("DescriptionView", "TopicDescription"),
+    ("TopicDetailsView", "TopicDescription"),
     ("DropView", "Dropped"),
     ("GroupDeletion", "DeletedGroup"),
     ("GroupDescriptionView", "GroupDescription"),

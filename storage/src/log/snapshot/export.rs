@@ -57,17 +57,18 @@ pub struct SnapshotExport {
     files: Vec<SnapshotFile>,
     checkpoint: Bytes,
     segments: Vec<FirstPage>,
-    compacted: Vec<CompactedFile>,
+    extras: Vec<ExtraFile>,
     open: Option<(usize, Arc<dyn File>)>,
     _pin: SegmentPin,
 }
 
-/// A file of a compacted log.
+/// A file after the segments: of a compacted log, or of message ids.
 #[derive(Debug)]
-enum CompactedFile {
+enum ExtraFile {
     List(Bytes),
     /// A file of the manifest, kept on disk for as long as this value lives.
     Listed(Arc<ListedFile>),
+    Open(Arc<dyn File>),
 }
 
 /// The content of page 0 of an exported segment.
@@ -112,9 +113,18 @@ impl LogReader {
             files.push(describe(shared, &part, &footer)?);
             segments.push(part);
         }
-        let compacted = export_compacted(shared, point, &mut files);
+        let mut extras = export_compacted(shared, point, &mut files);
+        let ids = self.ids().tables();
+        if let Some((file, bytes)) = ids.export_start(shared.identity.tag) {
+            files.push(file);
+            extras.push(ExtraFile::List(bytes));
+        }
+        for (file, open) in ids.export() {
+            files.push(file);
+            extras.push(ExtraFile::Open(open));
+        }
         Ok(SnapshotExport {
-            compacted,
+            extras,
             shared: Arc::clone(shared),
             files,
             checkpoint: bytes,
@@ -153,9 +163,9 @@ impl SnapshotExport {
         };
         if let Some(file) = number
             .checked_sub(self.segments.len())
-            .and_then(|at| self.compacted.get(at))
+            .and_then(|at| self.extras.get(at))
         {
-            return self.read_compacted(file, at, left);
+            return self.read_extra(file, at, left);
         }
         let mut bytes = vec![0; left];
         let page = self.page(number, at);
@@ -171,20 +181,19 @@ impl SnapshotExport {
         Ok(Bytes::from(bytes))
     }
 
-    fn read_compacted(&self, file: &CompactedFile, at: u64, length: usize) -> io::Result<Bytes> {
-        match file {
-            CompactedFile::List(bytes) => {
+    fn read_extra(&self, file: &ExtraFile, at: u64, length: usize) -> io::Result<Bytes> {
+        let file = match file {
+            ExtraFile::List(bytes) => {
                 let at = in_memory(at).min(bytes.len());
-                Ok(bytes.slice(at..at + length))
+                return Ok(bytes.slice(at..at + length));
             }
-            CompactedFile::Listed(listed) => {
-                let file = self.shared.storage.open(&listed.path, Access::Read)?;
-                let mut bytes = vec![0; length];
-                match file.read_at(&mut bytes, at)? {
-                    count if count == length => Ok(Bytes::from(bytes)),
-                    _ => Err(io::ErrorKind::UnexpectedEof.into()),
-                }
-            }
+            ExtraFile::Listed(listed) => self.shared.storage.open(&listed.path, Access::Read)?,
+            ExtraFile::Open(file) => Arc::clone(file),
+        };
+        let mut bytes = vec![0; length];
+        match file.read_at(&mut bytes, at)? {
+            count if count == length => Ok(Bytes::from(bytes)),
+            _ => Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }
 
@@ -215,7 +224,7 @@ fn export_compacted(
     shared: &SharedLog,
     point: LogIndex,
     files: &mut Vec<SnapshotFile>,
-) -> Vec<CompactedFile> {
+) -> Vec<ExtraFile> {
     let Some(view) = shared.compacted() else {
         return Vec::new();
     };
@@ -248,11 +257,8 @@ fn export_compacted(
     let listed = [&view.keys_file]
         .into_iter()
         .chain(&view.parts)
-        .map(|file| CompactedFile::Listed(Arc::clone(file)));
-    [CompactedFile::List(list)]
-        .into_iter()
-        .chain(listed)
-        .collect()
+        .map(|file| ExtraFile::Listed(Arc::clone(file)));
+    [ExtraFile::List(list)].into_iter().chain(listed).collect()
 }
 
 /// The sealed segments after `point` up to `commit`, and their footers without the checksum of the frames.

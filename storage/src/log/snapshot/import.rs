@@ -213,7 +213,11 @@ fn check_list(point: LogIndex, files: &[SnapshotFile]) -> Result<(), &'static st
     let mut whole = checkpoint.len;
     let compacted = segments.partition_point(SnapshotFile::has_entries);
     let (segments, compacted) = segments.split_at(compacted);
-    check_compacted(compacted)?;
+    let is_of_ids = |file: &&SnapshotFile| {
+        [SnapshotFileKind::ID_START, SnapshotFileKind::ID_TABLE].contains(&file.kind)
+    };
+    let ids = compacted.iter().rev().take_while(is_of_ids).count();
+    check_compacted(compacted.split_at(compacted.len() - ids).0)?;
     for file in compacted {
         whole = whole.checked_add(file.len).ok_or(TOO_LARGE)?;
     }

@@ -12,6 +12,7 @@ use crate::checkpoint::CheckpointStore;
 use crate::compacted::manifest::is_compacted;
 use crate::error::OpenError;
 use crate::file::{Access, Fault, Storage, replace};
+use crate::ids::is_id_file;
 use crate::layout::{FieldReader, FieldWriter, checked, in_memory};
 use crate::log::replica_file::read_replica;
 use crate::log::segment_file::{first_header, stage_segment};
@@ -76,7 +77,7 @@ fn replace_files(
         kept.insert(name_of(&to));
     }
     let old = entries.iter().map(|entry| &entry.name);
-    let belongs = |name: &str| is_part_of_log(name) || is_compacted(name);
+    let belongs = |name: &str| is_part_of_log(name) || is_compacted(name) || is_id_file(name);
     for name in old.filter(|name| belongs(name) && !kept.contains(*name)) {
         storage.remove(&dir.join(name)).map_err(io)?;
     }

@@ -5,7 +5,8 @@
 //! sending replica: page 0 of each segment is sent as if the whole segment had just been flushed. So another
 //! replica can continue an interrupted transfer.
 //!
-//! If the log is compacted, its compacted files come last. A pass that had begun is completed by the receiver.
+//! If the log is compacted, its compacted files follow. A pass that had begun is completed by the receiver. The tables of
+//! message ids come last. They differ between replicas, so another replica continues only those with the same checksum.
 //!
 //! The receiver first stores the files under temporary names ([`SnapshotImport`]), then checks them
 //! ([`SnapshotVerifier`]), and then replaces its log by them in one atomic step ([`install_snapshot`]).
@@ -28,6 +29,7 @@ use quorate_protocol::{LogIndex, Offset, SnapshotFile, SnapshotFileKind};
 
 use crate::compacted::manifest::{keys_path, manifest_path, part_path};
 use crate::file::Storage;
+use crate::ids::{start_path, table_path};
 use crate::layout::{crc32c, crc32c_joined};
 use crate::segment::{PAGE, checkpoint_path, segment_path};
 
@@ -47,6 +49,12 @@ fn final_path(dir: &Path, file: &SnapshotFile) -> PathBuf {
         SnapshotFileKind::COMPACTED => manifest_path(dir),
         SnapshotFileKind::KEYS => keys_path(dir, file.last.get()),
         SnapshotFileKind::PART => part_path(dir, Offset::new(file.base.get()), file.last.get()),
+        SnapshotFileKind::ID_START => start_path(dir),
+        SnapshotFileKind::ID_TABLE => table_path(
+            dir,
+            Offset::new(file.base.get()),
+            Offset::new(file.last.get()),
+        ),
         _ => segment_path(dir, file.base),
     }
 }

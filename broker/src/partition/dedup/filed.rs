@@ -1,0 +1,273 @@
+//! The part of the deduplication window that is in files: moves ids there, removes expired tables, and searches them
+//! without blocking.
+//!
+//! Invariant: the memory has every id from the end of `tables` on. Each replica writes its tables by itself, so they differ
+//! between replicas, but the answers do not.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+use quorate_protocol::{DraftBatch, HybridTime, MessageId, Offset};
+use quorate_storage::{
+    IdFiles, IdPosition, IdTables, IoPool, LogReader, OpenError, ReadError, ReadMode, Storage,
+};
+
+use crate::partition::dedup::fingerprint::BatchFingerprint;
+use crate::partition::dedup::window::IdWindow;
+
+/// The default of `storage.dedup_table_ids`.
+pub(crate) const TABLE_IDS_DEFAULT: usize = 65_536;
+/// With the ids of so many tables in memory, the replica waits for the disk.
+const BACKLOG_TABLES: usize = 4;
+
+/// The ids of a batch that are in files: the index of each in the batch, and the position of its first copy.
+type Found = Result<Vec<(u32, IdPosition)>, Arc<ReadError>>;
+
+/// What the state machine of a partition shares with other threads about message ids.
+#[derive(Default)]
+pub(crate) struct SharedIds {
+    /// The Unix time in microseconds of the newest id that was forgotten before it had expired; zero if none was.
+    pub(crate) cut_micros: AtomicU64,
+    resume: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl SharedIds {
+    /// Sets what gives the state machine a turn, and gives it one for the work that has ended meanwhile.
+    pub(crate) fn resume_with(&self, resume: impl Fn() + Send + Sync + 'static) {
+        self.resume.get_or_init(|| Box::new(resume))();
+    }
+
+    fn resume(&self) {
+        if let Some(resume) = self.resume.get() {
+            resume();
+        }
+    }
+}
+
+impl std::fmt::Debug for SharedIds {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SharedIds")
+            .field("cut_micros", &self.cut_micros)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The search for the ids of the batch that is admitted next.
+#[derive(Debug)]
+struct BatchSearch {
+    batch: BatchFingerprint,
+    found: Arc<OnceLock<Found>>,
+}
+
+/// The older message ids of one replica.
+#[derive(Debug)]
+pub(crate) struct FiledIds {
+    /// With so many applied ids in memory, they are written to a table.
+    pub(crate) table_ids: usize,
+    shared: Arc<SharedIds>,
+    /// The files and their volume, once the log is open.
+    files: Option<(Arc<IdFiles>, Arc<dyn Storage>)>,
+    tables: Arc<IdTables>,
+    /// The end of the table that is being written.
+    adding: Option<Offset>,
+    /// The tables up to here are being removed.
+    forgotten: Offset,
+    search: Option<BatchSearch>,
+}
+
+impl FiledIds {
+    pub(crate) fn new(shared: Arc<SharedIds>) -> Self {
+        Self {
+            table_ids: TABLE_IDS_DEFAULT,
+            shared,
+            files: None,
+            tables: Arc::default(),
+            adding: None,
+            forgotten: Offset::ZERO,
+            search: None,
+        }
+    }
+
+    /// Takes over the files of a log whose checkpoint was restored into `window`. If ids are missing, the replica is damaged,
+    /// unless its topic remembers none. Blocks on disk I/O.
+    pub(crate) fn attach(
+        &mut self,
+        log: &LogReader,
+        window: &mut IdWindow,
+    ) -> Result<(), OpenError> {
+        let files = log.ids();
+        match files.require(window.needs_files_until()) {
+            Err(_) if window.limits().is_closed() => files.clear(window.needs_files_until())?,
+            complete => complete?,
+        }
+        let shared = Arc::clone(&self.shared);
+        files.on_change(Arc::new(move || shared.resume()));
+        (self.adding, self.forgotten) = (None, Offset::ZERO);
+        self.adopt(files.tables(), window);
+        self.files = Some((files, Arc::clone(log.storage())));
+        Ok(())
+    }
+
+    fn adopt(&mut self, tables: Arc<IdTables>, window: &mut IdWindow) {
+        window.release(tables.end());
+        window.note_cut(tables.cut());
+        self.adding.take_if(|end| *end <= tables.end());
+        self.search = None;
+        self.tables = tables;
+    }
+
+    const fn backlog(&self) -> usize {
+        self.table_ids.saturating_mul(BACKLOG_TABLES)
+    }
+
+    /// Drops from memory what has reached the disk, and begins the next table if one is due. Returns whether there is room
+    /// for more applied ids.
+    pub(crate) fn make_room(&mut self, window: &mut IdWindow) -> bool {
+        let is_due = |window: &IdWindow, table_ids| {
+            window.applied_len() >= table_ids && window.limits().uses_files()
+        };
+        let is_unused =
+            self.adding.is_none() && self.tables.count() == 0 && !is_due(window, self.table_ids);
+        let Some((files, _)) = self.files.as_ref().filter(|_| !is_unused) else {
+            return true;
+        };
+        let (files, tables) = (Arc::clone(files), files.tables());
+        // A search is valid only with the memory that belongs to its tables.
+        if !Arc::ptr_eq(&tables, &self.tables)
+            && (self.search.is_none() || window.len() >= self.backlog())
+        {
+            self.adopt(tables, window);
+        }
+        if self.adding.is_none() && is_due(window, self.table_ids) {
+            let (new, end) = window.new_table();
+            self.adding = Some(end);
+            files.add(new, window.limits().merging());
+        }
+        self.has_room(window.applied_len())
+    }
+
+    fn has_room(&self, ids: usize) -> bool {
+        match &self.files {
+            Some((files, _)) if self.adding.is_some() && ids >= self.backlog() => {
+                files.hurry();
+                false
+            }
+            _ => true,
+        }
+    }
+
+    /// Writes the table that is due on this thread. Blocks on disk I/O.
+    pub(crate) fn write_now(&self) {
+        if let Some((files, _)) = &self.files {
+            files.work_now();
+        }
+    }
+
+    /// Removes the tables that have expired at this log time, and those beyond the cap.
+    pub(crate) fn age(&mut self, window: &IdWindow, log_time: HybridTime) {
+        let limits = window.limits();
+        let mut newer = self.tables.count() + window.applied_len() as u64;
+        let (mut below, mut cut) = (Offset::ZERO, HybridTime::default());
+        for (end, ids, newest) in self.tables.extents() {
+            newer -= ids;
+            if !limits.is_closed() && !limits.expired(newest, log_time) {
+                if newer < limits.cap() {
+                    break;
+                }
+                cut = newest;
+            }
+            below = end;
+        }
+        if let Some((files, _)) = self.files.as_ref().filter(|_| below > self.forgotten) {
+            self.forgotten = below;
+            files.forget(below, cut);
+        }
+    }
+
+    fn searches(&self, draft: &DraftBatch, window: &IdWindow) -> bool {
+        draft.attributes().has_ids && self.tables.count() > 0 && !window.limits().is_closed()
+    }
+
+    /// Whether a batch can be admitted at this log time without waiting for the disk. If not, the state machine gets a turn
+    /// once it can.
+    pub(crate) fn prepare(
+        &mut self,
+        draft: &DraftBatch,
+        window: &mut IdWindow,
+        time: HybridTime,
+    ) -> bool {
+        let batch = BatchFingerprint::of_draft(draft);
+        self.search.take_if(|search| search.batch != batch);
+        self.make_room(window);
+        if !self.has_room(window.len()) {
+            return false;
+        }
+        if self.search.is_none() && self.searches(draft, window) {
+            let found = self.begin_search(
+                draft.message_ids().collect(),
+                window.limits().since(time.micros()),
+            );
+            self.search = Some(BatchSearch { batch, found });
+        }
+        self.search
+            .as_ref()
+            .is_none_or(|search| search.found.get().is_some())
+    }
+
+    fn begin_search(&self, ids: Vec<MessageId>, since: u64) -> Arc<OnceLock<Found>> {
+        let quick = self.tables.find(&ids, since, ReadMode::NoWait).transpose();
+        let found =
+            Arc::new(quick.map_or_else(OnceLock::new, |found| found.map_err(Arc::new).into()));
+        if let Some((_, storage)) = self.files.as_ref().filter(|_| found.get().is_none()) {
+            let (tables, shared, result) = (
+                Arc::clone(&self.tables),
+                Arc::clone(&self.shared),
+                Arc::clone(&found),
+            );
+            let search = move || {
+                result.get_or_init(|| find(&tables, &ids, since));
+                drop(tables);
+                shared.resume();
+            };
+            storage.submit(IoPool::Read, Box::new(search));
+        }
+        found
+    }
+
+    /// The ids of a batch that are in files. Blocks on disk I/O unless [`Self::prepare`] has accepted the batch.
+    pub(crate) fn found(
+        &mut self,
+        draft: &DraftBatch,
+        window: &IdWindow,
+        time: HybridTime,
+    ) -> Found {
+        let search = self
+            .search
+            .take()
+            .filter(|search| search.batch == BatchFingerprint::of_draft(draft));
+        match search.and_then(|search| search.found.get().cloned()) {
+            Some(found) => found,
+            None if self.searches(draft, window) => {
+                let ids: Vec<_> = draft.message_ids().collect();
+                find(&self.tables, &ids, window.limits().since(time.micros()))
+            }
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Drops the result of a search that was not used.
+    pub(crate) fn end_search(&mut self) {
+        self.search = None;
+    }
+
+    /// Frees the memory that only a leader needs.
+    pub(crate) fn unload(&mut self) {
+        self.end_search();
+        self.tables.unload();
+    }
+}
+
+fn find(tables: &IdTables, ids: &[MessageId], since: u64) -> Found {
+    let found = tables.find(ids, since, ReadMode::Blocking);
+    found.map(Option::unwrap_or_default).map_err(Arc::new)
+}

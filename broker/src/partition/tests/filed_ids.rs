@@ -1,0 +1,214 @@
+//! A leader whose older message ids are in files, on a volume that works only when the test says so.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_protocol::{
+    ByteSize, ErrorCode, GroupId, GroupTag, HybridTime, LogIndex, Offset, ReplicaId, Term,
+    TopicSettings,
+};
+use quorate_storage::{
+    Checkpoint, LogConfig, LogIdentity, OpenedLog, SimulatedStorage, Storage, create_log, open_log,
+};
+
+use crate::partition::tests::pair::{Answer, Batch, Pair, machine, receipt, refusal, with_ids};
+use crate::partition::{Proposal, Reply};
+use crate::replication::StateMachine;
+
+const TABLE_IDS: usize = 4;
+
+fn empty_log(storage: &Arc<dyn Storage>) -> OpenedLog {
+    let identity = LogIdentity {
+        group: GroupId::new(3),
+        tag: GroupTag::new(9),
+        replica: ReplicaId::new(1),
+    };
+    let first = Checkpoint {
+        index: LogIndex::new(1),
+        term: Term::new(1),
+        membership: Bytes::new(),
+        next_offset: Offset::ZERO,
+        last_time: HybridTime::default(),
+        log_start: Offset::ZERO,
+        chain: 0,
+        state: Bytes::new(),
+    };
+    let dir = Path::new("g/3");
+    create_log(storage, dir, identity, &first).unwrap();
+    let config = LogConfig {
+        segment_bytes: ByteSize::new(1 << 20),
+        segment_age: Duration::ZERO,
+        compacted: false,
+    };
+    open_log(storage, dir, config).unwrap()
+}
+
+struct FilingLeader {
+    pair: Pair,
+    volume: Arc<SimulatedStorage>,
+    log: OpenedLog,
+    producers: u64,
+}
+
+impl FilingLeader {
+    fn new(settings: TopicSettings) -> Self {
+        let volume = Arc::new(SimulatedStorage::queued());
+        let log = empty_log(&(Arc::clone(&volume) as _));
+        let mut pair = Pair::new(settings);
+        pair.machine = pair.machine.with_table_ids(TABLE_IDS);
+        pair.machine.attach(&log.reader).unwrap();
+        Self {
+            pair,
+            volume,
+            log,
+            producers: 0,
+        }
+    }
+
+    fn batch(&mut self, ids: &[u128]) -> Batch {
+        self.producers += 1;
+        Batch {
+            producer: self.producers,
+            ..with_ids(0, ids)
+        }
+    }
+
+    fn is_ready_for(&mut self, batch: &Batch) -> bool {
+        let proposal = Proposal::Publish {
+            draft: batch.draft(),
+            condition: None,
+            early: false,
+        };
+        let slot = self.pair.slot();
+        self.pair.machine.prepare(&proposal, slot)
+    }
+
+    /// Lets the volume do all its work.
+    fn settle(&mut self) {
+        self.pair.machine.can_apply();
+        while self.volume.run_one() {}
+        assert!(self.pair.machine.can_apply());
+    }
+
+    fn publish(&mut self, ids: &[u128]) -> Answer {
+        let batch = self.batch(ids);
+        while !self.is_ready_for(&batch) {
+            assert!(self.volume.run_one());
+        }
+        let answer = self.pair.publish(&batch);
+        self.pair.commit_all();
+        self.settle();
+        answer
+    }
+}
+
+#[test]
+fn ids_in_files_and_in_memory_get_their_first_receipt() {
+    let mut leader = FilingLeader::new(TopicSettings::default());
+    let first = receipt(&leader.publish(&[1, 2, 3, 4]));
+    leader.publish(&[5]);
+    assert_eq!(leader.log.reader.ids().tables().end(), Offset::new(4));
+    let again = receipt(&leader.publish(&[3, 4, 5]));
+    assert!(again.duplicate);
+    assert_eq!(
+        (again.base_offset, again.append_time),
+        (Some(Offset::new(2)), first.append_time)
+    );
+    let Answer::Now(Reply::Refused(partial)) = leader.publish(&[9, 5, 2]) else {
+        panic!("two of the three are known");
+    };
+    assert_eq!(
+        partial.duplicates,
+        [(1, Offset::new(4)), (2, Offset::new(1))]
+    );
+    assert_eq!(
+        refusal(&leader.publish(&[9, 9])),
+        Some(ErrorCode::INVALID_ARGUMENT)
+    );
+    assert!(!receipt(&leader.publish(&[9])).duplicate);
+}
+
+#[test]
+fn id_that_reaches_a_file_during_a_search_is_known() {
+    let mut leader = FilingLeader::new(TopicSettings::default());
+    leader.publish(&[1, 2, 3, 4]);
+    let newer = leader.batch(&[5, 6, 7, 8]);
+    leader.pair.publish(&newer);
+    leader.log.reader.ids().tables().unload();
+    let again = leader.batch(&[5, 6]);
+    assert!(!leader.is_ready_for(&again), "the filter has to be read");
+    leader.pair.commit_all();
+    leader.settle();
+    assert_eq!(leader.log.reader.ids().tables().count(), 8);
+    assert!(leader.is_ready_for(&again));
+    assert!(receipt(&leader.pair.publish(&again)).duplicate);
+}
+
+#[test]
+fn replica_waits_for_the_disk_with_four_tables_in_memory() {
+    let mut leader = FilingLeader::new(TopicSettings::default());
+    for id in 0..4 * TABLE_IDS as u128 {
+        let batch = leader.batch(&[id]);
+        assert!(leader.pair.machine.can_apply() && leader.is_ready_for(&batch));
+        leader.pair.publish(&batch);
+        leader.pair.commit_all();
+    }
+    let batch = leader.batch(&[99]);
+    assert!(!leader.pair.machine.can_apply() && !leader.is_ready_for(&batch));
+    leader.settle();
+    assert!(receipt(&leader.publish(&[0])).duplicate);
+}
+
+#[test]
+fn id_in_a_file_expires_on_time_and_its_table_is_removed() {
+    let mut leader = FilingLeader::new(TopicSettings {
+        dedup_window_ms: 10,
+        ..TopicSettings::default()
+    });
+    leader.publish(&[1, 2, 3, 4]);
+    leader.pair.micros += 10_000;
+    assert!(receipt(&leader.publish(&[1])).duplicate);
+    leader.pair.micros += 1;
+    assert!(!receipt(&leader.publish(&[1])).duplicate);
+    let tables = leader.log.reader.ids().tables();
+    assert_eq!((tables.count(), tables.cut()), (0, HybridTime::default()));
+    assert!(receipt(&leader.publish(&[1])).duplicate);
+}
+
+#[test]
+fn checkpoint_needs_its_files_unless_ids_are_turned_off() {
+    let mut leader = FilingLeader::new(TopicSettings::default());
+    leader.publish(&[1, 2, 3, 4]);
+    let state = leader.pair.machine.checkpoint();
+    assert!(state.starts_with(&[6, 0]));
+    for (dedup_ids_max, opens) in [(TopicSettings::NO_DEDUP_CAP, false), (10, false), (0, true)] {
+        let mut restored = machine(&TopicSettings {
+            dedup_ids_max,
+            ..TopicSettings::default()
+        });
+        restored.restore(&state).unwrap();
+        assert_eq!(restored.checkpoint(), state);
+        let without_files = empty_log(&(Arc::new(SimulatedStorage::inline()) as _));
+        assert_eq!(restored.attach(&without_files.reader).is_ok(), opens);
+    }
+}
+
+#[test]
+fn damaged_table_refuses_the_batch() {
+    let mut leader = FilingLeader::new(TopicSettings::default());
+    leader.publish(&[1, 2, 3, 4]);
+    let path = format!("g/3/{:020}-{:020}.ids", 0, 4);
+    let table = leader
+        .volume
+        .open(Path::new(&path), quorate_storage::Access::Write)
+        .unwrap();
+    table
+        .write_vectored_at(&[std::io::IoSlice::new(b"rot")], 40)
+        .unwrap();
+    assert_eq!(
+        refusal(&leader.publish(&[1])),
+        Some(ErrorCode::LEADER_NOT_READY)
+    );
+}

@@ -1,0 +1,140 @@
+//! Writes a table, with constant memory. It gets its name once it is durable.
+
+use quorate_protocol::{MessageId, Offset};
+
+use super::directory::IdDirectory;
+use super::filter::{FilterBlock, PAGE_MASK, block_of, blocks_for, hash};
+use super::page::{PAGE_WORDS, PageFile, PageWriter};
+use super::records::{NewIds, runs};
+use super::table::{IdTable, TableShape, salt};
+use crate::file::{Fault, Staged};
+use crate::layout::{crc32c_joined, in_memory};
+
+/// A table that is being written.
+#[derive(Debug)]
+pub(super) struct TableBuilder {
+    file: Staged,
+    shape: TableShape,
+    ids: PageWriter,
+    index: PageWriter,
+    filter: PageWriter,
+    fences: PageWriter,
+    entries: u64,
+    /// The block of the filter that is being filled, and its number.
+    block: FilterBlock,
+    block_number: u64,
+}
+
+impl TableBuilder {
+    pub(super) fn new(directory: &IdDirectory, shape: TableShape) -> Result<Self, Fault> {
+        let path = directory.table_path(shape.first, shape.end);
+        let writer = |first| PageWriter::new(first, salt(shape.tag, shape.first));
+        Ok(Self {
+            file: Staged::create_unreserved(&*directory.storage, &path)?,
+            shape,
+            ids: writer(0),
+            index: writer(shape.id_pages),
+            filter: writer(shape.filter_at()),
+            fences: writer(shape.fences_at()),
+            entries: 0,
+            block: FilterBlock::default(),
+            block_number: 0,
+        })
+    }
+
+    /// Adds the next page of ids.
+    pub(super) fn push_ids(&mut self, page: &[u8]) -> Result<(), Fault> {
+        self.ids.push_page(&self.file, page)
+    }
+
+    /// Adds the next entry of the index, in ascending order.
+    #[inline]
+    pub(super) fn push_entry(&mut self, entry: u64) -> Result<(), Fault> {
+        if self.entries.is_multiple_of(PAGE_WORDS) {
+            self.fences.push_word(&self.file, entry)?;
+        }
+        self.entries += 1;
+        let hash = entry & !PAGE_MASK;
+        self.write_blocks_before(block_of(hash, blocks_for(self.shape.ids)))?;
+        self.block.add(&FilterBlock::of(hash));
+        self.index.push_word(&self.file, entry)
+    }
+
+    #[inline]
+    fn write_blocks_before(&mut self, number: u64) -> Result<(), Fault> {
+        while self.block_number < number {
+            for word in std::mem::take(&mut self.block).0 {
+                self.filter.push_word(&self.file, word)?;
+            }
+            self.block_number += 1;
+        }
+        Ok(())
+    }
+
+    /// Flushes what is written so far, so that the last flush of a large table is short.
+    pub(super) fn flush(&self) -> Result<(), Fault> {
+        self.file.flush()
+    }
+
+    pub(super) fn finish(mut self, directory: &IdDirectory) -> Result<IdTable, Fault> {
+        let shape = self.shape;
+        self.write_blocks_before(blocks_for(shape.ids))?;
+        let mut crc = 0;
+        for section in [
+            &mut self.ids,
+            &mut self.index,
+            &mut self.filter,
+            &mut self.fences,
+        ] {
+            let (next, length) = section.finish(&self.file)?;
+            crc = crc32c_joined(crc, next, length);
+        }
+        let salt = salt(shape.tag, shape.first);
+        let mut footer = PageWriter::new(shape.footer_at(), salt);
+        footer.push_page(&self.file, &shape.footer(crc))?;
+        let (last, length) = footer.finish(&self.file)?;
+        self.file.flush()?;
+        let path = self.file.path().to_owned();
+        let file = self.file.publish(&*directory.storage)?;
+        let pages = PageFile { path, file, salt };
+        Ok(IdTable::new(
+            pages,
+            shape,
+            shape.end,
+            crc32c_joined(crc, last, length),
+        ))
+    }
+}
+
+/// Writes the table that covers the offsets from `first` to the last of the new ids.
+pub(super) fn write_table(
+    directory: &IdDirectory,
+    first: Offset,
+    new: &NewIds,
+) -> Result<IdTable, Fault> {
+    let shape = TableShape {
+        tag: directory.tag,
+        first,
+        end: new.end,
+        ids: new.count,
+        id_pages: new.pages.len() as u64,
+        oldest: new.oldest,
+        newest: new.newest,
+    };
+    let mut builder = TableBuilder::new(directory, shape)?;
+    let mut entries = Vec::with_capacity(in_memory(new.count));
+    for (number, page) in (0_u64..).zip(&new.pages) {
+        builder.push_ids(page)?;
+        for (_, ids) in runs(page) {
+            let ids = ids
+                .iter()
+                .map(|id| MessageId::new(u128::from_le_bytes(*id)));
+            entries.extend(ids.map(|id| hash(id, shape.tag) | number));
+        }
+    }
+    entries.sort_unstable();
+    entries
+        .into_iter()
+        .try_for_each(|entry| builder.push_entry(entry))?;
+    builder.finish(directory)
+}

@@ -1,0 +1,104 @@
+//! The hash of an id, and the blocked Bloom filter of a table.
+//!
+//! An entry of the index is a u64: 42 bits of hash above the number of the page that has the id. The filter depends on those
+//! bits alone, so merging needs no ids. The block of a hash grows with the hash, so a sorted index fills the blocks in order.
+
+use quorate_protocol::{GroupTag, MessageId};
+
+use crate::layout::in_memory;
+
+/// The bits of an entry that hold the page number.
+pub(super) const PAGE_MASK: u64 = (1 << 22) - 1;
+/// About 0.4 % of the ids that a table lacks pass its filter.
+const BITS_PER_ID: u64 = 12;
+const ODD: [u64; 3] = [
+    0x9e37_79b9_7f4a_7c15,
+    0xd1b5_4a32_d192_ed03,
+    0xa076_1d64_78bd_642f,
+];
+
+fn halves(number: u128) -> (u64, u64) {
+    let low = u64::try_from(number & u128::from(u64::MAX)).unwrap_or_default();
+    (low, u64::try_from(number >> 64).unwrap_or_default())
+}
+
+fn mix(value: u64, factor: u64) -> u64 {
+    let (low, high) = halves(u128::from(value) * u128::from(factor));
+    low ^ high
+}
+
+/// The hash of an id, with zeros for the page number. It differs between partitions, whose tags are random.
+pub(super) fn hash(id: MessageId, tag: GroupTag) -> u64 {
+    let (low, high) = halves(id.get());
+    let mixed = mix(mix(low ^ tag.get(), ODD[0]) ^ high, ODD[1]);
+    mix(mixed, ODD[2]) & !PAGE_MASK
+}
+
+/// The number of blocks in the filter of so many ids.
+pub(super) const fn blocks_for(ids: u64) -> u64 {
+    (ids * BITS_PER_ID).div_ceil(512)
+}
+
+/// The block that has the bits of a hash.
+pub(super) fn block_of(hash: u64, blocks: u64) -> u64 {
+    halves(u128::from(hash) * u128::from(blocks)).1
+}
+
+/// One cache line of a filter.
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(align(64))]
+pub(super) struct FilterBlock(pub(super) [u64; 8]);
+
+impl FilterBlock {
+    /// The bits of a hash: one in each word.
+    #[inline]
+    pub(super) fn of(hash: u64) -> Self {
+        let bits = mix(hash, ODD[0]);
+        Self(std::array::from_fn(|word| {
+            1 << ((bits >> (16 + 6 * word)) & 63)
+        }))
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, bits: &Self) {
+        for (word, bit) in self.0.iter_mut().zip(bits.0) {
+            *word |= bit;
+        }
+    }
+}
+
+/// Whether a filter has all bits of a hash. Free of branches, so that the cache misses of many calls overlap.
+#[inline]
+pub(super) fn passes(filter: &[FilterBlock], hash: u64, bits: &FilterBlock) -> bool {
+    let block = filter.get(in_memory(block_of(hash, filter.len() as u64)));
+    block.is_none_or(|block| {
+        let pairs = block.0.iter().zip(&bits.0);
+        pairs.fold(0, |missing, (word, bit)| missing | (bit & !word)) == 0
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filter_passes_its_ids_and_few_of_the_next_ones() {
+        const IDS: u64 = 20_000;
+        for shift in [0, 32, 64, 100] {
+            let hash = |number: u64| {
+                hash(
+                    MessageId::new(u128::from(number) << shift),
+                    GroupTag::new(7),
+                )
+            };
+            let mut filter = vec![FilterBlock::default(); in_memory(blocks_for(IDS))];
+            for hash in (0..IDS).map(hash) {
+                filter[in_memory(block_of(hash, blocks_for(IDS)))].add(&FilterBlock::of(hash));
+            }
+            let passing = |hash: &u64| passes(&filter, *hash, &FilterBlock::of(*hash));
+            assert!((0..IDS).map(hash).all(|hash| passing(&hash)));
+            let wrong = (IDS..2 * IDS).map(hash).filter(passing).count();
+            assert!(wrong < 140, "{wrong} of {IDS} pass with shift {shift}");
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! [`IdTables`]: the tables of a log at one moment.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_protocol::{
+    GroupTag, HybridTime, LogIndex, MessageId, Offset, SnapshotFile, SnapshotFileKind,
+};
+
+use super::directory::IdStart;
+use super::filter::{FilterBlock, hash};
+use super::page::PAGE_BYTES;
+use super::records::IdPosition;
+use super::table::{IdSearch, IdTable, SearchStop};
+use crate::error::ReadError;
+use crate::file::File;
+use crate::layout::crc32c;
+use crate::read_mode::ReadMode;
+
+/// The pages that a search which must not block may read from memory. They take less than a millisecond.
+const QUICK_READS_MAX: u32 = 256;
+/// The pages that one step of a check reads.
+const CHECK_PAGES: u64 = 1_024;
+
+/// The durable tables of a log at one moment. They stay readable when their files are merged or removed.
+#[derive(Debug, Default)]
+pub struct IdTables {
+    pub(super) start: IdStart,
+    /// The oldest first.
+    pub(super) tables: Vec<Arc<IdTable>>,
+    count: u64,
+}
+
+impl IdTables {
+    pub(super) fn new(start: IdStart, tables: Vec<Arc<IdTable>>) -> Self {
+        let count = tables.iter().map(|table| table.shape.ids).sum();
+        Self {
+            start,
+            tables,
+            count,
+        }
+    }
+
+    /// The id of each earlier record is in a table, or is forgotten.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.tables
+            .last()
+            .map_or(self.start.offset, |table| table.end)
+    }
+
+    /// The number of ids in the tables.
+    #[must_use]
+    pub const fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// The time of the newest id that was forgotten before it had expired; zero if none was.
+    #[must_use]
+    pub const fn cut(&self) -> HybridTime {
+        self.start.cut
+    }
+
+    /// Of each table, the oldest first: the offset at which it ends, the number of its ids, and the time of the newest.
+    pub fn extents(&self) -> impl Iterator<Item = (Offset, u64, HybridTime)> {
+        self.tables
+            .iter()
+            .map(|table| (table.end, table.shape.ids, table.shape.newest))
+    }
+
+    /// Those of `ids` that belong to a record which was appended at `since_micros` or later: the index of each in `ids`,
+    /// ascending, and the position of the record. `None` if the mode forbids blocking and the search needs the device, or
+    /// would take long.
+    ///
+    /// # Errors
+    /// A table is damaged, or the operating system reports an error.
+    pub fn find(
+        &self,
+        ids: &[MessageId],
+        since_micros: u64,
+        mode: ReadMode,
+    ) -> Result<Option<Vec<(u32, IdPosition)>>, ReadError> {
+        let Some(tag) = self.tables.first().map(|table| table.shape.tag) else {
+            return Ok(Some(Vec::new()));
+        };
+        let hashes: Vec<u64> = ids.iter().map(|id| hash(*id, tag)).collect();
+        let mut search = IdSearch {
+            ids,
+            bits: hashes.iter().map(|hash| FilterBlock::of(*hash)).collect(),
+            hashes,
+            found: vec![None; ids.len()],
+            since_micros,
+            reads_left: (mode != ReadMode::Blocking).then_some(QUICK_READS_MAX),
+        };
+        let newest_first = self.tables.iter().rev();
+        for table in newest_first.filter(|table| table.shape.newest.micros() >= since_micros) {
+            match table.search(&mut search) {
+                Ok(()) => {}
+                Err(SearchStop::WouldBlock) => return Ok(None),
+                Err(SearchStop::Failed(error)) => return Err(error),
+            }
+        }
+        let found = (0..).zip(search.found);
+        Ok(Some(
+            found.filter_map(|(at, found)| Some((at, found?))).collect(),
+        ))
+    }
+
+    /// Frees the memory of the filters. The next search loads them again.
+    pub fn unload(&self) {
+        self.tables.iter().for_each(|table| table.unload());
+    }
+
+    /// Begins to verify the checksums of all pages.
+    #[must_use]
+    pub fn check(&self) -> IdCheck {
+        IdCheck {
+            tables: self.tables.clone(),
+            page: 0,
+        }
+    }
+
+    /// The start file for a snapshot, if the log has one.
+    pub(crate) fn export_start(&self, tag: GroupTag) -> Option<(SnapshotFile, Bytes)> {
+        let bytes = Bytes::from(self.start.encode(tag));
+        let start = LogIndex::new(self.start.offset.get());
+        let file = SnapshotFile {
+            kind: SnapshotFileKind::ID_START,
+            base: start,
+            last: start,
+            len: bytes.len() as u64,
+            crc: crc32c(&bytes),
+        };
+        (self.start != IdStart::default()).then_some((file, bytes))
+    }
+
+    /// The tables for a snapshot.
+    pub(crate) fn export(&self) -> impl Iterator<Item = (SnapshotFile, Arc<dyn File>)> {
+        self.tables.iter().map(|table| {
+            let file = SnapshotFile {
+                kind: SnapshotFileKind::ID_TABLE,
+                base: LogIndex::new(table.shape.first.get()),
+                last: LogIndex::new(table.end.get()),
+                len: table.shape.bytes(),
+                crc: table.crc,
+            };
+            (file, Arc::clone(&table.pages.file))
+        })
+    }
+}
+
+/// A verification of tables in progress.
+#[derive(Debug)]
+pub struct IdCheck {
+    tables: Vec<Arc<IdTable>>,
+    /// The next page of the last table.
+    page: u64,
+}
+
+impl IdCheck {
+    /// Verifies up to 1 MiB; returns what is left to do. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// A table is damaged, or the operating system reports an error.
+    pub fn step(mut self) -> Result<Option<Self>, ReadError> {
+        let Some(table) = self.tables.last() else {
+            return Ok(None);
+        };
+        let left = table.shape.bytes() / PAGE_BYTES - self.page;
+        table.pages.read(self.page, left.min(CHECK_PAGES))?;
+        self.page += CHECK_PAGES;
+        if left <= CHECK_PAGES {
+            self.tables.pop();
+            self.page = 0;
+        }
+        Ok(Some(self))
+    }
+}
