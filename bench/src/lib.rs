@@ -40,9 +40,9 @@ pub use rival_disabled::Rival;
 pub use rival_setup::RivalSetup;
 pub use schema::{
     BarePath, ClusterFacts, Comparison, Connections, Failover, FollowerRecovery, Growth, HostInfo,
-    Interference, Latency, Lookups, MemberCosts, MetricChange, QuotaRates, Report, Results,
-    RivalMetric, RivalReport, Sample, Second, SkeletonComparison, Spread, Tool, Usage,
+    IdCosts, Interference, Latency, Lookups, MemberCosts, MetricChange, QuotaRates, Report,
+    Results, RivalMetric, RivalReport, Sample, Second, SkeletonComparison, Spread, Tool, Usage,
 };
 pub use skeleton::{Skeleton, run_skeleton_process};
 pub use workers::{WorkerProgram, run_worker};
-pub use workload::{RunEnvironment, RunProgress, run, run_with_neighbor};
+pub use workload::{RunEnvironment, RunProgress, run, run_with_ids, run_with_neighbor};

@@ -273,6 +273,22 @@ pub struct Lookups {
     pub plain_ack_latency_us: Option<Latency>,
 }
 
+/// What message ids cost.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct IdCosts {
+    /// The ids in the window at the end.
+    pub ids: u64,
+    /// Acked messages per second of the same load without ids.
+    pub plain_msgs_per_s: f64,
+    /// The most that the memory of a broker is above its memory after that load, per id; null if the brokers run on other machines.
+    pub broker_bytes_per_id: Option<f64>,
+    /// Publish to ack of a new id, one message at a time.
+    pub new_latency_us: Option<Latency>,
+    /// Publish to receipt of an old id, in turn with those.
+    pub duplicate_latency_us: Option<Latency>,
+}
+
 /// Latency and memory of consumer groups.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct MemberCosts {

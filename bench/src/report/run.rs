@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::costs::Costs;
 use crate::report::Interval;
-use crate::schema::{BarePath, Report, RivalReport};
+use crate::schema::{BarePath, IdCosts, Report, RivalReport};
 
 /// The report of a run, and the latency distributions of its seconds.
 #[derive(Clone, Debug)]
@@ -14,6 +14,7 @@ pub struct Run {
     /// The report.
     pub report: Report,
     pub(crate) costs: Option<Costs>,
+    pub(crate) ids: Option<IdCosts>,
     pub(crate) intervals: Vec<Interval>,
     /// The start of the measured time, since the Unix epoch.
     pub(crate) began: Duration,
@@ -27,6 +28,8 @@ struct Document<'a> {
     report: &'a Report,
     #[serde(skip_serializing_if = "Option::is_none")]
     costs: Option<&'a Costs>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ids: Option<&'a IdCosts>,
 }
 
 impl Run {
@@ -36,12 +39,19 @@ impl Run {
         self.costs.as_ref()
     }
 
-    /// The report with the field `costs`, as it is written to a file. It can be read as a [`Report`].
+    /// What message ids cost, for a run with them.
+    #[must_use]
+    pub const fn ids(&self) -> Option<&IdCosts> {
+        self.ids.as_ref()
+    }
+
+    /// The report with the fields `costs` and `ids`, as it is written to a file. It can be read as a [`Report`].
     #[must_use]
     pub fn document(&self) -> impl Serialize {
         Document {
             report: &self.report,
             costs: self.costs(),
+            ids: self.ids(),
         }
     }
 

@@ -144,6 +144,7 @@ impl Rival {
             ..params.clone()
         };
         let context = RunContext {
+            ids: false,
             environment,
             params: &params,
             topic,

@@ -1,4 +1,13 @@
-//! The keys of messages.
+//! The keys and ids of messages.
+
+use quorate::MessageId;
+
+/// The id of a producer's message in a run. The product spreads the ids like random ones, and keeps them distinct.
+#[inline]
+pub(crate) fn message_id(run: u64, producer: u32, number: u64) -> MessageId {
+    let unique = u128::from(run) << 96 | u128::from(producer) << 64 | u128::from(number);
+    MessageId::new(unique.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
+}
 
 /// The keys that one producer gives its messages: all of them in turn.
 #[derive(Clone, Copy, Debug)]
@@ -7,6 +16,8 @@ pub(crate) struct Keys {
     pub(crate) count: u32,
     /// The key of the first message. Producers that began at the same key would all write to the same partition at once.
     pub(crate) first: u64,
+    /// The run and the producer, if messages have ids.
+    pub(crate) ids: Option<(u64, u32)>,
 }
 
 impl Keys {
@@ -38,9 +49,21 @@ mod tests {
 
     #[test]
     fn producer_uses_all_keys_in_turn() {
-        let keys = Keys { count: 3, first: 2 };
+        let keys = Keys {
+            count: 3,
+            first: 2,
+            ids: None,
+        };
         assert_eq!([0, 1, 2, 3].map(|n| keys.of(n).unwrap()), [2, 0, 1, 2]);
-        assert_eq!(Keys { count: 0, first: 2 }.of(5), None);
+        assert_eq!(
+            Keys {
+                count: 0,
+                first: 2,
+                ids: None
+            }
+            .of(5),
+            None
+        );
     }
 
     #[cfg(feature = "rivals")]
@@ -50,6 +73,7 @@ mod tests {
         let keys = Keys {
             count: 1000,
             first: 0,
+            ids: None,
         };
         let stream = |number| keys.stream(number, &streams).unwrap();
         let used: std::collections::BTreeSet<_> = (0..1000).map(stream).collect();

@@ -25,9 +25,9 @@ pub(crate) use crate::target::ack_batcher::AckBatcher;
 pub(crate) use crate::target::acks::Acks;
 pub(crate) use crate::target::client::{Consumer, ConsumerKind, Publisher, Target};
 pub(crate) use crate::target::group::{GROUP_IDLE, GroupConfig, GroupOrder, available};
-pub(crate) use crate::target::keys::Keys;
 #[cfg(feature = "rivals")]
 pub(crate) use crate::target::keys::stream_names;
+pub(crate) use crate::target::keys::{Keys, message_id};
 #[cfg(feature = "rivals")]
 pub(crate) use crate::target::nats::Nats;
 #[cfg(feature = "rivals")]

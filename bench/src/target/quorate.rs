@@ -13,6 +13,7 @@ use quorate::{
 use crate::error::BenchError;
 use crate::target::{
     Acks, Consumer, ConsumerKind, GROUP_IDLE, GroupConfig, Keys, Publisher, Target, available,
+    message_id,
 };
 
 /// Small enough for a batch to stay in the CPU cache.
@@ -133,6 +134,10 @@ impl Publisher for QuoratePublisher {
         let message = MessageRef {
             value: Some(payload),
             key: key.as_ref().map(<[u8; 8]>::as_slice),
+            id: self
+                .keys
+                .ids
+                .map(|(run, producer)| message_id(run, producer, number)),
             ..MessageRef::default()
         };
         let tag = NonZeroU64::MIN.saturating_add(number);

@@ -62,6 +62,8 @@ pub(crate) struct Assignment {
     /// The run whose messages the consumers expect.
     pub(crate) expected_run: u64,
     pub(crate) size_bytes: usize,
+    /// Whether each message has an id.
+    pub(crate) ids: bool,
     /// The number of keys; 0 = messages have none.
     pub(crate) keys: u32,
     /// The distance between the first keys of two producers.

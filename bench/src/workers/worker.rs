@@ -122,6 +122,7 @@ impl<T: Target> Clients<T> {
             let acks = Acks::new(Arc::clone(meter));
             let keys = Keys {
                 count: assignment.keys,
+                ids: assignment.ids.then_some((assignment.run, *producer)),
                 first: u64::from(*producer) * u64::from(assignment.key_stride),
             };
             let publisher = target.publisher(Arc::clone(&acks), keys).await?;

@@ -13,7 +13,7 @@ use crate::workload::{phase, results};
 /// The time limit for filling a topic with a fixed number of messages; no run comes near it.
 const FILLING_MAX: Duration = Duration::from_secs(86_400);
 /// The numbers of the phases that fill and read the topic.
-const FILLING: u64 = 0;
+pub(super) const FILLING: u64 = 0;
 const READING: u64 = 1;
 
 /// First fills a created topic; an existing topic is read as it is.

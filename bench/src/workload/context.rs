@@ -60,6 +60,8 @@ pub(crate) struct RunContext<'a> {
     pub(crate) topic: String,
     /// Identifies the messages of this run in the topic.
     pub(crate) run: u64,
+    /// Whether each message has an id.
+    pub(crate) ids: bool,
     pub(crate) group: Option<GroupConfig>,
     pub(crate) target: TargetConfig,
     /// The servers on this machine.

@@ -8,6 +8,7 @@ mod failover;
 mod fairness;
 mod group;
 mod growth;
+mod ids;
 mod keys;
 mod member_latency;
 mod members;
@@ -51,6 +52,36 @@ pub async fn run_with_neighbor(
     params: &Params,
     neighbor: Option<&[(String, String)]>,
 ) -> Result<Run, BenchError> {
+    run_workload(environment, params, neighbor, None).await
+}
+
+/// Like [`run`] for `pub`, with a new id on each message; [`Run::ids`] has what they cost. `filled` ids are published before the
+/// measurement.
+///
+/// # Errors
+///
+/// As for [`run`], or the parameters have another workload, keys, an existing topic or an ack level.
+pub async fn run_with_ids(
+    environment: &RunEnvironment<'_>,
+    params: &Params,
+    filled: u64,
+) -> Result<Run, BenchError> {
+    if params.mode != Mode::Pub || params.keys > 0 || params.topic.is_some() || params.ack.is_some()
+    {
+        return Err(BenchError::Parameter {
+            name: "--ids",
+            problem: "needs `pub`, without --keys, --topic and --ack",
+        });
+    }
+    run_workload(environment, params, None, Some(filled)).await
+}
+
+async fn run_workload(
+    environment: &RunEnvironment<'_>,
+    params: &Params,
+    neighbor: Option<&[(String, String)]>,
+    filled_ids: Option<u64>,
+) -> Result<Run, BenchError> {
     params.validate()?;
     if params.mode.needs_neighbor() && neighbor.is_none() {
         return Err(BenchError::Parameter {
@@ -63,7 +94,9 @@ pub async fn run_with_neighbor(
         ..*environment
     };
     let topic = Topic::prepare(environment.client, params).await?;
-    let context = topic.context(environment, params);
+    let mut context = topic.context(environment, params);
+    context.ids = filled_ids.is_some();
+    let mut ids = None;
     let host = machine::describe(context.servers.first().map(|server| server.pid));
     let result = match params.mode {
         Mode::Failover => failover::run(&context, &topic).await,
@@ -73,7 +106,15 @@ pub async fn run_with_neighbor(
             Box::pin(fairness::run(&context, &topic.context(&neighbor, params))).await
         }
         Mode::Quota => Box::pin(quota::run(&topic.context(&neighbor, params))).await,
-        _ => perform(&context).await,
+        _ => match filled_ids {
+            Some(filled) => Box::pin(ids::run(&context, filled))
+                .await
+                .map(|(result, costs)| {
+                    ids = Some(costs);
+                    result
+                }),
+            None => perform(&context).await,
+        },
     };
     let cluster = topic.describe().await;
     let deleted = topic.delete_if_created().await;
@@ -96,6 +137,7 @@ pub async fn run_with_neighbor(
     Ok(Run {
         report,
         costs: result.costs,
+        ids,
         intervals: result.intervals,
         bare_path: None,
         rivals: Vec::new(),

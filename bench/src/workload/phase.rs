@@ -124,6 +124,7 @@ impl LoadPlan {
             run: context.run + self.phase,
             expected_run: context.run + self.expected,
             size_bytes: context.params.size_bytes,
+            ids: context.ids,
             keys: context.params.keys,
             key_stride: match context.params.mode {
                 // Lookups expect the first keys, also if there are fewer messages than keys.

@@ -84,6 +84,7 @@ impl<'a> Topic<'a> {
             })
         });
         RunContext {
+            ids: false,
             environment,
             params,
             topic: self.name.clone(),

@@ -259,3 +259,22 @@ fn links_are_refused_where_they_have_no_effect() {
         assert!(ran.stderr.contains(cause), "{}", ran.stderr);
     }
 }
+
+#[test]
+fn ids_are_counted_and_their_duplicates_are_timed() {
+    let home = Home::new();
+    let report = results(
+        &home,
+        &["pub", "--nodes", "1", "--rate", "200", "--ids=500"],
+    );
+    let ids = &report["ids"];
+    assert!(ids["ids"].as_u64().unwrap() >= 560, "{ids}");
+    assert!(ids["plain_msgs_per_s"].as_f64().unwrap() > 0.0);
+    assert!(ids["duplicate_latency_us"]["max"].as_u64().unwrap() > 0);
+    let ran = bench(&home, &["e2e", "--nodes", "1", "--ids"]);
+    assert!(
+        ran.code == 2 && ran.stderr.contains("needs `pub`"),
+        "{}",
+        ran.stderr
+    );
+}

@@ -91,6 +91,11 @@ pub(crate) struct Arguments {
     /// keeps each key's messages in order [default: none; keys 100000]
     #[arg(long, value_name = "N", value_parser = values::number::<u32>)]
     keys: Option<u32>,
+    /// For `pub`: give each message a new id, compare with the same load without ids, and time the receipts of duplicates.
+    /// With `--ids=N`, N ids are published first
+    #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, default_missing_value = "0")]
+    #[arg(value_parser = values::number::<u64>, conflicts_with_all = ["against", "skeleton"])]
+    ids: Option<u64>,
     /// Number of runs; the median run is reported, with the range of all runs
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     repeat: u32,
@@ -276,9 +281,15 @@ impl Arguments {
                     may_kill: rival_setup.is_some(),
                     on_progress: &|progress| reporter.report(progress),
                 };
-                let mut run =
-                    quorate_bench::run_with_neighbor(&environment, params, neighbor.as_deref())
-                        .await?;
+                let mut run = match self.ids {
+                    Some(filled) => {
+                        quorate_bench::run_with_ids(&environment, params, filled).await?
+                    }
+                    None => {
+                        quorate_bench::run_with_neighbor(&environment, params, neighbor.as_deref())
+                            .await?
+                    }
+                };
                 for (rival, rival_setup) in self.against.iter().zip(rival_setup.iter().cycle()) {
                     reporter.report(RunProgress::Started(&format!("measuring {rival}")));
                     let rival_report = rival

@@ -1,8 +1,8 @@
 //! Prints the report of a benchmark as text.
 
 use quorate_bench::{
-    Comparison, Connections, Costs, Failover, Growth, Latency, MemberCosts, MetricChange, Results,
-    RivalMetric, RivalReport, Run, SkeletonComparison, Spread, ThreadUsage, Tool, Usage,
+    Comparison, Connections, Costs, Failover, Growth, IdCosts, Latency, MemberCosts, MetricChange,
+    Results, RivalMetric, RivalReport, Run, SkeletonComparison, Spread, ThreadUsage, Tool, Usage,
 };
 
 use crate::failure::Failure;
@@ -40,7 +40,10 @@ pub(super) fn print(run: &Run, output: &Output) -> Result<(), Failure> {
         ))?;
     }
     print_fairness_and_quota(results, output)?;
-    print_latencies(results, output)?;
+    print_latencies(results, run.ids(), output)?;
+    if let Some(ids) = run.ids() {
+        print_ids(ids, results, output)?;
+    }
     if let Some(lookups) = &results.lookups {
         output.line(format_args!(
             "{} keys; a replica stores {:.2} times the bytes of their newest messages",
@@ -188,11 +191,35 @@ fn print_fairness_and_quota(results: &Results, output: &Output) -> Result<(), Fa
     Ok(())
 }
 
-fn print_latencies(results: &Results, output: &Output) -> Result<(), Failure> {
+fn print_ids(ids: &IdCosts, results: &Results, output: &Output) -> Result<(), Failure> {
+    let memory = ids
+        .broker_bytes_per_id
+        .map(|bytes| format!("; a broker takes at most {bytes:.2} B more memory per id"));
+    output.line(format_args!(
+        "{} ids in the window; {:.2} of the {} msg/s without ids{}",
+        grouped(ids.ids as f64),
+        results.msgs_per_s / ids.plain_msgs_per_s,
+        grouped(ids.plain_msgs_per_s),
+        memory.unwrap_or_default()
+    ))
+}
+
+fn print_latencies(
+    results: &Results,
+    ids: Option<&IdCosts>,
+    output: &Output,
+) -> Result<(), Failure> {
     let mut latencies = vec![
         ("publish to ack", &results.ack_latency_us),
         ("publish to delivery", &results.e2e_latency_us),
     ];
+    if let Some(ids) = ids {
+        latencies.push(("publish to ack, one new id", &ids.new_latency_us));
+        latencies.push((
+            "publish to receipt, one duplicate",
+            &ids.duplicate_latency_us,
+        ));
+    }
     if let Some(lookups) = &results.lookups {
         latencies.push(("publish to ack, plain topic", &lookups.plain_ack_latency_us));
         latencies.push(("lookup of a key", &lookups.latency_us));
