@@ -79,6 +79,14 @@ impl OpenError {
         Fault::of(path, source).into()
     }
 
+    /// The error as that of a write to the log in `dir`.
+    pub(crate) fn into_fault(self, dir: &Path) -> Fault {
+        match self {
+            Self::Temporary { path, source } => Fault::Temporary { path, source },
+            other => Fault::fatal(dir, io::Error::other(other)),
+        }
+    }
+
     pub(crate) fn damaged(path: &Path, position: u64, why: &'static str) -> Self {
         Self::Damaged {
             path: path.into(),

@@ -15,6 +15,7 @@ mod file;
 mod identity;
 mod ids;
 mod index;
+mod journal;
 mod json_file;
 mod known_starts;
 mod last_start;
@@ -41,6 +42,7 @@ pub use file::{
 };
 pub use identity::LogIdentity;
 pub use ids::{IdCheck, IdFiles, IdMergeLimits, IdPosition, IdTables, NewIds};
+pub use journal::{Journal, JournalWrite, SaveRecord};
 pub use known_starts::{KnownStart, KnownStarts};
 pub use log::{
     InstallError, LogConfig, LogReader, LogWriter, OpenedLog, ReadOutcome, Recovery, SegmentInfo,

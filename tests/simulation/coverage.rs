@@ -3,7 +3,8 @@
 use std::cell::RefCell;
 
 /// The name of the event, and a phrase of its log line.
-const EVENTS: [(&str, &str); 11] = [
+const EVENTS: [(&str, &str); 12] = [
+    ("journal-replayed", "restored entries from the journal"),
     ("torn-write-cut", "a torn write was cut off"),
     (
         "torn-vote-dropped",

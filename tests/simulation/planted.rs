@@ -24,7 +24,8 @@ pub(crate) struct Planted {
     pub(crate) wrong: &'static str,
 }
 
-const FLUSH: &str = "broker/src/replication/io_scheduler.rs";
+const FLUSH: &str = "broker/src/replication/io_scheduler/mod.rs";
+const JOURNAL: &str = "storage/src/journal/mod.rs";
 const READY: &str = "broker/src/replication/shard/ready.rs";
 const RECEIVE: &str = "broker/src/replication/shard/receive.rs";
 const PROPOSE: &str = "broker/src/replication/shard/propose.rs";
@@ -40,6 +41,24 @@ const CORE: &[Planted] = &[
         file: FLUSH,
         right: "writer.write(&job.entries, sync)",
         wrong: "writer.write(&job.entries, sync && !PLANTED)",
+    },
+    Planted {
+        name: "journal-ack-before-fsync",
+        file: "storage/src/journal/generation.rs",
+        right: "self.writer.write(&entries, true)?;",
+        wrong: "self.writer.write(&entries, !PLANTED)?;",
+    },
+    Planted {
+        name: "journal-not-replayed",
+        file: JOURNAL,
+        right: "copies: copies.as_deref().map(|copies| (identity, copies)),",
+        wrong: "copies: copies.as_deref().filter(|_| !PLANTED).map(|copies| (identity, copies)),",
+    },
+    Planted {
+        name: "journal-removed-before-logs-are-flushed",
+        file: "broker/src/replication/io_scheduler/shared_flush.rs",
+        right: "for files in unflushed.iter().filter_map(Weak::upgrade) {",
+        wrong: "for files in unflushed.iter().filter(|_| !PLANTED).filter_map(Weak::upgrade) {",
     },
     Planted {
         name: "vote-not-durable",

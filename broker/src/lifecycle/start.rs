@@ -47,6 +47,8 @@ use crate::{config, metadata, partition, peers, replication, session, transport}
 /// The configuration keys of the listeners' addresses.
 const CLIENTS: &str = "listeners.client";
 const PEERS: &str = "listeners.peer";
+/// The feature level that has the journal.
+const JOURNAL_LEVEL: u16 = 3;
 /// Time between two runs of retention.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -127,6 +129,10 @@ async fn start(
         started = startup.start_metadata(components, addresses, starting_point) => started?,
     };
     startup.spawn_until_stopped(membership.update(metadata.watch(), used).await?);
+    startup.spawn_until_stopped(permit_journal(
+        metadata.watch_feature_level(),
+        groups.clone(),
+    ));
     let took = startup.since(began);
     log_recovery(&startup.config.node, &metadata, &registry, took);
     let service = Service::new(startup.session_parts(metadata.clone(), registry));
@@ -140,6 +146,17 @@ async fn start(
     log_ready(&startup, addresses, startup.since(began));
     drop(unfinished.disarm());
     Ok(broker)
+}
+
+/// Lets the partitions use the journal as soon as no earlier version can be started on the data directory.
+async fn permit_journal(mut level: watch::Receiver<u16>, groups: RaftGroups) {
+    let reached = level
+        .wait_for(|level| *level >= JOURNAL_LEVEL)
+        .await
+        .is_ok();
+    if reached {
+        groups.partitions.permit_journal();
+    }
 }
 
 /// The bound addresses.

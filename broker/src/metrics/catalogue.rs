@@ -151,6 +151,8 @@ catalogue! {
 
     /// Duration of one flush (fdatasync or fsync).
     fsync_latency_seconds: Histogram = Histogram::of_times(),
+    /// Writes of partitions that shared a flush of the journal.
+    journal_writes: Counter = Counter::default(),
     /// Records per write to a partition's log.
     group_commit_records: Histogram = Histogram::of_counts(),
     /// Size of the logs on this broker, by `topic`.

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use crate::replication::config::{Durability, GroupSpec};
 use crate::replication::poison::Poison;
 use crate::replication::recovered::ReplicaFiles;
-use crate::replication::shard::action::{CheckpointJob, WriteJob};
+use crate::replication::shard::action::{CheckpointJob, SMALL_WRITE_MAX, WriteJob};
 
 /// Why I/O on a group's files stopped.
 pub(super) enum IoFailure {
@@ -31,13 +31,15 @@ pub(super) struct GroupFiles {
     pub(super) group: GroupId,
     pub(super) dir: PathBuf,
     pub(super) queue: Mutex<WriteQueue>,
-    /// Locked while one thread works through the queue. None once the group is closed.
+    /// Locked for each step. None once the group is closed.
     pub(super) writer: Mutex<Option<LogWriter>>,
     pub(super) reader: LogReader,
     pub(super) checkpoints: CheckpointStore,
     pub(super) durability: Durability,
     /// The directory has the marker file which says that the log may have unflushed writes.
     marked_unflushed: AtomicBool,
+    /// The next rotation of the journal flushes this log. Changed only while the writer is locked.
+    pub(super) in_journal: AtomicBool,
 }
 
 /// Work on one group's files.
@@ -80,7 +82,17 @@ impl GroupFiles {
             checkpoints: files.checkpoints,
             durability: spec.durability,
             marked_unflushed: AtomicBool::new(false),
+            in_journal: AtomicBool::new(false),
         }
+    }
+
+    /// Flushes the log, so that it needs none of the journal's entries.
+    pub(super) fn flush_log(&self) -> Result<(), WriteError> {
+        let mut writer = self.writer.lock();
+        self.in_journal.store(false, Ordering::Relaxed);
+        writer
+            .as_mut()
+            .map_or(Ok(()), |writer| writer.write(&[], true))
     }
 
     /// Marks the directory before the first write that a power cut may undo although it is acknowledged.
@@ -159,18 +171,28 @@ impl GroupFiles {
 }
 
 impl WriteQueue {
+    /// Whether there is no work for a thread.
+    pub(super) fn is_empty(&self) -> bool {
+        self.writes.is_empty() && !self.has_upkeep()
+    }
+
+    fn has_upkeep(&self) -> bool {
+        self.trim.is_some() || self.expire_spares || self.flush || self.close.is_some()
+    }
+
+    /// Whether all work is writes that are one small append together.
+    pub(super) fn has_only_small_appends(&self) -> bool {
+        let bytes: usize = self.writes.iter().map(WriteJob::bytes).sum();
+        let appends = self.writes.iter().all(|job| job.hard.is_none());
+        appends && (1..=SMALL_WRITE_MAX).contains(&bytes) && !self.has_upkeep() && !self.full
+    }
+
     /// The oldest write, merged with those after it up to `bytes_max`.
     pub(super) fn next_write(&mut self, bytes_max: usize) -> Option<WriteJob> {
         let mut job = self.writes.pop_front()?;
-        let bytes = |job: &WriteJob| {
-            job.entries
-                .iter()
-                .map(|entry| entry.batch.len())
-                .sum::<usize>()
-        };
-        let mut taken = bytes(&job);
+        let mut taken = job.bytes();
         while let Some(next) = self.writes.front() {
-            taken = taken.saturating_add(bytes(next));
+            taken = taken.saturating_add(next.bytes());
             if taken > bytes_max || next.epoch != job.epoch {
                 break;
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_protocol::{HybridTime, LogIndex, Offset, ReplicaId, Term};
 use quorate_storage::{
-    Checkpoint, HardState, OpenedLog, Storage, create_log, log_exists, open_committed_log,
+    Checkpoint, HardState, Journal, OpenedLog, Storage, create_log, log_exists, open_committed_log,
 };
 
 use crate::replication::config::GroupSpec;
@@ -36,6 +36,18 @@ pub fn recover<M: StateMachine>(
     machine: M,
     tail_bytes_max: usize,
 ) -> Result<(Recovered<M>, ReplicaFiles), OpenError> {
+    recover_with(storage, None, spec, saved, machine, tail_bytes_max)
+}
+
+/// As [`recover`], but the log first gets the entries that it lacks from the journal.
+pub(super) fn recover_with<M: StateMachine>(
+    storage: &Arc<dyn Storage>,
+    journal: Option<&Journal>,
+    spec: &GroupSpec,
+    saved: Option<HardState>,
+    machine: M,
+    tail_bytes_max: usize,
+) -> Result<(Recovered<M>, ReplicaFiles), OpenError> {
     let identity = spec.identity();
     let context = Context {
         group: spec.group,
@@ -47,8 +59,11 @@ pub fn recover<M: StateMachine>(
         create_log(storage, &spec.dir, identity, &first).map_err(|error| context.storage(error))?;
     }
     let committed = saved.map_or(LogIndex::ZERO, |saved| saved.commit);
-    let opened = open_committed_log(storage, &spec.dir, spec.log, committed)
-        .map_err(|error| context.storage(error))?;
+    let opened = match journal {
+        Some(journal) => journal.open_log(&spec.dir, identity, spec.log, committed),
+        None => open_committed_log(storage, &spec.dir, spec.log, committed),
+    };
+    let opened = opened.map_err(|error| context.storage(error))?;
     if opened.recovery.identity != identity {
         let dir = spec.dir.clone();
         let found = opened.recovery.identity;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{BrokerId, GroupId, HybridTime, LogIndex, ReplicaId};
-use quorate_storage::{HardState, IoPool, RamStorage, StateLog, StateLogLocation, Storage};
+use quorate_storage::{HardState, IoPool, RamStorage, StateLogLocation, Storage};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use crate::clock::ticker;
 use crate::metrics::Metrics;
 use crate::peers::{Channel, MessageReceiver, Peers};
-use crate::replication::config::{ElectionWindow, GroupSpec, ReplicationConfig};
+use crate::replication::config::{Durability, ElectionWindow, GroupSpec, ReplicationConfig};
 use crate::replication::group::{Group, ProposalBudget};
 use crate::replication::inbox::Inbox;
 use crate::replication::io_scheduler::IoScheduler;
@@ -27,11 +27,12 @@ use crate::replication::outbox::{Outbox, PeerSender};
 use crate::replication::peer_inbox::PeerInbox;
 use crate::replication::poison::Poison;
 use crate::replication::recovered::{Recovered, ReplicaFiles};
-use crate::replication::recovery::recover;
+use crate::replication::recovery::recover_with;
 use crate::replication::routes::Routes;
 use crate::replication::shard::Shard;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::{GroupRequest, Input, ReplicaSetup};
+use crate::replication::shard_files::{ShardFiles, StateLogOpenError};
 use crate::replication::shard_task::{Halted, ShardTask, ShardTaskParts};
 use crate::replication::snapshot::group_transfer::GroupTransfer;
 use crate::replication::snapshot::stream::SnapshotDialer;
@@ -62,16 +63,6 @@ impl fmt::Debug for Environment {
             .field("state_log", &self.state_log)
             .finish_non_exhaustive()
     }
-}
-
-/// Replication did not start because its state log cannot be opened.
-#[derive(Debug, thiserror::Error)]
-#[error("could not open the state log {}: {source}", path.display())]
-pub struct StateLogOpenError {
-    /// The state log.
-    pub path: PathBuf,
-    /// The storage error.
-    source: Box<dyn std::error::Error + Send + Sync>,
 }
 
 /// One shard and its groups. Cheap to clone.
@@ -169,19 +160,14 @@ impl<M: StateMachine> Replication<M> {
         config: ReplicationConfig,
         links: PeerLinks,
     ) -> Result<Self, StateLogOpenError> {
-        let state_log = &environment.state_log;
-        let log = StateLog::open_at(&environment.storage, state_log).map_err(|source| {
-            StateLogOpenError {
-                path: state_log.path.clone(),
-                source: Box::new(source),
-            }
-        })?;
+        let now = (environment.now)().get();
+        let files = ShardFiles::open(&environment.storage, &environment.state_log, now)?;
         let inbox = Arc::new(Inbox::new());
         let batch = usize::try_from(config.group_commit_bytes_max.get()).unwrap_or(usize::MAX);
         let memory = Arc::new(RamStorage::new(config.memory_bytes_max.get()));
         let volumes = (environment.storage, memory as Arc<dyn Storage>);
         let metrics = environment.metrics;
-        let io = IoScheduler::new(volumes, inbox.clone(), log, batch, config.tick, metrics);
+        let io = IoScheduler::new(volumes, inbox.clone(), files, batch, config.tick, metrics);
         let (ended, stopped) = watch::channel(false);
         let total = ProposalBudget::units(config.uncommitted_bytes_total_max.get());
         let routes = Arc::new(Routes::default());
@@ -291,6 +277,11 @@ impl<M: StateMachine> Replication<M> {
         self.0.io.set_disk_low(low);
     }
 
+    /// Lets small writes of several groups share one flush of the journal, which only feature level 3 can read.
+    pub fn permit_journal(&self) {
+        self.0.io.permit_journal();
+    }
+
     /// The state of all groups that are led here, at one moment.
     pub async fn inspect_led(&self) -> Vec<(GroupId, Inspection)> {
         let (reply, inspections) = oneshot::channel();
@@ -313,7 +304,11 @@ impl<M: StateMachine> Replication<M> {
         }
         // This pool runs work in order, so all earlier writes are done when this completes.
         let (done, written) = oneshot::channel();
-        let last = move || done.send(()).unwrap_or_default();
+        let io = Arc::clone(&self.0.io);
+        let last = move || {
+            io.close_journal();
+            done.send(()).unwrap_or_default();
+        };
         self.0
             .io
             .storage()
@@ -414,7 +409,9 @@ impl<M: StateMachine> ReplicationCore<M> {
             spec.voters = spec.holders.iter().map(|(replica, _)| *replica).collect();
         }
         let tail = usize::try_from(self.config.tail_bytes_max.get()).unwrap_or(usize::MAX);
-        let (mut recovered, files) = recover(&volume.storage, &spec, saved, machine, tail)?;
+        let journal = (spec.durability != Durability::Memory).then(|| self.io.journal());
+        let (mut recovered, files) =
+            recover_with(&volume.storage, journal, &spec, saved, machine, tail)?;
         recovered.may_have_lost = volume.may_have_lost;
         Ok((recovered, files))
     }

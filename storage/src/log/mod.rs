@@ -5,6 +5,7 @@
 //! and never block the writer.
 
 mod active_file;
+mod chained;
 mod check;
 mod create;
 mod fetch;
@@ -25,7 +26,9 @@ mod unflushed;
 mod unmarked;
 mod writer;
 
+pub(crate) use chained::ChainedEntry;
 pub use create::{create_log, log_exists, log_identity};
+pub(crate) use open::{OpenContext, open_with};
 pub use open::{OpenedLog, Recovery, open_committed_log, open_log};
 pub use reader::{LogReader, ReadOutcome, SegmentInfo};
 pub use recovery::TornTail;

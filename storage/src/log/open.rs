@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
 use super::active_file::ActiveFile;
+use super::chained::{ChainedEntry, continuation};
 use super::recovery::{OpenedSegment, SegmentScan, TornTail};
 use super::replica_file::{read_replica, replica_path};
 use super::segment_state::Segment;
@@ -19,7 +20,8 @@ use crate::checkpoint::{Checkpoint, CheckpointError, CheckpointStore};
 use crate::compacted::key_index::KeyIndex;
 use crate::compacted::manifest::{Manifest, has_files, manifest_path, remove_others};
 use crate::compacted::view::CompactedView;
-use crate::error::{OpenError, ReadError};
+use crate::entry::Entry;
+use crate::error::{OpenError, ReadError, WriteError};
 use crate::file::{Storage, TEMPORARY};
 use crate::identity::LogIdentity;
 use crate::ids::IdFiles;
@@ -97,7 +99,7 @@ pub fn open_committed_log(
         config,
         OpenContext {
             committed,
-            shared: None,
+            ..OpenContext::default()
         },
     )
 }
@@ -109,6 +111,8 @@ pub(crate) struct OpenContext<'a> {
     pub(crate) committed: LogIndex,
     /// The state shared with existing readers, which continue with the log that is opened.
     pub(crate) shared: Option<&'a Arc<SharedLog>>,
+    /// The journal's copies of the entries of a replica.
+    pub(crate) copies: Option<(LogIdentity, &'a [ChainedEntry])>,
 }
 
 /// Opens a log, with what is already known of it.
@@ -127,7 +131,10 @@ pub(crate) fn open_with(
     }
     let checkpoints = CheckpointStore::new(Arc::clone(storage), dir, identity);
     let (sealed, mut scan) = recover_segments(&**storage, dir, &listing.bases, identity)?;
-    if scan.segment.last_index() < known.committed {
+    let copies = known.copies.filter(|(owner, _)| *owner == identity);
+    let lost = continuation(scan.segment.end, copies.map_or(&[], |(_, copies)| copies));
+    let last = lost.last().map(|entry| entry.index);
+    if last.unwrap_or_else(|| scan.segment.last_index()) < known.committed {
         let why = "the log ends before an entry that this broker knows to be committed";
         return Err(OpenError::damaged(
             &scan.segment.path,
@@ -136,7 +143,7 @@ pub(crate) fn open_with(
         ));
     }
     scan.make_durable(&**storage)?;
-    let torn = scan.torn;
+    let torn = scan.torn.filter(|_| lost.is_empty());
     let crc = scan.crc;
     let state = SegmentMap::new(sealed, scan.segment);
     let indices = checkpoints
@@ -167,7 +174,8 @@ pub(crate) fn open_with(
             compaction: Mutex::default(),
         }),
     };
-    let writer = open_writer(&shared, config, crc)?;
+    let mut writer = open_writer(&shared, config, crc)?;
+    restore(&mut writer, &lost)?;
     let recovery = describe(&shared, writer.roller(), (indices, newest), torn);
     let reader = LogReader::new(shared);
     Ok(OpenedLog {
@@ -176,6 +184,21 @@ pub(crate) fn open_with(
         checkpoints,
         recovery,
     })
+}
+
+/// Appends the entries that a crash has taken from the log.
+fn restore(writer: &mut LogWriter, lost: &[Entry]) -> Result<(), OpenError> {
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let dir = writer.shared.dir.clone();
+    writer.write(lost, true).map_err(|error| match error {
+        WriteError::Temporary { path, source } => OpenError::Temporary { path, source },
+        WriteError::Fatal { path, source } => OpenError::Io { path, source },
+        WriteError::Invalid { why, .. } => OpenError::damaged(&dir, 0, why),
+    })?;
+    tracing::info!(dir = %dir.display(), entries = lost.len(), "restored entries from the journal");
+    Ok(())
 }
 
 /// Opens the compacted prefix of the log, if it has one, and removes files of interrupted passes.

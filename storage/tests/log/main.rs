@@ -17,6 +17,7 @@ mod fixture;
 mod golden;
 mod ids;
 mod index;
+mod journal;
 mod model;
 mod reading;
 mod reuse;

@@ -34,6 +34,24 @@ impl TestedBug {
 
 pub(crate) const TESTED: &[TestedBug] = &[
     TestedBug {
+        test: "replaced_entry_does_not_displace_its_successor",
+        bug: Planted {
+            name: "journal-restores-replaced-entry",
+            file: "storage/src/journal/mod.rs",
+            right: "copies.truncate(kept);",
+            wrong: "copies.truncate(if PLANTED { usize::MAX } else { kept });",
+        },
+    },
+    TestedBug {
+        test: "crash_during_recovery_keeps_entries_of_unopened_logs",
+        bug: Planted {
+            name: "journal-drops-unopened-log",
+            file: "storage/src/journal/mod.rs",
+            right: "for (replica, copies) in unrestored.iter() {",
+            wrong: "for (replica, copies) in unrestored.iter().filter(|_| !PLANTED) {",
+        },
+    },
+    TestedBug {
         test: "truncated_file_is_damage_only_below_the_durable_mark",
         bug: Planted {
             name: "damage-taken-for-a-tear",

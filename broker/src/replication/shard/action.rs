@@ -14,6 +14,9 @@ use crate::replication::machine::StateMachine;
 use crate::replication::shard::halt::Halt;
 use crate::replication::status::GroupStatus;
 
+/// The largest write that goes through the journal, in bytes.
+pub(in crate::replication) const SMALL_WRITE_MAX: usize = 128 << 10;
+
 /// Counts how often replicas were opened. A completion carries the epoch of its action, so that a
 /// completion for an earlier instance of the same group is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,6 +90,16 @@ impl WriteJob {
         self.hard = next.hard.or(self.hard);
         self.number = next.number;
         self.leads = next.leads;
+    }
+
+    /// Length of the batches.
+    pub(in crate::replication) fn bytes(&self) -> usize {
+        self.entries.iter().map(|entry| entry.batch.len()).sum()
+    }
+
+    /// Whether the job has only entries, and so few that writing them twice costs less than a flush.
+    pub(in crate::replication) fn is_small_append(&self) -> bool {
+        self.hard.is_none() && !self.entries.is_empty() && self.bytes() <= SMALL_WRITE_MAX
     }
 
     /// Number of records, control records included.

@@ -86,5 +86,14 @@ pub fn reopen_log(
 ) -> Result<OpenedLog, OpenError> {
     let shared = Some(reader.shared());
     let committed = LogIndex::ZERO;
-    open_with(storage, dir, config, OpenContext { committed, shared })
+    open_with(
+        storage,
+        dir,
+        config,
+        OpenContext {
+            committed,
+            shared,
+            copies: None,
+        },
+    )
 }

@@ -1,36 +1,41 @@
 //! Schedules a shard's reads and writes on the I/O threads.
 //!
 //! Each Raft group has one write queue and at most one thread that drains it, so that jobs which
-//! arrive during a flush are written together (group commit). The first error poisons the volume:
+//! arrive during a flush are written together (group commit). Small writes of several groups share
+//! one flush of the journal. The first error poisons the volume:
 //! nothing is reported durable after it. A full disk is not an error. Its jobs stay queued and are
 //! retried, because the engine cannot retract a write that it has requested.
+
+mod shared_flush;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_protocol::{GroupId, LogIndex, ReplicaId};
-use quorate_storage::{
-    HardState, HardStates, IoPool, LogWriter, ReadError, StateLog, Storage, WriteError,
-};
+use quorate_storage::{HardState, IoPool, Journal, LogWriter, ReadError, Storage, WriteError};
 use tokio::sync::{oneshot, watch};
 
+use self::shared_flush::JournalQueue;
 use crate::metrics::Metrics;
 use crate::replication::config::{Durability, GroupSpec};
 use crate::replication::flush_timer::FlushTimer;
 use crate::replication::group_files::{GroupFiles, IoFailure, IoStep, checkpoint_of, flush};
 use crate::replication::hard_states::HardStateLog;
 use crate::replication::inbox::Inbox;
+use crate::replication::journal_policy::JournalPolicy;
 use crate::replication::machine::StateMachine;
 use crate::replication::poison::Poison;
 use crate::replication::recovered::ReplicaFiles;
 use crate::replication::shard::action::{CheckpointJob, FetchJob, WriteJob};
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::{Completion, Input};
+use crate::replication::shard_files::ShardFiles;
 
 /// How long a log has no writes before its durable mark is brought up to date. After a crash, opening such a log flushes nothing.
 const IDLE: Duration = Duration::from_secs(10);
@@ -49,6 +54,13 @@ pub(super) struct IoScheduler<M: StateMachine> {
     memory: Arc<dyn Storage>,
     inbox: Arc<Inbox<Input<M>>>,
     states: HardStateLog,
+    journal: Journal,
+    journal_dir: PathBuf,
+    journal_policy: Mutex<JournalPolicy>,
+    journal_queue: Mutex<JournalQueue>,
+    /// Locked while the journal is rotated.
+    rotating: Mutex<()>,
+    tick: Duration,
     flush_timer: FlushTimer,
     /// The logs whose durable mark does not cover the last flush.
     mark_timer: FlushTimer,
@@ -69,7 +81,7 @@ impl<M: StateMachine> IoScheduler<M> {
     pub(super) fn new(
         (storage, memory): (Arc<dyn Storage>, Arc<dyn Storage>),
         inbox: Arc<Inbox<Input<M>>>,
-        state_log: (StateLog, HardStates),
+        files: ShardFiles,
         batch_bytes_max: usize,
         tick: Duration,
         metrics: Arc<Metrics>,
@@ -79,7 +91,13 @@ impl<M: StateMachine> IoScheduler<M> {
             storage,
             memory,
             inbox,
-            states: HardStateLog::new(state_log),
+            states: HardStateLog::new(files.state_log),
+            journal_policy: Mutex::new(JournalPolicy::new(files.journal.is_empty())),
+            journal: files.journal,
+            journal_dir: files.journal_dir,
+            journal_queue: Mutex::default(),
+            rotating: Mutex::default(),
+            tick,
             flush_timer: FlushTimer::new(tick),
             mark_timer: FlushTimer::new(tick),
             spare_timer: FlushTimer::new(tick),
@@ -108,6 +126,15 @@ impl<M: StateMachine> IoScheduler<M> {
 
     pub(super) fn set_disk_low(&self, low: bool) {
         self.disk_low.store(low, Ordering::Relaxed);
+        self.journal_policy.lock().set_disk_low(low);
+    }
+
+    pub(super) const fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    pub(super) fn permit_journal(&self) {
+        self.journal_policy.lock().permit();
     }
 
     /// The saved hard state of a replica.
@@ -123,6 +150,7 @@ impl<M: StateMachine> IoScheduler<M> {
     /// Drops the hard state of a deleted replica.
     pub(super) fn forget(&self, replica: ReplicaId) {
         self.states.forget(replica);
+        self.journal.forget(replica);
     }
 
     pub(super) fn poisoned(&self) -> watch::Receiver<Option<Poison>> {
@@ -169,6 +197,10 @@ impl<M: StateMachine> IoScheduler<M> {
         let Some(files) = self.files(job.group) else {
             return;
         };
+        if files.durability == Durability::Flush && job.is_small_append() {
+            let rotation = self.journal_policy.lock().write(job.group);
+            self.start_rotation(rotation);
+        }
         let full = {
             let mut queue = files.queue.lock();
             queue.writes.push_back(job);
@@ -222,6 +254,7 @@ impl<M: StateMachine> IoScheduler<M> {
             || !self.flush_timer.is_empty()
             || !self.mark_timer.is_empty()
             || !self.spare_timer.is_empty()
+            || self.journal_policy.lock().needs_ticks()
     }
 
     /// Whether acknowledged entries are not flushed yet.
@@ -231,6 +264,7 @@ impl<M: StateMachine> IoScheduler<M> {
 
     /// Counts a tick, flushes the logs that are due, and lets spare files expire.
     pub(super) fn tick(self: &Arc<Self>) {
+        self.tick_journal(self.tick);
         let due = self.flush_timer.tick().into_iter();
         for group in due.chain(self.mark_timer.tick()) {
             if let Some(files) = self.files(group) {
@@ -255,6 +289,34 @@ impl<M: StateMachine> IoScheduler<M> {
             }
             queue.running = true;
         }
+        self.dispatch(files);
+    }
+
+    /// Gives a running group to the thread that does its next step, or ends its run.
+    fn dispatch(self: &Arc<Self>, files: &Arc<GroupFiles>) {
+        {
+            let mut queue = files.queue.lock();
+            if queue.is_empty() {
+                queue.running = false;
+                return;
+            }
+        }
+        match self.can_share_flush(files) {
+            true => self.share_flush(files),
+            false => self.work_alone(files),
+        }
+    }
+
+    /// Whether the next step of a group is a write that belongs in the journal.
+    fn can_share_flush(&self, files: &GroupFiles) -> bool {
+        files.durability == Durability::Flush
+            && self.journal_policy.lock().accepts()
+            && files.queue.lock().has_only_small_appends()
+            && !self.is_poisoned()
+    }
+
+    /// Drains the queue of a running group on a thread of its own.
+    fn work_alone(self: &Arc<Self>, files: &Arc<GroupFiles>) {
         let storage = Arc::clone(files.reader.storage());
         let io = Arc::clone(self);
         let files = Arc::clone(files);
@@ -268,10 +330,14 @@ impl<M: StateMachine> IoScheduler<M> {
         storage.submit(IoPool::Flush, Box::new(work));
     }
 
-    /// Works until the queue is empty, the disk is full, or the volume has failed.
-    fn work(&self, files: &GroupFiles) {
-        let mut writer = files.writer.lock();
-        while let Some(step) = self.next_step(files) {
+    /// Works until the queue is empty, the disk is full, the volume has failed, or the next write belongs in the journal.
+    fn work(self: &Arc<Self>, files: &Arc<GroupFiles>) {
+        loop {
+            // Held until a failure is reported, so that no rotation takes a log that failed to close for flushed.
+            let mut writer = files.writer.lock();
+            let Some(step) = self.next_step(files) else {
+                return;
+            };
             let done = match step {
                 IoStep::Trim(point) => self.trim_now(files, writer.as_mut(), point),
                 IoStep::ExpireSpares => self.expire_spares(files, writer.as_mut(), SPARE_INTERVAL),
@@ -281,8 +347,19 @@ impl<M: StateMachine> IoScheduler<M> {
             };
             match done {
                 Ok(()) => {}
-                Err(IoFailure::Full) => return,
+                Err(IoFailure::Full) => {
+                    // The group may be dropped now without being closed, and a rotation would miss it.
+                    let in_journal = files.in_journal.load(Ordering::Relaxed);
+                    if in_journal && let Err(IoFailure::Fatal(poison)) = flush(writer.as_mut()) {
+                        self.give_up(files, poison);
+                    }
+                    return;
+                }
                 Err(IoFailure::Fatal(poison)) => return self.give_up(files, poison),
+            }
+            drop(writer);
+            if self.can_share_flush(files) {
+                return self.share_flush(files);
             }
         }
     }
@@ -393,7 +470,7 @@ impl<M: StateMachine> IoScheduler<M> {
                 let mut queue = files.queue.lock();
                 queue.writes.push_front(job);
                 (queue.running, queue.full) = (false, true);
-                // A group closes without waiting for space: the writes that are lost was never
+                // A group closes without waiting for space: the writes that are lost were never
                 // acknowledged.
                 queue.close = None;
                 drop(queue);

@@ -1,0 +1,213 @@
+//! Makes the small writes of many Raft groups durable with one flush of the journal.
+//!
+//! One thread takes all groups that wait, appends their entries to their logs and to the journal, and flushes the journal. A
+//! group stays `running` from the moment it waits until its write is complete, so its work keeps its order. Writes that are
+//! large, save a vote, replace entries or begin a segment flush their own log, and so do those of a group that writes alone.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use quorate_storage::{IoPool, Journal, JournalWrite, WriteError};
+
+use super::{IoScheduler, mark_wait};
+use crate::replication::group_files::GroupFiles;
+use crate::replication::journal_policy::{GENERATION_AGE, Rotation};
+use crate::replication::machine::StateMachine;
+use crate::replication::poison::Poison;
+use crate::replication::shard::action::WriteJob;
+use crate::replication::shard::input::{Completion, Input};
+
+/// Bytes that one flush of the journal covers, unless one write exceeds them.
+const FLUSH_BYTES_MAX: usize = 4 << 20;
+
+/// The groups that use the journal.
+#[derive(Debug, Default)]
+pub(super) struct JournalQueue {
+    waiting: Vec<Arc<GroupFiles>>,
+    /// A thread is serving them.
+    running: bool,
+    /// The logs that the next rotation must flush.
+    unflushed: Vec<Weak<GroupFiles>>,
+}
+
+impl<M: StateMachine> IoScheduler<M> {
+    /// Lets the next write of a group wait for the journal's thread.
+    pub(super) fn share_flush(self: &Arc<Self>, files: &Arc<GroupFiles>) {
+        {
+            let mut queue = self.journal_queue.lock();
+            queue.waiting.push(Arc::clone(files));
+            if std::mem::replace(&mut queue.running, true) {
+                return;
+            }
+        }
+        let io = Arc::clone(self);
+        let work = move || io.serve_journal();
+        self.storage.submit(IoPool::Flush, Box::new(work));
+    }
+
+    fn serve_journal(self: &Arc<Self>) {
+        loop {
+            let groups = {
+                let mut queue = self.journal_queue.lock();
+                queue.running = !queue.waiting.is_empty();
+                std::mem::take(&mut queue.waiting)
+            };
+            if groups.is_empty() {
+                return;
+            }
+            let mut alone = Vec::new();
+            self.guarded(|| self.flush_together(&groups, &mut alone));
+            for files in &groups {
+                match alone.iter().any(|other| Arc::ptr_eq(other, files)) {
+                    true => self.work_alone(files),
+                    false => self.dispatch(files),
+                }
+            }
+        }
+    }
+
+    /// Runs work on the journal; an error or a panic is a failure of the volume.
+    fn guarded(&self, work: impl FnOnce() -> Result<(), WriteError>) {
+        match catch_unwind(AssertUnwindSafe(work)) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => self.fail(Poison::of_write(&error)),
+            Err(_) => self.fail(Poison {
+                path: self.journal_dir.clone(),
+                error: "a write to the journal panicked; see standard error".to_owned(),
+            }),
+        }
+    }
+
+    /// Completes the next write of each group, or adds the group to `alone`. Groups beyond the size of one flush keep theirs.
+    fn flush_together<'a>(
+        self: &Arc<Self>,
+        groups: &'a [Arc<GroupFiles>],
+        alone: &mut Vec<&'a Arc<GroupFiles>>,
+    ) -> Result<(), WriteError> {
+        let mut write = JournalWrite::default();
+        let mut staged = Vec::with_capacity(groups.len());
+        let mut bytes = 0;
+        for files in groups {
+            if bytes >= FLUSH_BYTES_MAX || self.is_poisoned() {
+                break;
+            }
+            match self.stage(files, &mut write) {
+                Some(job) => {
+                    bytes += job.bytes();
+                    staged.push((files, job));
+                }
+                None => alone.push(files),
+            }
+        }
+        if staged.is_empty() {
+            return Ok(());
+        }
+        let length = self.journal.append(write)?;
+        if length.is_none() {
+            staged.iter().try_for_each(|(files, _)| files.flush_log())?;
+        }
+        if self.is_poisoned() {
+            return Ok(());
+        }
+        self.inbox.put_all(staged.iter().map(|(_, job)| {
+            Input::Completion(Completion::Persisted {
+                group: job.group,
+                epoch: job.epoch,
+                number: job.number,
+            })
+        }));
+        for (_, job) in &staged {
+            self.metrics.group_commit_records.observe(job.records());
+            // The mark can cover these entries only after a rotation has flushed them.
+            let wait = GENERATION_AGE + mark_wait(job.group);
+            self.mark_timer.postpone(job.group, wait);
+        }
+        if length.is_some() {
+            self.metrics.journal_writes.add(staged.len() as u64);
+        }
+        let rotation = self.journal_policy.lock().appended(length);
+        self.start_rotation(rotation);
+        Ok(())
+    }
+
+    /// Writes a group's next job to its log and to `write`. `None`: the job stays queued, and needs a flush of its own.
+    fn stage(&self, files: &Arc<GroupFiles>, write: &mut JournalWrite) -> Option<WriteJob> {
+        // A rotation may be flushing this log, and the other groups must not wait for that.
+        let mut writer = files.writer.try_lock()?;
+        let writer = writer.as_mut()?;
+        let job = files.queue.lock().next_write(self.batch_bytes_max)?;
+        if !job.is_small_append() || !Journal::stage(write, writer, &job.entries) {
+            files.queue.lock().writes.push_front(job);
+            return None;
+        }
+        if !files.in_journal.swap(true, Ordering::Relaxed) {
+            let unflushed = &mut self.journal_queue.lock().unflushed;
+            unflushed.push(Arc::downgrade(files));
+        }
+        Some(job)
+    }
+
+    /// Counts a tick of the journal's age.
+    pub(super) fn tick_journal(self: &Arc<Self>, tick: Duration) {
+        let rotation = self.journal_policy.lock().tick(tick);
+        self.start_rotation(rotation);
+    }
+
+    pub(super) fn start_rotation(self: &Arc<Self>, rotation: Option<Rotation>) {
+        let Some(rotation) = rotation else { return };
+        let io = Arc::clone(self);
+        let work = move || io.rotate(rotation);
+        self.storage.submit(IoPool::Flush, Box::new(work));
+    }
+
+    /// Removes the journal once all groups are closed, so that the logs of a stopped broker are complete by themselves.
+    /// Blocks on disk I/O.
+    pub(in crate::replication) fn close_journal(&self) {
+        self.journal_policy.lock().close();
+        self.rotate(Rotation::End);
+    }
+
+    fn rotate(&self, rotation: Rotation) {
+        let _alone = self.rotating.lock();
+        let begin = rotation == Rotation::Begin && !self.journal_policy.lock().is_closed();
+        let mut done = false;
+        self.guarded(|| {
+            if self.is_poisoned() {
+                return Ok(());
+            }
+            let save = |record| self.states.save(Journal::RECORD, record);
+            let flush_logs = || {
+                self.journal_policy.lock().switched(begin);
+                self.flush_journaled_logs()
+            };
+            match self.journal.rotate(begin, &save, flush_logs) {
+                Err(WriteError::Temporary { path, source }) => {
+                    tracing::warn!(path = %path.display(), error = %source, "could not rotate the journal; will retry");
+                }
+                rotated => done = rotated.map(|()| true)?,
+            }
+            Ok(())
+        });
+        let empty = self.journal.is_empty();
+        self.journal_policy.lock().rotated(done, empty);
+        // The task ticks only while something waits.
+        self.inbox.wake();
+    }
+
+    fn flush_journaled_logs(&self) -> Result<(), WriteError> {
+        let unflushed = std::mem::take(&mut self.journal_queue.lock().unflushed);
+        // A log that is gone was flushed when it was closed, unless the volume has failed.
+        for files in unflushed.iter().filter_map(Weak::upgrade) {
+            files.flush_log()?;
+        }
+        match self.poison.borrow().as_ref() {
+            Some(poison) => Err(WriteError::Fatal {
+                path: poison.path.clone(),
+                source: std::io::Error::other(poison.error.clone()),
+            }),
+            None => Ok(()),
+        }
+    }
+}

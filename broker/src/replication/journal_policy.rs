@@ -1,0 +1,262 @@
+//! Decides when writes go through the journal, and when it is rotated.
+
+use std::time::Duration;
+
+use quorate_protocol::GroupId;
+
+/// Age at which a generation ends. It limits how long the journal keeps copies of deleted records.
+pub(super) const GENERATION_AGE: Duration = Duration::from_secs(30);
+/// Length at which a generation ends.
+const GENERATION_BYTES: u64 = 64 << 20;
+/// A generation of this length takes no more writes: the logs are flushed more slowly than the journal grows. It limits the
+/// disk space, and the memory of a start after a crash.
+const GENERATION_BYTES_MAX: u64 = 2 * GENERATION_BYTES;
+/// After so many small writes in a row, a group counts as writing alone. It then flushes its own log, and writes its entries once.
+const ALONE_AFTER: u32 = 16;
+
+/// What a rotation leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rotation {
+    /// A new generation.
+    Begin,
+    /// No generation.
+    End,
+}
+
+/// Whether the journal may be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Permission {
+    /// The cluster's feature level is too low, or not known yet.
+    NotYet,
+    Granted,
+    /// The shard has stopped.
+    Closed,
+}
+
+/// The state of the current generation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Current {
+    /// There is none, or it takes no more writes.
+    Unavailable,
+    Unused,
+    Used,
+}
+
+/// The state of a shard's journal.
+#[derive(Debug)]
+pub(super) struct JournalPolicy {
+    permission: Permission,
+    disk_low: bool,
+    /// The group of the last small write, and how many it has had in a row.
+    streak: Option<(GroupId, u32)>,
+    current: Current,
+    /// Time since the last rotation; `None` while the journal has no files and may begin a generation at once.
+    age: Option<Duration>,
+    rotating: bool,
+    /// The last rotation found no space. The next one is not before its time.
+    failed: bool,
+}
+
+impl JournalPolicy {
+    /// `empty`: the journal has no generation from before the start.
+    pub(super) fn new(empty: bool) -> Self {
+        Self {
+            permission: Permission::NotYet,
+            disk_low: false,
+            streak: None,
+            current: Current::Unavailable,
+            age: (!empty).then_some(Duration::ZERO),
+            rotating: false,
+            failed: false,
+        }
+    }
+
+    pub(super) fn permit(&mut self) {
+        if self.permission == Permission::NotYet {
+            self.permission = Permission::Granted;
+        }
+    }
+
+    pub(super) const fn close(&mut self) {
+        self.permission = Permission::Closed;
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.permission == Permission::Closed
+    }
+
+    /// A disk with little space gives none to the journal.
+    pub(super) const fn set_disk_low(&mut self, low: bool) {
+        self.disk_low = low;
+    }
+
+    pub(super) const fn needs_ticks(&self) -> bool {
+        self.age.is_some()
+    }
+
+    /// Whether small writes go through the journal now.
+    pub(super) fn accepts(&self) -> bool {
+        self.current != Current::Unavailable && self.is_useful()
+    }
+
+    fn is_useful(&self) -> bool {
+        let shared = self.streak.is_some_and(|(_, count)| count < ALONE_AFTER);
+        shared && self.permission == Permission::Granted && !self.disk_low
+    }
+
+    /// Counts a small write.
+    pub(super) fn write(&mut self, group: GroupId) -> Option<Rotation> {
+        let count = match self.streak {
+            None => ALONE_AFTER,
+            Some((last, count)) if last == group => count.saturating_add(1),
+            Some(_) => 1,
+        };
+        self.streak = Some((group, count));
+        let needed = self.current == Current::Unavailable && self.is_useful() && !self.failed;
+        self.start(needed.then_some(Rotation::Begin))
+    }
+
+    /// An append has given the current generation this length; `None` if it was refused.
+    pub(super) fn appended(&mut self, length: Option<u64>) -> Option<Rotation> {
+        let length = length.unwrap_or(u64::MAX);
+        if self.current != Current::Unavailable {
+            self.current = match length < GENERATION_BYTES_MAX {
+                true => Current::Used,
+                false => Current::Unavailable,
+            };
+        }
+        let due = length >= GENERATION_BYTES && self.is_useful() && !self.failed;
+        self.start(due.then_some(Rotation::Begin))
+    }
+
+    pub(super) fn tick(&mut self, tick: Duration) -> Option<Rotation> {
+        let age = self.age.as_mut()?;
+        *age = age.saturating_add(tick);
+        let due = *age >= GENERATION_AGE || (self.disk_low && self.current == Current::Used);
+        let rotation = match self.current == Current::Used && self.is_useful() {
+            true => Rotation::Begin,
+            false => Rotation::End,
+        };
+        self.start(due.then_some(rotation))
+    }
+
+    fn start(&mut self, rotation: Option<Rotation>) -> Option<Rotation> {
+        let rotation = rotation.filter(|_| !self.rotating && !self.is_closed())?;
+        self.rotating = true;
+        self.age = Some(Duration::ZERO);
+        if rotation == Rotation::End {
+            self.current = Current::Unavailable;
+        }
+        Some(rotation)
+    }
+
+    /// A rotation has ended the generation, and has `begun` another. It goes on to flush the logs.
+    pub(super) const fn switched(&mut self, begun: bool) {
+        self.current = match begun {
+            true => Current::Unused,
+            false => Current::Unavailable,
+        };
+    }
+
+    /// A rotation is over: `done`, or without space. `empty`: the journal has no generation now.
+    pub(super) fn rotated(&mut self, done: bool, empty: bool) {
+        self.failed = !done;
+        self.rotating = false;
+        if empty && done {
+            self.age = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: GroupId = GroupId::new(1);
+    const B: GroupId = GroupId::new(2);
+    const MOMENT: Duration = Duration::from_millis(1);
+
+    fn in_use() -> JournalPolicy {
+        let mut policy = JournalPolicy::new(true);
+        policy.permit();
+        assert_eq!(policy.write(A), None);
+        assert_eq!(policy.write(B), Some(Rotation::Begin));
+        assert!(!policy.accepts());
+        finish(&mut policy, Rotation::Begin);
+        assert!(policy.accepts());
+        policy
+    }
+
+    fn finish(policy: &mut JournalPolicy, rotation: Rotation) {
+        policy.switched(rotation == Rotation::Begin);
+        policy.rotated(true, rotation == Rotation::End);
+    }
+
+    #[test]
+    fn journal_is_not_created_without_permission() {
+        let mut policy = JournalPolicy::new(true);
+        assert_eq!([policy.write(A), policy.write(B)], [None, None]);
+        assert!(!policy.accepts() && !policy.needs_ticks());
+    }
+
+    #[test]
+    fn group_that_writes_alone_flushes_its_own_log() {
+        let mut policy = in_use();
+        for _ in 2..ALONE_AFTER {
+            policy.write(B);
+        }
+        assert!(policy.accepts());
+        policy.write(B);
+        assert!(!policy.accepts());
+        policy.write(A);
+        assert!(policy.accepts());
+    }
+
+    #[test]
+    fn generation_ends_by_age_and_an_unused_one_is_the_last() {
+        let mut policy = in_use();
+        policy.appended(Some(1));
+        assert_eq!(policy.tick(GENERATION_AGE - MOMENT), None);
+        assert_eq!(policy.tick(MOMENT), Some(Rotation::Begin));
+        finish(&mut policy, Rotation::Begin);
+        assert_eq!(policy.tick(GENERATION_AGE), Some(Rotation::End));
+        finish(&mut policy, Rotation::End);
+        assert!(!policy.needs_ticks() && !policy.accepts());
+    }
+
+    #[test]
+    fn generation_stops_growing_while_a_rotation_is_slow() {
+        let mut policy = in_use();
+        assert_eq!(policy.appended(Some(GENERATION_BYTES - 1)), None);
+        assert!(policy.appended(Some(GENERATION_BYTES)).is_some());
+        policy.switched(true);
+        assert_eq!(policy.appended(Some(GENERATION_BYTES_MAX - 1)), None);
+        assert!(policy.accepts());
+        assert_eq!(policy.appended(Some(GENERATION_BYTES_MAX)), None);
+        assert!(!policy.accepts());
+        policy.rotated(true, false);
+        assert_eq!(policy.write(A), Some(Rotation::Begin));
+    }
+
+    #[test]
+    fn low_disk_ends_the_journal_at_the_next_tick() {
+        let mut policy = in_use();
+        policy.appended(Some(1));
+        policy.set_disk_low(true);
+        assert!(!policy.accepts());
+        assert_eq!(policy.tick(MOMENT), Some(Rotation::End));
+    }
+
+    #[test]
+    fn rotation_without_space_is_repeated_only_after_a_while() {
+        let mut policy = JournalPolicy::new(true);
+        policy.permit();
+        policy.write(A);
+        assert_eq!(policy.write(B), Some(Rotation::Begin));
+        policy.rotated(false, true);
+        assert_eq!(policy.write(A), None);
+        assert_eq!(policy.tick(GENERATION_AGE), Some(Rotation::End));
+        finish(&mut policy, Rotation::End);
+        assert_eq!(policy.write(B), Some(Rotation::Begin));
+    }
+}

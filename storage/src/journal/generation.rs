@@ -1,0 +1,173 @@
+//! One generation of the journal: a log in a directory of its own, which is removed as a whole.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_protocol::{
+    BatchIdentity, ByteSize, GroupId, GroupTag, HybridTime, LogIndex, Offset, ReplicaId, Stamp,
+    Term,
+};
+
+use super::record::{JournalWrite, decode};
+use crate::checkpoint::Checkpoint;
+use crate::entry::{Entry, EntryKind};
+use crate::error::{CreateError, OpenError, ReadError, WriteError};
+use crate::file::{Fault, Storage, create_dir_durably};
+use crate::identity::LogIdentity;
+use crate::log::{ChainedEntry, LogConfig, LogWriter, create_log, open_log};
+
+/// No Raft group has this number.
+const GROUP: GroupId = GroupId::new(u32::MAX);
+const TERM: Term = Term::new(1);
+const CONFIG: LogConfig = LogConfig {
+    segment_bytes: ByteSize::new(256 << 20),
+    segment_age: Duration::ZERO,
+    compacted: false,
+};
+/// Bytes read at a time.
+const READ_BYTES: usize = 4 << 20;
+
+/// Names one generation of one journal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct GenerationId {
+    pub(super) journal: u64,
+    pub(super) number: u64,
+}
+
+impl GenerationId {
+    fn dir(self, root: &Path) -> PathBuf {
+        root.join(self.number.to_string())
+    }
+
+    const fn identity(self) -> LogIdentity {
+        LogIdentity {
+            group: GROUP,
+            tag: GroupTag::new(self.journal),
+            replica: ReplicaId::new(self.number),
+        }
+    }
+}
+
+/// The generation that is being written.
+#[derive(Debug)]
+pub(super) struct Generation {
+    writer: LogWriter,
+}
+
+impl Generation {
+    /// Creates an empty generation. What an interrupted attempt has left is removed first.
+    pub(super) fn create(
+        storage: &Arc<dyn Storage>,
+        root: &Path,
+        id: GenerationId,
+    ) -> Result<Self, WriteError> {
+        let dir = id.dir(root);
+        remove(&**storage, &dir)?;
+        create_dir_durably(&**storage, root)?;
+        let first = Checkpoint {
+            index: LogIndex::new(1),
+            term: TERM,
+            membership: Bytes::new(),
+            next_offset: Offset::ZERO,
+            last_time: HybridTime::default(),
+            log_start: Offset::ZERO,
+            chain: 0,
+            state: Bytes::new(),
+        };
+        create_log(storage, &dir, id.identity(), &first).map_err(|error| match error {
+            CreateError::Temporary { path, source } => Fault::Temporary { path, source },
+            other => Fault::fatal(&dir, io::Error::other(other)),
+        })?;
+        let opened = open_log(storage, &dir, CONFIG).map_err(|error| error.into_fault(&dir))?;
+        let writer = opened.writer;
+        Ok(Self { writer })
+    }
+
+    /// Length of the file.
+    pub(super) const fn bytes(&self) -> u64 {
+        self.writer.active_file.end.position
+    }
+
+    /// Appends the copies with one write and one flush.
+    pub(super) fn append(&mut self, write: JournalWrite) -> Result<(), WriteError> {
+        let end = self.writer.active_file.end;
+        let mut index = end.last_index();
+        let mut base_offset = end.next_offset;
+        let mut entries = Vec::with_capacity(write.batches.len());
+        for builder in write.batches {
+            let batch = builder.finish(BatchIdentity::default()).stamp(Stamp {
+                base_offset,
+                term: TERM,
+                append_time: HybridTime::default(),
+                group: GROUP,
+            });
+            index = index.next();
+            base_offset = batch.next_offset();
+            let kind = EntryKind::Data;
+            entries.push(Entry { index, kind, batch });
+        }
+        self.writer.write(&entries, true)?;
+        self.writer.release_cache();
+        Ok(())
+    }
+}
+
+/// Passes all copies in a generation to `found`, the oldest first.
+pub(super) fn read(
+    storage: &Arc<dyn Storage>,
+    root: &Path,
+    id: GenerationId,
+    mut found: impl FnMut(ReplicaId, ChainedEntry),
+) -> Result<(), OpenError> {
+    let dir = id.dir(root);
+    let opened = open_log(storage, &dir, CONFIG)?;
+    if opened.recovery.identity != id.identity() {
+        let why = "it belongs to another data directory";
+        return Err(OpenError::damaged(&dir, 0, why));
+    }
+    let unknown = || OpenError::damaged(&dir, 0, "it has a record that cannot be read");
+    let mut next = opened.recovery.first_index;
+    let end = opened.recovery.last_index.next();
+    while next < end {
+        let entries = opened.reader.entries(next, end, READ_BYTES);
+        let entries = entries.map_err(|error| match error {
+            ReadError::Io { path, source } => OpenError::io(&path, source),
+            _ => unknown(),
+        })?;
+        next = entries.last().ok_or_else(unknown)?.index.next();
+        for entry in entries {
+            for (replica, copy) in decode(&entry.batch).ok_or_else(unknown)? {
+                found(replica, copy);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Removes the generations whose numbers are below `first`. Needs no flush: none of them is read again.
+pub(super) fn remove_below(storage: &dyn Storage, root: &Path, first: u64) -> Result<(), Fault> {
+    let failed = |error| Fault::of(root, error);
+    if !storage.exists(root).map_err(failed)? {
+        return Ok(());
+    }
+    for entry in storage.list(root).map_err(failed)? {
+        if entry.name.parse().is_ok_and(|number: u64| number < first) {
+            remove(storage, &root.join(entry.name))?;
+        }
+    }
+    Ok(())
+}
+
+fn remove(storage: &dyn Storage, dir: &Path) -> Result<(), Fault> {
+    let failed = |error| Fault::of(dir, error);
+    if !storage.exists(dir).map_err(failed)? {
+        return Ok(());
+    }
+    for entry in storage.list(dir).map_err(failed)? {
+        storage.remove(&dir.join(entry.name)).map_err(failed)?;
+    }
+    storage.remove_dir(dir).map_err(failed)
+}

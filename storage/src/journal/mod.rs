@@ -1,0 +1,238 @@
+//! The journal: makes small appends to many logs durable with one flush.
+//!
+//! An entry is written to its log without a flush, and a copy of it is appended to the journal, which is flushed. After a
+//! crash, opening a log restores from the journal what the log lacks. The journal consists of numbered generations. A
+//! rotation begins a new one, flushes the logs, and removes the older ones. The state log records which generations exist,
+//! so that the loss of one is noticed.
+
+mod generation;
+mod record;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_protocol::{LogIndex, ReplicaId, Term};
+
+pub use record::JournalWrite;
+
+use self::generation::{Generation, GenerationId};
+use crate::entry::Entry;
+use crate::error::{OpenError, WriteError};
+use crate::file::Storage;
+use crate::identity::LogIdentity;
+use crate::log::{ChainedEntry, LogConfig, LogWriter, OpenContext, OpenedLog, open_with};
+use crate::state_log::HardState;
+
+/// Saves the journal's record in the state log, durably.
+pub type SaveRecord<'a> = &'a dyn Fn(HardState) -> Result<(), WriteError>;
+
+/// The journal of the logs that share a state log. Its calls block on disk I/O.
+#[derive(Debug)]
+pub struct Journal {
+    storage: Arc<dyn Storage>,
+    root: PathBuf,
+    /// Locked for a whole rotation.
+    generations: Mutex<Generations>,
+    /// Copies from before the start whose logs have not been opened since.
+    unrestored: Mutex<BTreeMap<ReplicaId, Vec<ChainedEntry>>>,
+    current: Mutex<Option<Generation>>,
+}
+
+/// The generations that may have entries which their logs have not flushed.
+#[derive(Clone, Copy, Debug)]
+struct Generations {
+    /// Distinguishes this journal from those of other data directories.
+    journal: u64,
+    first: u64,
+    /// Below `first` if there are none.
+    last: u64,
+}
+
+impl Generations {
+    const fn record(self) -> HardState {
+        HardState {
+            term: Term::new(self.last),
+            vote: ReplicaId::new(self.journal),
+            commit: LogIndex::new(self.first),
+        }
+    }
+
+    const fn id(self, number: u64) -> GenerationId {
+        let journal = self.journal;
+        GenerationId { journal, number }
+    }
+}
+
+impl Journal {
+    /// The pseudo-replica under whose id the state log has the journal's record. No real replica has this id.
+    pub const RECORD: ReplicaId = ReplicaId::new(u64::MAX - 1);
+
+    /// Reads the generations that the `saved` record names. Without a record there are none, nothing is created yet, and the
+    /// journal gets the id `unique`. Appends need a [`rotate`](Self::rotate) first.
+    ///
+    /// # Errors
+    /// A generation is missing, damaged or of another data directory, so that acknowledged entries may be lost; or the
+    /// operating system reports an error.
+    pub fn open(
+        storage: &Arc<dyn Storage>,
+        root: &Path,
+        saved: Option<HardState>,
+        unique: u64,
+    ) -> Result<Self, OpenError> {
+        let generations = Generations {
+            journal: saved.map_or(unique.max(1), |saved| saved.vote.get()),
+            first: saved.map_or(1, |saved| saved.commit.get()),
+            last: saved.map_or(0, |saved| saved.term.get()),
+        };
+        let mut unrestored = BTreeMap::<_, Vec<ChainedEntry>>::new();
+        for number in generations.first..=generations.last {
+            generation::read(storage, root, generations.id(number), |replica, copy| {
+                let copies = unrestored.entry(replica).or_default();
+                // The log was truncated if it got an index again.
+                let kept = copies.partition_point(|older| older.entry.index < copy.entry.index);
+                copies.truncate(kept);
+                copies.push(copy);
+            })?;
+        }
+        generation::remove_below(&**storage, root, generations.first)?;
+        Ok(Self {
+            storage: Arc::clone(storage),
+            root: root.into(),
+            generations: Mutex::new(generations),
+            unrestored: Mutex::new(unrestored),
+            current: Mutex::new(None),
+        })
+    }
+
+    /// As [`open_committed_log`](crate::open_committed_log), but first restores the entries that the log of this replica
+    /// has lost in a crash. Every log that may have used the journal must be opened with this.
+    ///
+    /// # Errors
+    /// As [`open_log`](crate::open_log). The journal then keeps the entries.
+    pub fn open_log(
+        &self,
+        dir: &Path,
+        identity: LogIdentity,
+        config: LogConfig,
+        committed: LogIndex,
+    ) -> Result<OpenedLog, OpenError> {
+        let copies = self.unrestored.lock().get(&identity.replica).cloned();
+        let known = OpenContext {
+            committed,
+            shared: None,
+            copies: copies.as_deref().map(|copies| (identity, copies)),
+        };
+        let opened = open_with(&self.storage, dir, config, known)?;
+        if opened.recovery.identity == identity {
+            // A broker has one replica of a group, so those before this one are gone.
+            self.unrestored.lock().retain(|replica, copies| {
+                let of_group = |copy: &ChainedEntry| copy.entry.batch.group() == identity.group;
+                *replica > identity.replica || !copies.first().is_some_and(of_group)
+            });
+        }
+        Ok(opened)
+    }
+
+    /// Drops the entries of a replica that was deleted without being opened.
+    pub fn forget(&self, replica: ReplicaId) {
+        self.unrestored.lock().remove(&replica);
+    }
+
+    /// Appends entries to a log without a flush, and adds their copies to `write`. They are durable once that is
+    /// [appended](Self::append), or the log is flushed. Returns false if the caller must write them with
+    /// [`LogWriter::write`] instead: they replace entries, begin a segment, or could not be written.
+    pub fn stage(write: &mut JournalWrite, writer: &mut LogWriter, entries: &[Entry]) -> bool {
+        let Some(chains) = writer.chains_of_append(entries) else {
+            return false;
+        };
+        let replica = writer.shared.identity.replica;
+        // A second attempt gets the error again, or succeeds and replaces the entries.
+        writer.write(entries, false).is_ok()
+            && (entries.iter().zip(chains)).all(|(entry, chain)| write.push(replica, chain, entry))
+    }
+
+    /// Makes staged entries durable with one flush. Returns the length of the current generation, or `None` if there is no
+    /// such generation or no space; the caller must then flush the logs.
+    ///
+    /// # Errors
+    /// The volume has failed.
+    pub fn append(&self, write: JournalWrite) -> Result<Option<u64>, WriteError> {
+        let mut current = self.current.lock();
+        let Some(current) = current.as_mut() else {
+            return Ok(None);
+        };
+        match current.append(write) {
+            Ok(()) => Ok(Some(current.bytes())),
+            Err(WriteError::Temporary { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether the journal has no generation. Waits for a rotation.
+    pub fn is_empty(&self) -> bool {
+        let generations = self.generations.lock();
+        generations.first > generations.last
+    }
+
+    /// Ends the current generation and, with `begin`, begins the next. Then calls `flush_logs`, which must flush every log
+    /// that had entries staged before that call, and removes the generations that have ended. Entries of logs that are not
+    /// opened yet are copied to a new generation. Appends go on meanwhile.
+    ///
+    /// # Errors
+    /// After `Temporary` the journal is usable, and still has its older generations.
+    pub fn rotate(
+        &self,
+        begin: bool,
+        save: SaveRecord<'_>,
+        flush_logs: impl FnOnce() -> Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
+        let mut generations = self.generations.lock();
+        let first = generations.last.saturating_add(1);
+        if begin || !self.unrestored.lock().is_empty() {
+            self.begin_generation(&mut generations, save)?;
+        } else {
+            *self.current.lock() = None;
+        }
+        flush_logs()?;
+        if generations.first < first {
+            let newer = Generations {
+                first,
+                ..*generations
+            };
+            save(newer.record())?;
+            *generations = newer;
+        }
+        Ok(generation::remove_below(&*self.storage, &self.root, first)?)
+    }
+
+    fn begin_generation(
+        &self,
+        generations: &mut Generations,
+        save: SaveRecord<'_>,
+    ) -> Result<(), WriteError> {
+        let newer = Generations {
+            last: generations.last.saturating_add(1),
+            ..*generations
+        };
+        let mut next = Generation::create(&self.storage, &self.root, newer.id(newer.last))?;
+        // A record that found no space may still be saved with a later one, so its generation must stay.
+        *generations = newer;
+        save(newer.record())?;
+        // Locked until the new generation is the current one. Otherwise a log could be opened and append to the old one, and
+        // the copies made here would count as its newer entries.
+        let unrestored = self.unrestored.lock();
+        let mut write = JournalWrite::default();
+        for (replica, copies) in unrestored.iter() {
+            for copy in copies {
+                let fits = write.push(*replica, copy.chain, &copy.entry);
+                debug_assert!(fits, "the entry was in the journal before");
+            }
+        }
+        next.append(write)?;
+        let ended = self.current.lock().replace(next);
+        drop((unrestored, ended));
+        Ok(())
+    }
+}

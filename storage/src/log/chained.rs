@@ -1,0 +1,41 @@
+//! Entries together with the chain value that they continue, so that a copy is appended only to the log that it was made from.
+
+use super::writer::{LogWriter, framed};
+use crate::entry::Entry;
+use crate::segment::LogCursor;
+
+/// An entry, and the chain value of the entry before it.
+#[derive(Clone, Debug)]
+pub(crate) struct ChainedEntry {
+    pub(crate) chain: u32,
+    pub(crate) entry: Entry,
+}
+
+/// The copies that continue a log after `end`. The others are in the log already, or were replaced.
+pub(super) fn continuation(mut end: LogCursor, copies: &[ChainedEntry]) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    for copy in copies {
+        if copy.entry.index == end.next_index && copy.chain == end.chain {
+            let (frame, batch) = framed(&copy.entry, &end);
+            end.pass(&frame, &batch);
+            entries.push(copy.entry.clone());
+        }
+    }
+    entries
+}
+
+impl LogWriter {
+    /// The chain value before each entry; `None` unless all of them continue the active segment.
+    pub(crate) fn chains_of_append(&self, entries: &[Entry]) -> Option<Vec<u32>> {
+        let mut end = self.active_file.end;
+        let mut roller = self.roller;
+        let chains = entries.iter().map(|entry| {
+            let chain = end.chain;
+            let appends = entry.index == end.next_index && !roller.note(entry);
+            let (frame, batch) = framed(entry, &end);
+            end.pass(&frame, &batch);
+            appends.then_some(chain)
+        });
+        chains.collect()
+    }
+}

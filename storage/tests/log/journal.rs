@@ -1,0 +1,377 @@
+//! The journal: entries that it has made durable are in their logs after any crash.
+
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_protocol::{LogIndex, ReplicaId};
+use quorate_storage::{
+    Crash, DiskStorage, Entry, HardState, Journal, JournalWrite, LogIdentity, OpenError, OpenedLog,
+    SimulatedStorage, StateLog, Storage, WriteError, create_log,
+};
+
+use crate::fixture::*;
+
+const SEGMENT: u64 = 8_000;
+const ROOT: &str = "state/journal";
+const LOGS: usize = 2;
+
+/// What a broker has: a state log, the journal, and logs that use it.
+struct Shard {
+    journal: Journal,
+    states: RefCell<StateLog>,
+    logs: Vec<OpenedLog>,
+    /// The entries of each log that were acknowledged.
+    acked: Vec<Vec<Entry>>,
+}
+
+fn log_dir(log: usize) -> PathBuf {
+    format!("g/{log}").into()
+}
+
+fn identity(log: usize) -> LogIdentity {
+    let replica = ReplicaId::new(10 + log as u64);
+    LogIdentity {
+        replica,
+        ..IDENTITY
+    }
+}
+
+fn failed(error: impl ToString) -> String {
+    error.to_string()
+}
+
+impl Shard {
+    fn create(storage: &Arc<dyn Storage>) -> Self {
+        for log in 0..LOGS {
+            create_log(storage, &log_dir(log), identity(log), &initial_checkpoint()).unwrap();
+        }
+        let mut shard = Self::open(storage, LOGS).unwrap();
+        shard.rotate(true).unwrap();
+        shard
+    }
+
+    /// Opens the journal and the first `logs` logs.
+    fn open(storage: &Arc<dyn Storage>, logs: usize) -> Result<Self, String> {
+        let (states, saved) = StateLog::open(storage, Path::new("state/log")).map_err(failed)?;
+        let saved = saved.get(&Journal::RECORD).copied();
+        let journal = Journal::open(storage, Path::new(ROOT), saved, 77).map_err(failed)?;
+        let open = |log| {
+            journal.open_log(
+                &log_dir(log),
+                identity(log),
+                config(SEGMENT),
+                LogIndex::ZERO,
+            )
+        };
+        let logs = (0..logs).map(open).collect::<Result<_, _>>();
+        Ok(Self {
+            logs: logs.map_err(failed)?,
+            journal,
+            states: RefCell::new(states),
+            acked: vec![Vec::new(); LOGS],
+        })
+    }
+
+    /// Writes the same entries to every open log, as a broker does.
+    fn write(&mut self, entries: &[Entry]) -> Result<(), WriteError> {
+        let first = usize::try_from(entries[0].index.get() - 2).unwrap();
+        self.acked
+            .iter_mut()
+            .for_each(|acked| acked.truncate(first));
+        let mut write = JournalWrite::default();
+        for log in &mut self.logs {
+            if !Journal::stage(&mut write, &mut log.writer, entries) {
+                log.writer.write(entries, true)?;
+            }
+        }
+        if self.journal.append(write)?.is_none() {
+            for log in &mut self.logs {
+                log.writer.write(&[], true)?;
+            }
+        }
+        for acked in &mut self.acked {
+            acked.extend_from_slice(entries);
+        }
+        Ok(())
+    }
+
+    fn rotate(&mut self, begin: bool) -> Result<(), WriteError> {
+        let save = |record| (self.states.borrow_mut()).write(&[(Journal::RECORD, record)], true);
+        let mut logs = self.logs.iter_mut();
+        let flush = || logs.try_for_each(|log| log.writer.write(&[], true));
+        self.journal.rotate(begin, &save, flush)
+    }
+
+    fn assert_has(&self, acked: &[Vec<Entry>], what: &str) {
+        for (log, acked) in self.logs.iter().zip(acked) {
+            let found = all_entries(&log.reader);
+            assert!(found.len() >= acked.len(), "{what}: {}", found.len());
+            assert!(same(&found[..acked.len()], acked), "{what}");
+        }
+    }
+}
+
+fn after(entry: &Entry, term: u64, len: usize) -> Entry {
+    Place {
+        term,
+        ..Place::after(entry)
+    }
+    .data(1, len)
+}
+
+/// Appends, begins segments, replaces entries, and rotates in both ways.
+fn busy_day(shard: &mut Shard) -> Result<(), WriteError> {
+    let old = entries(9, 700);
+    old[..3].chunks(1).try_for_each(|one| shard.write(one))?;
+    shard.rotate(true)?;
+    old[3..].chunks(2).try_for_each(|two| shard.write(two))?;
+    let mut last = old[6].clone();
+    for step in 0..4 {
+        last = after(&last, 2, 100);
+        shard.write(std::slice::from_ref(&last))?;
+        if step == 2 {
+            shard.rotate(false)?;
+        }
+    }
+    Ok(())
+}
+
+fn crashes(stop: u64) -> impl Iterator<Item = Crash> {
+    let seeded = (0..4).map(move |seed| Crash::Seeded(seed * 1000 + stop));
+    [Crash::Process, Crash::Synced].into_iter().chain(seeded)
+}
+
+#[test]
+fn crash_at_any_file_operation_keeps_acknowledged_entries() {
+    for stop in 0.. {
+        let mut whole = false;
+        for crash in crashes(stop) {
+            let (memory, storage) = memory();
+            let mut shard = Shard::create(&storage);
+            memory.stop_after(stop);
+            whole = busy_day(&mut shard).is_ok();
+            for crash in [crash, Crash::Synced] {
+                memory.crash(crash);
+                let what = format!("stopped after {stop} changes, {crash:?}");
+                let reopened = Shard::open(&storage, LOGS).expect(&what);
+                reopened.assert_has(&shard.acked, &what);
+            }
+        }
+        if whole {
+            assert!(stop > 50);
+            return;
+        }
+    }
+}
+
+/// A power cut has taken three acknowledged entries from each log.
+fn after_power_cut() -> (Arc<SimulatedStorage>, Arc<dyn Storage>, Vec<Vec<Entry>>) {
+    let (memory, storage) = memory();
+    let mut shard = Shard::create(&storage);
+    for entry in entries(3, 200) {
+        shard.write(&[entry]).unwrap();
+    }
+    memory.crash(Crash::Synced);
+    (memory, storage, shard.acked)
+}
+
+#[test]
+fn log_alone_lacks_what_only_the_journal_has_flushed() {
+    let (_, storage, acked) = after_power_cut();
+    let alone = quorate_storage::open_log(&storage, &log_dir(0), config(SEGMENT)).unwrap();
+    assert!(all_entries(&alone.reader).is_empty());
+    Shard::open(&storage, LOGS).unwrap().assert_has(&acked, "");
+}
+
+#[test]
+fn crash_during_recovery_keeps_entries_of_unopened_logs() {
+    for stop in 0.. {
+        let mut whole = false;
+        for crash in crashes(stop) {
+            let (memory, storage, acked) = after_power_cut();
+            memory.stop_after(stop);
+            whole = Shard::open(&storage, 1).is_ok_and(|mut shard| {
+                shard
+                    .rotate(true)
+                    .and_then(|()| shard.rotate(false))
+                    .is_ok()
+            });
+            memory.crash(crash);
+            let what = format!("stopped after {stop} changes, {crash:?}");
+            let reopened = Shard::open(&storage, LOGS).expect(&what);
+            reopened.assert_has(&acked, &what);
+        }
+        if whole {
+            return;
+        }
+    }
+}
+
+#[test]
+fn commit_hint_is_checked_after_the_entries_are_restored() {
+    let (_, storage, _) = after_power_cut();
+    let journal = Shard::open(&storage, 0).unwrap().journal;
+    let open =
+        |committed| journal.open_log(&log_dir(0), identity(0), config(SEGMENT), index(committed));
+    assert!(matches!(open(5), Err(OpenError::Damaged { .. })));
+    assert_eq!(open(4).unwrap().recovery.last_index, index(4));
+}
+
+/// As in figure 8 of the Raft paper, an entry is replaced and comes back.
+#[test]
+fn replaced_entry_does_not_displace_its_successor() {
+    let (memory, storage) = memory();
+    let mut shard = Shard::create(&storage);
+    let old = entries(3, 100);
+    old.chunks(1).try_for_each(|one| shard.write(one)).unwrap();
+    shard.write(&[after(&old[0], 2, 100)]).unwrap();
+    shard.write(&old[1..2]).unwrap();
+    shard.write(&[after(&old[1], 3, 100)]).unwrap();
+    memory.crash(Crash::Synced);
+    Shard::open(&storage, LOGS)
+        .unwrap()
+        .assert_has(&shard.acked, "");
+}
+
+#[test]
+fn replaced_entries_do_not_continue_a_different_log() {
+    let (memory, storage) = memory();
+    let mut shard = Shard::create(&storage);
+    let old = entries(3, 100);
+    old.chunks(1).try_for_each(|one| shard.write(one)).unwrap();
+    shard.write(&[after(&old[0], 1, 101)]).unwrap();
+    memory.crash(Crash::Synced);
+    let reopened = Shard::open(&storage, LOGS).unwrap();
+    assert!(same(
+        &all_entries(&reopened.logs[0].reader),
+        &shard.acked[0]
+    ));
+}
+
+#[test]
+fn full_disk_at_any_point_loses_no_acknowledged_entry() {
+    for space in (0..60_000).step_by(500) {
+        let (memory, storage) = memory();
+        let mut shard = Shard::create(&storage);
+        memory.limit_space(Some(space));
+        let done = busy_day(&mut shard);
+        assert!(matches!(done, Ok(()) | Err(WriteError::Temporary { .. })));
+        memory.limit_space(None);
+        if space % 1000 == 0 {
+            shard.rotate(true).unwrap();
+        }
+        memory.crash(Crash::Synced);
+        let reopened = Shard::open(&storage, LOGS).unwrap();
+        reopened.assert_has(&shard.acked, &format!("{space} bytes free"));
+    }
+}
+
+#[test]
+fn failed_flush_at_any_point_loses_no_acknowledged_entry() {
+    for syncs in 0.. {
+        let (memory, storage) = memory();
+        let mut shard = Shard::create(&storage);
+        memory.fail_sync_after(syncs);
+        if busy_day(&mut shard).is_ok() {
+            return assert!(syncs > 20);
+        }
+        for crash in [Crash::Process, Crash::Synced] {
+            memory.crash(crash);
+            let reopened = Shard::open(&storage, LOGS).unwrap();
+            reopened.assert_has(&shard.acked, &format!("after {syncs} flushes"));
+        }
+    }
+}
+
+fn segment_of(generation: u64) -> PathBuf {
+    format!("{ROOT}/{generation}/00000000000000000002.seg").into()
+}
+
+#[test]
+fn missing_or_damaged_journal_is_refused() {
+    let (memory, storage, _) = after_power_cut();
+    let mut bytes = memory.contents(&segment_of(1)).unwrap();
+    bytes[4096 + 200] ^= 1;
+    memory.plant(&segment_of(1), &bytes);
+    assert!(Shard::open(&storage, 0).err().unwrap().contains("damaged"));
+    storage.remove(&segment_of(1)).unwrap();
+    assert!(
+        Shard::open(&storage, 0)
+            .err()
+            .unwrap()
+            .contains("no segment")
+    );
+    let moved = Path::new("state/moved");
+    storage.rename(Path::new(ROOT), moved).unwrap();
+    assert!(
+        Shard::open(&storage, 0)
+            .err()
+            .unwrap()
+            .contains("holds no log")
+    );
+}
+
+#[test]
+fn older_journal_and_that_of_another_directory_are_refused() {
+    let (_, storage, _) = after_power_cut();
+    let saved = StateLog::open(&storage, Path::new("state/log")).unwrap().1[&Journal::RECORD];
+    let open = |saved| Journal::open(&storage, Path::new(ROOT), Some(saved), 1);
+    let term = quorate_protocol::Term::new(2);
+    let newer = open(HardState { term, ..saved });
+    assert!(matches!(newer, Err(OpenError::Absent { .. })));
+    let vote = ReplicaId::new(78);
+    let other = open(HardState { vote, ..saved });
+    assert!(matches!(other, Err(OpenError::Damaged { .. })));
+    open(saved).unwrap();
+}
+
+#[test]
+fn last_rotation_leaves_no_file_unless_a_log_is_unopened() {
+    let (_, storage, _) = after_power_cut();
+    let mut shard = Shard::open(&storage, 1).unwrap();
+    shard.rotate(false).unwrap();
+    assert!(!shard.journal.is_empty());
+    shard.journal.forget(identity(1).replica);
+    shard.rotate(false).unwrap();
+    assert!(shard.journal.is_empty());
+    assert!(storage.list(Path::new(ROOT)).unwrap().is_empty());
+}
+
+#[test]
+fn write_of_several_batches_is_restored() {
+    let (memory, storage) = memory();
+    let mut shard = Shard::create(&storage);
+    let open = |journal: &Journal| {
+        let opened = journal.open_log(&log_dir(0), identity(0), config(64 << 20), LogIndex::ZERO);
+        opened.unwrap()
+    };
+    shard.logs = vec![open(&shard.journal)];
+    shard.write(&entries(30, 100_000)).unwrap();
+    memory.crash(Crash::Synced);
+    let restored = open(&Shard::open(&storage, 0).unwrap().journal);
+    assert!(same(&all_entries(&restored.reader), &shard.acked[0]));
+}
+
+#[test]
+fn journal_of_version_1_can_be_read() {
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/journal-v1");
+    let (memory, storage, acked) = after_power_cut();
+    let generation = Path::new(ROOT).join("1");
+    let names = storage.list(&generation).unwrap();
+    if std::env::var_os("QUORATE_GENERATE").is_some() && !golden.exists() {
+        std::fs::create_dir(&golden).unwrap();
+        for file in &names {
+            let bytes = memory.contents(&generation.join(&file.name)).unwrap();
+            std::fs::write(golden.join(&file.name), bytes).unwrap();
+        }
+    }
+    for file in names {
+        storage.remove(&generation.join(file.name)).unwrap();
+    }
+    for file in DiskStorage::new().list(&golden).unwrap() {
+        let bytes = std::fs::read(golden.join(&file.name)).unwrap();
+        memory.plant(&generation.join(file.name), &bytes);
+    }
+    Shard::open(&storage, LOGS).unwrap().assert_has(&acked, "");
+}
