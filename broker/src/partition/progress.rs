@@ -121,7 +121,12 @@ impl Progress {
 
     pub(crate) fn moved(&self, high_watermark: Offset, log_start: Offset) {
         replace(&self.log_start, log_start.max(self.deleted_below()));
-        replace(&self.high_watermark, high_watermark);
+        // Most replicas have no subscriber, and a notification costs the same without one. A receiver that is created
+        // meanwhile waits for the lock, and then reads the new value.
+        self.high_watermark.send_if_modified(|current| {
+            let changed = std::mem::replace(current, high_watermark) != high_watermark;
+            changed && self.high_watermark.receiver_count() > 0
+        });
     }
 
     /// Hides the records below an offset from readers.

@@ -20,7 +20,7 @@ use crate::replication::outbox::Outbox;
 use crate::replication::peer_inbox::PeerInbox;
 use crate::replication::shard::action::Action;
 use crate::replication::shard::halt::Halt;
-use crate::replication::shard::input::{Input, PeerEvent};
+use crate::replication::shard::input::{GroupRequest, Input, PeerEvent};
 use crate::replication::shard::{INPUTS_MAX, Shard};
 use crate::replication::snapshot::transfers::SnapshotTransfers;
 
@@ -28,6 +28,10 @@ use crate::replication::snapshot::transfers::SnapshotTransfers;
 const RETRY_TICKS: u32 = 20;
 /// Turns after which messages are sent and the task yields.
 const TURNS_MAX: usize = 8;
+/// How often the task yields to gather proposals before a turn.
+const GATHER_ROUNDS_MAX: usize = 8;
+/// It yields only after so many proposals have arrived together.
+const GATHER_PROPOSALS_MIN: usize = 3;
 
 /// The replicas that have halted, and why.
 pub(super) type Halted = watch::Sender<BTreeMap<GroupId, Halt>>;
@@ -85,7 +89,24 @@ impl<M: StateMachine> ShardTask<M> {
                 () = self.parts.inbox.filled(), if !busy => {}
                 () = stop.cancelled() => return,
             }
+            self.gather().await;
             self.turns();
+        }
+    }
+
+    /// Lets the other tasks run while they keep adding proposals, so that one append and one flush cover more of them. A
+    /// shard that gets few at a time does not wait.
+    async fn gather(&mut self) {
+        for _ in 0..GATHER_ROUNDS_MAX {
+            let before = self.inputs.len();
+            self.take_inputs();
+            let arrived = self.inputs.iter().skip(before);
+            let proposals = arrived
+                .filter(|input| matches!(input, Input::Request(GroupRequest::Propose { .. })));
+            if proposals.count() < GATHER_PROPOSALS_MIN {
+                return;
+            }
+            tokio::task::yield_now().await;
         }
     }
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
-    ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig,
-    ValidationTokenConfig, VarInt,
+    AckFrequencyConfig, ClientConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig,
+    ServerConfig, TransportConfig, ValidationTokenConfig, VarInt,
 };
 
 use crate::clock::Clock;
@@ -62,10 +62,12 @@ pub(crate) struct ConnectionProfile {
     /// Whether the other side may change its address.
     migration: bool,
     keep_alive: Option<Duration>,
+    /// How often the other side acknowledges packets.
+    acknowledgements: fn() -> AckFrequencyConfig,
     /// The round trip assumed before one is measured. A lost first packet is sent again after three
     /// times this.
     initial_rtt: Duration,
-    /// Initial congestion window in bytes; `None`: the default of the algorithm.
+    /// Initial congestion window in bytes; `None`: ten datagrams.
     initial_window: Option<u64>,
     /// Connection attempts that may wait for admission.
     incoming_max: usize,
@@ -86,6 +88,7 @@ const CLIENT: ConnectionProfile = ConnectionProfile {
     mtu_loopback: MTU_LOOPBACK_CLIENT,
     migration: true,
     keep_alive: None,
+    acknowledgements: quorate_net::client_acknowledgements,
     initial_rtt: Duration::from_millis(333),
     initial_window: None,
     incoming_max: 1_024,
@@ -103,6 +106,7 @@ pub(crate) fn dialled_profile(stream_window: u32) -> ConnectionProfile {
         mtu_loopback: MTU_LOOPBACK,
         migration: false,
         keep_alive: Some(Duration::from_secs(3)),
+        acknowledgements: quorate_net::acknowledgements,
         initial_rtt: Duration::from_millis(50),
         // Brokers are usually near each other, and an envelope must not need several round trips.
         initial_window: Some(512 * 1024),
@@ -224,7 +228,10 @@ fn transport_config(
     } else {
         MTU_NETWORK
     };
-    let discovery = discovery(carried.min(path.datagram_bytes_max));
+    let datagram_bytes = carried.min(path.datagram_bytes_max);
+    let discovery = discovery(datagram_bytes);
+    let usual_window = quorate_net::initial_window(datagram_bytes);
+    let initial_window = profile.initial_window.unwrap_or(usual_window);
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(accepted_streams))
@@ -238,9 +245,9 @@ fn transport_config(
         .initial_rtt(profile.initial_rtt)
         .crypto_buffer_size(CRYPTO_BUFFER_BYTES)
         .allow_spin(false)
-        .ack_frequency_config(Some(quorate_net::acknowledgements()))
+        .ack_frequency_config(Some((profile.acknowledgements)()))
         .mtu_discovery_config(Some(discovery));
-    let inner = path.links.congestion.factory(profile.initial_window);
+    let inner = path.links.congestion.factory(initial_window);
     config.congestion_controller_factory(Arc::new(CloseableFactory { inner, endpoint }));
     config
 }

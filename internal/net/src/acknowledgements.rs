@@ -8,6 +8,9 @@ use quinn::{AckFrequencyConfig, VarInt};
 const PACKETS: u32 = 9;
 /// Maximum ACK delay.
 const DELAY: Duration = Duration::from_millis(5);
+/// The same two between a client and a broker.
+const CLIENT_PACKETS: u32 = 4;
+const CLIENT_DELAY: Duration = Duration::from_millis(25);
 
 /// Asks the other side for one acknowledgement per ten packets instead of two. Brokers send to each other on separate
 /// connections, so an acknowledgement seldom travels with data. A lost packet is still reported at once.
@@ -16,5 +19,15 @@ pub fn acknowledgements() -> AckFrequencyConfig {
     config
         .ack_eliciting_threshold(VarInt::from_u32(PACKETS))
         .max_ack_delay(Some(DELAY));
+    config
+}
+
+/// The same between a client and a broker, where the answer to a packet can carry its acknowledgement. The delay covers the
+/// receipt of a busy broker. It must seldom stall a sender, so a few packets are enough for an acknowledgement.
+pub fn client_acknowledgements() -> AckFrequencyConfig {
+    let mut config = AckFrequencyConfig::default();
+    config
+        .ack_eliciting_threshold(VarInt::from_u32(CLIENT_PACKETS))
+        .max_ack_delay(Some(CLIENT_DELAY));
     config
 }

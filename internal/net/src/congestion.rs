@@ -14,6 +14,13 @@ pub enum Congestion {
     Bbr,
 }
 
+/// The congestion window of a new connection whose datagrams may grow to this size: ten of them. quinn's default holds only two
+/// large ones, too few to be acknowledged without a delay.
+#[must_use]
+pub fn initial_window(datagram_bytes: u16) -> u64 {
+    10 * u64::from(datagram_bytes)
+}
+
 impl Congestion {
     /// The algorithm that a setting names.
     #[must_use]
@@ -25,14 +32,12 @@ impl Congestion {
         }
     }
 
-    /// Makes its controllers. `initial_window` is in bytes; `None`: the algorithm's default.
+    /// Makes its controllers. `initial_window` is in bytes.
     #[must_use]
-    pub fn factory(self, initial_window: Option<u64>) -> Arc<dyn ControllerFactory + Send + Sync> {
+    pub fn factory(self, initial_window: u64) -> Arc<dyn ControllerFactory + Send + Sync> {
         let (mut cubic, mut bbr) = (CubicConfig::default(), BbrConfig::default());
-        if let Some(window) = initial_window {
-            cubic.initial_window(window);
-            bbr.initial_window(window);
-        }
+        cubic.initial_window(initial_window);
+        bbr.initial_window(initial_window);
         match self {
             Self::Cubic => Arc::new(cubic),
             Self::Bbr => Arc::new(bbr),

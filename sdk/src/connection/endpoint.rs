@@ -228,7 +228,7 @@ fn discovery(mtu: u16) -> MtuDiscoveryConfig {
 fn transport(mtu: u16, congestion: Congestion) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
-        .congestion_controller_factory(congestion.factory(None))
+        .congestion_controller_factory(congestion.factory(quorate_net::initial_window(mtu)))
         .mtu_discovery_config(Some(discovery(mtu)))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
@@ -237,7 +237,7 @@ fn transport(mtu: u16, congestion: Congestion) -> TransportConfig {
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
         .allow_spin(false)
-        .ack_frequency_config(Some(quorate_net::acknowledgements()))
+        .ack_frequency_config(Some(quorate_net::client_acknowledgements()))
         .initial_rtt(INITIAL_RTT)
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))));

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::{fmt, io};
 
-use quinn::{AsyncUdpSocket, Runtime, TokioRuntime};
+use quinn::AsyncUdpSocket;
 use rustls::crypto::CryptoProvider;
 
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
@@ -59,5 +59,5 @@ fn bind(address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     let buffers = socket2::SockRef::from(&socket);
     buffers.set_recv_buffer_size(SOCKET_BUFFER_BYTES)?;
     buffers.set_send_buffer_size(SOCKET_BUFFER_BYTES)?;
-    TokioRuntime.wrap_udp_socket(socket)
+    quorate_net::machine_socket(socket)
 }

@@ -24,7 +24,7 @@ const OPEN_US_MAX: u64 = 100_000;
 /// The maximum number of bytes that a batch reserves at once, beyond what it needs.
 const RESERVE_BYTES_MAX: usize = 64 << 10;
 /// The capacity of the first batch, whose size cannot be estimated yet.
-const CAPACITY_MIN: usize = 1 << 10;
+const CAPACITY_MIN: usize = 512;
 
 /// On a long link, a batch waits for at most the round trip divided by this. Twice as many batches may be in flight.
 const BATCHES_PER_ROUND_TRIP: u32 = 8;

@@ -42,6 +42,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let bytes_max = if self.is_alone() { 0 } else { self.limits.tail };
         self.evict(bytes_max);
+        self.evict_replicated();
         Ok(())
     }
 

@@ -27,6 +27,9 @@ use crate::replication::status::GroupStatus;
 use crate::replication::store::Store;
 use crate::replication::ticket::{GroupError, Responder};
 
+/// Bytes of entries that stay in memory although no follower lacks them. A new leader may need the last few.
+const REPLICATED_BYTES_MAX: usize = 64 << 10;
+
 pub(super) struct Replica<M: StateMachine> {
     pub(super) identity: LogIdentity,
     pub(super) epoch: Epoch,
@@ -324,6 +327,19 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn evict(&mut self, bytes_max: usize) {
         let limit = self.applying.index().min(self.persisted_index());
         self.raw.mut_store().evict(limit, bytes_max);
+    }
+
+    /// Drops most entries that no follower of this replica lacks, so that many busy groups do not each hold a full tail.
+    pub(super) fn evict_replicated(&mut self) {
+        if self.tail_bytes() <= REPLICATED_BYTES_MAX {
+            return;
+        }
+        let mut limit = self.applying.index().min(self.persisted_index());
+        if self.is_leader() {
+            let matched = self.raw.raft.prs().iter().map(|(_, peer)| peer.matched);
+            limit = matched.map(LogIndex::new).fold(limit, Ord::min);
+        }
+        self.raw.mut_store().evict(limit, REPLICATED_BYTES_MAX);
     }
 }
 

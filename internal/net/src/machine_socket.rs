@@ -1,0 +1,146 @@
+//! A UDP socket of the operating system, which needs one system call to receive a single datagram.
+
+use std::io;
+use std::io::IoSliceMut;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use tokio::io::Interest;
+use tokio::net::UdpSocket;
+
+/// Registers a bound socket with the current tokio runtime.
+///
+/// # Errors
+/// The operating system's error.
+pub fn machine_socket(socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+    let state = UdpSocketState::new((&socket).into())?;
+    let socket = UdpSocket::from_std(socket)?;
+    Ok(Arc::new(MachineSocket { socket, state }))
+}
+
+#[derive(Debug)]
+struct MachineSocket {
+    socket: UdpSocket,
+    state: UdpSocketState,
+}
+
+/// Lets one task wait until the socket's send buffer has space.
+struct Writable {
+    socket: Arc<MachineSocket>,
+    waiting: Option<Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>>,
+}
+
+impl std::fmt::Debug for Writable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Writable").field(&self.socket).finish()
+    }
+}
+
+impl UdpPoller for Writable {
+    fn poll_writable(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { socket, waiting } = self.get_mut();
+        // The socket's own `poll_send_ready` would wake only one of the connections that share it.
+        if socket.socket.try_io(Interest::WRITABLE, || Ok(())).is_err() {
+            let socket = Arc::clone(socket);
+            let writable = || -> Pin<Box<dyn Future<Output = _> + Send + Sync>> {
+                Box::pin(async move { socket.socket.writable().await })
+            };
+            let result = ready!(waiting.get_or_insert_with(writable).as_mut().poll(context));
+            *waiting = None;
+            return Poll::Ready(result);
+        }
+        *waiting = None;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncUdpSocket for MachineSocket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(Writable {
+            socket: self,
+            waiting: None,
+        })
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let send = || self.state.send((&self.socket).into(), transmit);
+        self.socket.try_io(Interest::WRITABLE, send)
+    }
+
+    fn poll_recv(
+        &self,
+        context: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        let capacity = buffers.len().min(BATCH_SIZE);
+        loop {
+            ready!(self.socket.poll_recv_ready(context))?;
+            let mut received = 0;
+            let receive = || {
+                received = self.state.recv((&self.socket).into(), buffers, meta)?;
+                // A batch that is not full has emptied the socket. The kernel reports the next datagram as a new event,
+                // so no further call has to find that out.
+                match received < capacity {
+                    true => Err(io::ErrorKind::WouldBlock.into()),
+                    false => Ok(()),
+                }
+            };
+            // Other errors concern single datagrams that were sent earlier, which QUIC treats as lost.
+            drop(self.socket.try_io(Interest::READABLE, receive));
+            if received > 0 {
+                return Poll::Ready(Ok(received));
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.socket.local_addr()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.state.gro_segments()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn every_datagram_arrives_after_full_and_short_batches() {
+        let bind = || std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let sender = bind();
+        let receiver = machine_socket(bind()).unwrap();
+        let mut space = vec![[0; 16]; BATCH_SIZE];
+        let mut meta = [RecvMeta::default(); BATCH_SIZE];
+        for count in [1, BATCH_SIZE, BATCH_SIZE + 1, 2, 2 * BATCH_SIZE] {
+            for _ in 0..count {
+                let to = receiver.local_addr().unwrap();
+                sender.send_to(b"x", to).unwrap();
+            }
+            let mut left = count;
+            while left > 0 {
+                let mut buffers: Vec<_> =
+                    space.iter_mut().map(|one| IoSliceMut::new(one)).collect();
+                let received =
+                    poll_fn(|context| receiver.poll_recv(context, &mut buffers, &mut meta));
+                left -= received.await.unwrap();
+            }
+        }
+    }
+}
