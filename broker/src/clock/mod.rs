@@ -54,6 +54,11 @@ pub trait Clock: Debug + Send + Sync {
     /// Time since an arbitrary fixed point. Never goes back.
     fn monotonic(&self) -> Duration;
 
+    /// The CPU time of the calling thread; `None` if this clock does not measure it.
+    fn thread_cpu(&self) -> Option<Duration> {
+        None
+    }
+
     /// How far the machine's clock is ahead of [`now_micros`](Self::now_micros), in microseconds.
     /// Only a clock that corrects the machine's returns another value than 0.
     fn machine_ahead_micros(&self) -> i64 {

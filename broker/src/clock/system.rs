@@ -26,7 +26,11 @@ impl SystemClock {
 }
 
 fn since_boot() -> Duration {
-    let Timespec { tv_sec, tv_nsec } = clock_gettime(ClockId::Boottime);
+    read(ClockId::Boottime)
+}
+
+fn read(clock: ClockId) -> Duration {
+    let Timespec { tv_sec, tv_nsec } = clock_gettime(clock);
     let part = |number: i64| u64::try_from(number).unwrap_or_default();
     Duration::from_secs(part(tv_sec)) + Duration::from_nanos(part(tv_nsec))
 }
@@ -38,6 +42,10 @@ impl Default for SystemClock {
 }
 
 impl Clock for SystemClock {
+    fn thread_cpu(&self) -> Option<Duration> {
+        Some(read(ClockId::ThreadCPUTime))
+    }
+
     #[expect(
         clippy::disallowed_methods,
         reason = "this module is the only one that reads the system clock"

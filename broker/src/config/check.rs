@@ -26,6 +26,9 @@ pub(crate) enum Value {
 pub(crate) fn check_form(raw: &RawSetting, form: Form) -> Result<Value, ConfigError> {
     match form {
         Form::Number { unit, min, max } => check_number(raw, unit, (min, max)),
+        Form::CountOrAuto(max) if !matches!(&raw.value, RawValue::Text(text) if text == "auto") => {
+            check_number(raw, Unit::One, (1, max)).map_err(|_| wrong_form(raw, &text_form(form)))
+        }
         _ => check_text(raw, form),
     }
 }
@@ -66,6 +69,7 @@ fn check_text(raw: &RawSetting, form: Form) -> Result<Value, ConfigError> {
         Form::Origins => text.len() <= PATH_BYTES_MAX && text.split(',').all(is_origin),
         Form::Endpoint => text.is_empty() || is_endpoint(text),
         Form::Word(words) => words.contains(&text.as_str()),
+        Form::CountOrAuto(_) => text == "auto",
         Form::Number { .. } => false,
     };
     if fits {
@@ -78,6 +82,7 @@ fn check_text(raw: &RawSetting, form: Form) -> Result<Value, ConfigError> {
 /// What a form accepts, for error messages.
 fn text_form(form: Form) -> String {
     match form {
+        Form::CountOrAuto(max) => format!("a number from 1 to {max}, or \"auto\""),
         Form::Path => "a path".to_owned(),
         Form::Name => "1 to 128 of a-z, 0-9, '.', '_' and '-', without '..'".to_owned(),
         Form::Socket => "IP:PORT, for example \"0.0.0.0:4747\" or \"[::]:4747\"".to_owned(),

@@ -58,13 +58,18 @@ fn describe(key: &Key, text: &mut String) {
                 shown(max)
             ));
         }
+        Form::CountOrAuto(max) => text.push_str(&format!(" Minimum: 1. Maximum: {max}.")),
         Form::Word(words) => text.push_str(&format!(" One of: {}.", words.join(", "))),
         _ => {}
     }
     let (commented, value) = line;
     let mark = if commented { "#" } else { "" };
     let value = match key.form {
-        Form::Number { .. } if value.bytes().all(|byte| byte.is_ascii_digit()) => value.to_owned(),
+        Form::Number { .. } | Form::CountOrAuto(_)
+            if value.bytes().all(|byte| byte.is_ascii_digit()) =>
+        {
+            value.to_owned()
+        }
         Form::Number { .. } => format!("\"{value}\""),
         _ => key.toml_example(value),
     };

@@ -7,6 +7,8 @@ use crate::config::value::{PrintedValue, Unit};
 pub(crate) enum Form {
     /// A number between `min` and `max`, all in the unit of the key.
     Number { unit: Unit, min: u64, max: u64 },
+    /// A number from 1 to this one, or `auto`.
+    CountOrAuto(u64),
     /// 1 to 128 of `[a-z0-9._-]`, as in the names of certificates.
     Name,
     /// A file or directory.
@@ -139,6 +141,13 @@ pub(crate) static KEYS: [Key; 64] = [
         Form::Word(&["true", "false"]),
         KeyDefault::Value("true"),
         "Whether `serve --init` may bootstrap a cluster. With false it only joins one. `quorate cluster create` writes false for the service, whose first start needs no --init.",
+    ),
+    key(
+        ("node", "threads"),
+        Form::CountOrAuto(64),
+        KeyDefault::Value("1"),
+        "Threads for network work. One runs sessions and Raft; further ones take over QUIC and TLS from it. `auto`: one per \
+         core, at most 8. Disks have threads of their own.",
     ),
     key(
         ("node", "initial_access"),

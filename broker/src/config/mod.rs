@@ -168,6 +168,12 @@ mod tests {
                 "`limits.batch_bytes_max` cannot be \"16MiB\" (flag): it ranges from \"4KiB\" to \"8MiB\""
             ]
         );
+        for (threads, errors) in [("0", 1), ("64", 0), ("65", 1), ("auto", 0), ("all", 1)] {
+            let given = [REQUIRED.as_slice(), &[("node.threads", threads)]].concat();
+            let loaded = Config::load(None, [], &pairs(&given));
+            assert_eq!(loaded.is_err(), errors > 0, "{threads}");
+            assert!(loaded.iter().all(|config| config.node.threads > 0));
+        }
         assert_eq!(errors_of(&[("node.id", "0")]).len(), 1);
         assert_eq!(errors_of(&[("node.id", "65536")]).len(), 1);
     }

@@ -2,11 +2,15 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::thread::available_parallelism;
 use std::time::Duration;
 
 use quorate_protocol::{BrokerId, ByteSize};
 
 use crate::config::merge::Settings;
+
+/// With more threads, the one that runs sessions and Raft is the limit.
+const AUTO_THREADS_MAX: usize = 8;
 
 /// The identity of this broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +29,8 @@ pub struct NodeConfig {
     pub bootstrap: bool,
     /// Whether a cluster that this broker bootstraps starts without access rules.
     pub bootstraps_closed: bool,
+    /// Threads for network work, at least 1.
+    pub threads: usize,
 }
 
 /// The addresses of this broker.
@@ -187,6 +193,12 @@ impl NodeConfig {
             data_dir: settings.text("node.data_dir").into(),
             bootstrap: settings.text("node.bootstrap") == "true",
             bootstraps_closed: settings.text("node.initial_access") == "closed",
+            threads: match settings.text("node.threads") {
+                "auto" => {
+                    available_parallelism().map_or(1, |cores| cores.get().min(AUTO_THREADS_MAX))
+                }
+                _ => settings.narrow("node.threads"),
+            },
         }
     }
 }

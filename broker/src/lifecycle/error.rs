@@ -78,6 +78,11 @@ pub enum StartError {
         /// The newest one that this broker supports.
         newest: u16,
     },
+    /// The threads of `node.threads` cannot be started.
+    #[error(
+        "could not start the threads of node.threads: {0}; raise the limits of the process, or set it to 1"
+    )]
+    Threads(#[source] io::Error),
     /// The cluster's name is not a valid trust domain.
     #[error("node.cluster: {0}")]
     Cluster(#[from] auth::IdentityError),

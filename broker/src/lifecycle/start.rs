@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_protocol::{ByteSize, HybridTime, StorageId};
 use quorate_storage::{DataDir, KnownStarts, StateLogLocation};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -25,9 +26,11 @@ use crate::lifecycle::broker::Broker;
 use crate::lifecycle::data_dir::{InitMode, StartingPoint, open_data, starting_point};
 use crate::lifecycle::error::StartError;
 use crate::lifecycle::membership_file::MembershipFile;
+use crate::lifecycle::quic_threads;
 use crate::lifecycle::raft_config::replication_config;
 use crate::lifecycle::recovery_log::log_recovery;
 use crate::lifecycle::reload::Reloader;
+use crate::lifecycle::sockets::bind;
 use crate::lifecycle::tls::load_certificates;
 use crate::metadata::{ClusterOrigin, LocalStatus, Metadata, members_from_seeds};
 use crate::metrics::{Metrics, Tracer};
@@ -37,6 +40,7 @@ use crate::monitor::components::Components;
 use crate::monitor::disk::{Disk, DiskWatch};
 use crate::monitor::failures::{FailureWatch, watch_audit_log};
 use crate::monitor::raft_groups::{RaftGroups, storage_failed};
+use crate::monitor::thread_load::watch_thread_load;
 use crate::partition::Registry;
 use crate::peers::{Channel, Peers};
 use crate::replication::{Poison, Replication};
@@ -89,7 +93,10 @@ async fn start(
     let tracker = TaskTracker::new();
     let stop = CancellationToken::new();
     let certificates = load_certificates(&config, &environment)?;
+    let transport = TaskTracker::new();
+    let quic = quic_threads::start(config.node.threads, &transport, &stop);
     let startup = Startup {
+        quic: quic.map_err(StartError::Threads)?,
         config,
         tls: Arc::clone(&certificates.tls),
         authority: certificates.authority.clone(),
@@ -101,7 +108,7 @@ async fn start(
         local_status: Arc::default(),
         metrics,
         tracker,
-        transport: TaskTracker::new(),
+        transport,
         cancel_transport: CancellationToken::new(),
         // Stops the tasks that were already started if a later step fails.
         stop: stop.clone(),
@@ -189,6 +196,8 @@ struct Startup {
     metrics: Arc<Metrics>,
     tracker: TaskTracker,
     transport: TaskTracker,
+    /// Runs the tasks of both endpoints.
+    quic: Handle,
     cancel_transport: CancellationToken,
     stop: CancellationToken,
 }
@@ -244,6 +253,11 @@ impl Startup {
             self.tracker.spawn(watch_audit_log(log, status, stop));
         }
         self.spawn_until_stopped(Arc::clone(&service).follow_leaders());
+        self.spawn_until_stopped(watch_thread_load(
+            Arc::clone(&self.environment.clock),
+            Arc::clone(&self.local_status),
+            Arc::clone(&self.metrics),
+        ));
         let local_status = Arc::clone(&self.local_status);
         let metrics = Arc::clone(&self.metrics);
         let config = &self.config.storage;
@@ -349,8 +363,10 @@ impl Startup {
             },
             timings: transport::Timings::of_peers(),
         };
-        let endpoint = PeerEndpoint::bind_with(config, self.links(), self.parts(socket))
-            .map_err(StartError::PeerListen)?;
+        let endpoint = self.bind_endpoint(socket, |parts| {
+            PeerEndpoint::bind_with(config, self.links(), parts)
+        });
+        let endpoint = endpoint.map_err(StartError::PeerListen)?;
         let node = &self.config.node;
         let identity = self.data.identity();
         let known = starting_point.origin.as_ref().map(ClusterOrigin::seeds);
@@ -531,47 +547,30 @@ impl Startup {
             limits: transport::Limits::from(&self.config.limits),
             timings: transport::Timings::default(),
         };
-        Ok(Listener::bind_with(
-            config,
-            self.links(),
-            self.parts(socket),
-        )?)
+        Ok(self.bind_endpoint(socket, |parts| {
+            Listener::bind_with(config, self.links(), parts)
+        })?)
     }
 
     fn links(&self) -> transport::LinkSettings {
         transport::LinkSettings::from(&self.config)
     }
 
-    fn parts(&self, socket: Socket) -> transport::EndpointParts {
-        transport::EndpointParts {
+    /// An endpoint runs its tasks on the runtime in which it was bound.
+    fn bind_endpoint<T>(
+        &self,
+        socket: Socket,
+        bind: impl FnOnce(transport::EndpointParts) -> T,
+    ) -> T {
+        let _runtime = self.quic.enter();
+        bind(transport::EndpointParts {
             socket,
             clock: Arc::clone(&self.environment.clock),
             tracker: self.transport.clone(),
             cancel: self.cancel_transport.clone(),
             metrics: Arc::clone(&self.metrics),
-        }
+        })
     }
-}
-
-/// An open socket, before a listener uses it.
-struct BoundSocket {
-    socket: Socket,
-    address: SocketAddr,
-}
-
-fn bind(
-    listener: &'static str,
-    address: SocketAddr,
-    environment: &Environment,
-) -> Result<BoundSocket, StartError> {
-    let failed = |source| StartError::Socket {
-        listener,
-        address,
-        source,
-    };
-    let socket = (environment.sockets)(address).map_err(failed)?;
-    let address = socket.local_addr().map_err(failed)?;
-    Ok(BoundSocket { socket, address })
 }
 
 fn log_ready(startup: &Startup, addresses: ListenAddresses, took: Duration) {

@@ -96,6 +96,8 @@ pub struct LocalStatus {
     pub token_file_refused: bool,
     /// The audit log cannot be written.
     pub audit_log_failed: bool,
+    /// The thread that runs sessions and Raft has used nearly a whole core for a while.
+    pub thread_busy: bool,
     /// Free space is below `storage.disk_warn_percent`.
     pub disk_low: bool,
     /// Free space is below `storage.disk_stop_percent`: publishing is refused.

@@ -163,6 +163,8 @@ catalogue! {
     segments: Gauge = Gauge::default(),
     /// Free space on the volume of the data directory.
     disk_free_bytes: Gauge = Gauge::default(),
+    /// Share of a core that the thread with sessions and Raft used in the last 5 seconds. Near 1 it limits the broker.
+    main_thread_busy_ratio: Gauge = Gauge::default(),
     /// Size of the volume of the data directory.
     disk_total_bytes: Gauge = Gauge::default(),
     /// Space on the volume of the data directory: 0 enough, 1 low, 2 full, so that publishing is refused.

@@ -9,6 +9,7 @@ pub(crate) mod components;
 pub(crate) mod disk;
 pub(crate) mod failures;
 pub(crate) mod raft_groups;
+pub(crate) mod thread_load;
 
 use std::fmt;
 use std::sync::Arc;

@@ -147,6 +147,7 @@ pub(crate) fn bind(spec: &EndpointSpec<'_>, parts: EndpointParts) -> io::Result<
     let mut endpoint_config = quic::endpoint_config(on_loopback);
     stateless_reset::configure(&mut endpoint_config, spec.plane, spec.tls.first_key());
     let runtime = Arc::new(TrackedRuntime {
+        handle: tokio::runtime::Handle::current(),
         tracker: parts.tracker,
         cancel: parts.cancel,
     });

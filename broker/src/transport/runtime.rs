@@ -10,15 +10,17 @@ use std::time::{Duration, Instant, SystemTime};
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TimeSource, TokioRuntime};
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
 use crate::transport::timer::ConnectionTimer;
 
-/// The tokio runtime, with every task of the engine on `tracker`. `cancel` ends all of them.
+/// A tokio runtime, with every task of the engine on `tracker`. `cancel` ends all of them.
 #[derive(Debug)]
 pub(crate) struct TrackedRuntime {
+    pub(crate) handle: Handle,
     pub(crate) tracker: TaskTracker,
     pub(crate) cancel: CancellationToken,
 }
@@ -32,11 +34,12 @@ impl Runtime for TrackedRuntime {
         // Each task waits on a token of its own: on a shared one, all connections would contend for
         // its lock.
         let cancel = self.cancel.child_token();
-        self.tracker.spawn(cancel.run_until_cancelled_owned(future));
+        let task = cancel.run_until_cancelled_owned(future);
+        self.tracker.spawn_on(task, &self.handle);
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        TokioRuntime.wrap_udp_socket(socket)
+        quorate_net::machine_socket(socket)
     }
 
     fn now(&self) -> Instant {
@@ -75,6 +78,7 @@ mod tests {
         let tracker = TaskTracker::new();
         let cancel = CancellationToken::new();
         let runtime = TrackedRuntime {
+            handle: Handle::current(),
             tracker: tracker.clone(),
             cancel: cancel.clone(),
         };

@@ -18,6 +18,8 @@ pub(crate) const CLOCK_SKEW: &str = "clock_skew";
 /// The codes of alarms about free space.
 pub(crate) const DISK_LOW: &str = "disk_low";
 pub(crate) const DISK_FULL: &str = "disk_full";
+/// The code of the alarm about load. The cluster stays healthy with it, so that it can be restarted with other settings.
+pub(crate) const THREAD_BUSY: &str = "thread_busy";
 /// After this time the round trip of a connection is the shortest of several probes.
 const ROUND_TRIP_KNOWN_AFTER: Duration = Duration::from_secs(2);
 /// Topics that get an alarm of their own, of each kind.
@@ -48,6 +50,10 @@ pub(crate) fn own_alarms(
     if local_status.audit_log_failed {
         let text = "the audit log cannot be written: see this broker's log";
         alarms.push(alarm("audit_log", own_id, text));
+    }
+    if local_status.thread_busy {
+        let text = "its main thread uses a whole core: set node.threads = \"auto\", or spread the partitions over more brokers";
+        alarms.push(alarm(THREAD_BUSY, own_id, text));
     }
     for damage in registry.damaged() {
         let text = format!("{}: {}", damage.label, damage.why);

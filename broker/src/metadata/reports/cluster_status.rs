@@ -11,7 +11,7 @@ use quorate_protocol::{
 use crate::clock::{Clock, offset_of};
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reports::alarms::{
-    CLOCK_SKEW_US_MAX, alarm, clock_skew, few_replicas, own_alarms, slow_link,
+    CLOCK_SKEW_US_MAX, THREAD_BUSY, alarm, clock_skew, few_replicas, own_alarms, slow_link,
 };
 use crate::metadata::reports::describe::{holders, partition_reports};
 use crate::metadata::reports::leaders::{BrokerReport, Leaders, PartitionReport};
@@ -278,9 +278,12 @@ fn health(
     let whole = |broker: &BrokerStatus| {
         broker.state == BrokerState::UP || broker.state == BrokerState::DRAINING
     };
+    let has_fault = alarms
+        .iter()
+        .any(|alarm| alarm.code.as_str() != THREAD_BUSY);
     if totals.leaderless > 0 || metadata_leader.is_none() {
         ClusterHealth::DOWN
-    } else if totals.under_replicated > 0 || !brokers.iter().all(whole) || !alarms.is_empty() {
+    } else if totals.under_replicated > 0 || !brokers.iter().all(whole) || has_fault {
         ClusterHealth::DEGRADED
     } else {
         ClusterHealth::OK

@@ -1,0 +1,50 @@
+//! The additional threads of `node.threads`, which run the tasks of QUIC: system calls, packets and TLS.
+//!
+//! Sessions and Raft groups stay on the broker's own thread. So they interleave only at their `await` points, as in the
+//! simulator, whatever the number of threads.
+
+use std::io;
+
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// Ends its threads when it is dropped. It does not wait for them, which no task may do.
+struct Threads(Option<Runtime>);
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// The runtime for the endpoints of a broker with so many `threads`, its own included. The additional ones end once `stop` is
+/// cancelled and the tasks of `transport` have ended, or with the caller's runtime.
+pub(crate) fn start(
+    threads: usize,
+    transport: &TaskTracker,
+    stop: &CancellationToken,
+) -> io::Result<Handle> {
+    let own = Handle::current();
+    if threads <= 1 {
+        return Ok(own);
+    }
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(threads - 1)
+        .thread_name("quorate-quic")
+        .enable_all()
+        .build()?;
+    let handle = runtime.handle().clone();
+    let threads = Threads(Some(runtime));
+    let transport = transport.clone();
+    let stop = stop.clone();
+    own.spawn(async move {
+        stop.cancelled().await;
+        transport.close();
+        transport.wait().await;
+        drop(threads);
+    });
+    Ok(handle)
+}
