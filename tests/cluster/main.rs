@@ -21,6 +21,7 @@ mod flush;
 mod full_disk;
 mod full_queue;
 mod groups;
+mod journal;
 mod kill;
 mod membership;
 mod minority;

@@ -145,3 +145,24 @@ async fn group_is_refused_until_the_upgrade_is_finalized() {
     assert!(refused.contains("quorate cluster finalize"), "{refused}");
     runs.into_iter().for_each(BrokerRun::kill);
 }
+
+/// An earlier version would start without the entries that only the journal has.
+#[tokio::test]
+async fn journal_is_used_only_at_level_3() {
+    for level in [2, 3] {
+        let mut brokers = Brokers::new(1);
+        brokers.set_newest_level(1, level);
+        let runs = brokers.start_cluster(1).await;
+        let client = brokers.application(&runs).await;
+        let create = client.admin().create_topic("orders").partitions(4);
+        within(create).await.unwrap();
+        let producer = within(client.producer("orders")).await.unwrap();
+        let journal = brokers.data_dir(1).join("state/partitions-journal");
+        for number in 0..100 {
+            let message = quorate::Message::new("x").partition(number % 4);
+            let delivery = within(producer.send(message)).await.unwrap();
+            within(delivery).await.unwrap();
+        }
+        assert_eq!(journal.exists(), level == 3);
+    }
+}

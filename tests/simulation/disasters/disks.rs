@@ -1,11 +1,63 @@
-//! Failures of Iggy, PostgreSQL and RocksDB: lost or damaged writes.
+//! Failures of Iggy, PostgreSQL and RocksDB: lost or damaged writes. Also those of the journal.
 
 use crate::damage::Damage;
 use crate::disasters::scenario;
 use crate::scenario::Scenario;
-use crate::scenario::Step::{Corrupt, FailFlush, Kill, PowerCut, PowerCutAll, Served, Start, Wait};
+use crate::scenario::Step::{
+    Corrupt, Empty, FailFlush, Fill, Kill, PowerCut, PowerCutAll, Served, Start, Wait,
+};
 
 pub(super) const ALL: &[Scenario] = &[
+    // Power cuts while the journal has entries, and after a rotation has removed them.
+    scenario(
+        "journal-power-cuts",
+        1,
+        &[Wait(5), PowerCutAll, Wait(35), PowerCutAll, Served],
+    )
+    .with(|plan| plan.partitions = 4),
+    scenario(
+        "journal-full-disk",
+        1,
+        &[
+            Wait(5),
+            Fill(1),
+            Wait(3),
+            PowerCut(1),
+            Start(1),
+            Wait(3),
+            Empty(1),
+            Wait(3),
+            PowerCutAll,
+            Served,
+        ],
+    )
+    .with(|plan| plan.partitions = 4),
+    scenario(
+        "journal-missing",
+        1,
+        &[
+            Wait(5),
+            PowerCut(1),
+            Corrupt(1, Damage::Missing, "-journal"),
+            Start(1),
+            Wait(5),
+            Served,
+        ],
+    )
+    .with(|plan| plan.partitions = 4),
+    scenario(
+        "journal-damaged",
+        1,
+        &[
+            Wait(5),
+            PowerCut(1),
+            Corrupt(1, Damage::Rot, "-journal"),
+            Start(1),
+            Wait(5),
+            Served,
+        ],
+    )
+    .with(|plan| plan.partitions = 4),
     scenario(
         "iggy-3946",
         1,
