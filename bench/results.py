@@ -71,11 +71,6 @@ WORKLOADS = [
     Workload("Consumer group", "group --nodes 3 --messages 300000", against="nats"),
     Workload("Ack latency, 10,000/s", "e2e --nodes 3 --rate 10000", ACK, "nats"),
     Workload("Ack latency, one in flight", "pub --nodes 3 --in-flight 1", ACK, BOTH),
-    Workload(
-        "200 clients, one in flight each",
-        "pub --nodes 3 --in-flight 1 --producers 200",
-        against="nats",
-    ),
     Workload("Pause after the leader is killed", "failover --nodes 3", ACK_GAP),
 ]
 
