@@ -126,6 +126,11 @@ typedef struct quorate_consumer_t quorate_consumer_t;
 /** Publishes messages to one topic, in order. Thread-safe. */
 typedef struct quorate_producer_t quorate_producer_t;
 
+/**
+ * A directory that accepts messages without a broker, and forwards each exactly once. Thread-safe.
+ */
+typedef struct quorate_spool_t quorate_spool_t;
+
 /** The newest record of every key of a compacted topic, in memory. Thread-safe. */
 typedef struct quorate_table_t quorate_table_t;
 
@@ -456,6 +461,15 @@ typedef struct quorate_notice_t {
 
 /** Records are missing from a subscription. */
 #define QUORATE_E_GAP (-0x080A)
+
+/** A spool has no room for more messages. */
+#define QUORATE_E_SPOOL_FULL (-0x080B)
+
+/** The files of a spool cannot be used. */
+#define QUORATE_E_SPOOL_FILES (-0x080C)
+
+/** A spool is open already, in this process or another. */
+#define QUORATE_E_SPOOL_LOCKED (-0x080D)
 
 /** A defect in the broker or the library. */
 #define QUORATE_E_INTERNAL (-0x0F01)
@@ -846,6 +860,78 @@ quorate_status_t quorate_producer_flush(struct quorate_producer_t *producer, int
 quorate_status_t quorate_producer_close(struct quorate_producer_t *producer,
                                         int32_t timeout_ms,
                                         struct quorate_close_report_t *report);
+
+/**
+ * Opens the spool of a topic in `directory`, which is created if it is missing, and starts its
+ * threads. Needs no broker: the spool connects and forwards in the background. Free it with
+ * `quorate_spool_close`. `config` is as for `quorate_connect`, and may have "spool.*" options.
+ * Waits for the disk. Call it from any thread.
+ *
+ * Errors, with `*out` NULL: `QUORATE_E_SPOOL_LOCKED`, `QUORATE_E_SPOOL_FILES`,
+ * `QUORATE_E_SPOOL_FULL` if the disk has no room for a new spool, `QUORATE_E_INVALID_ARGUMENT` if
+ * the directory belongs to another topic.
+ *
+ * Preconditions:
+ * `directory` and `topic` are NULL or NUL-terminated. `out` is NULL or points to memory for a
+ * handle.
+ */
+quorate_status_t quorate_spool_open(const struct quorate_config_t *config,
+                                    const char *directory,
+                                    const char *topic,
+                                    struct quorate_spool_t **out);
+
+/**
+ * Writes `count` messages to the disk: all of them, or none if the call fails. They share one
+ * flush, and get consecutive numbers from `*first` on; `first` may be NULL. `timeout_ms` limits
+ * only the wait for room in a full spool.
+ * Waits for the disk. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_SPOOL_FULL`. `QUORATE_E_BATCH_TOO_LARGE`: the messages take more than half of
+ * "spool.bytes_max", or 64 MiB. `QUORATE_E_SPOOL_FILES`: the disk has failed; if
+ * `quorate_last_error_outcome()` is unknown, the messages may be accepted.
+ * `QUORATE_E_INVALID_ARGUMENT`, `QUORATE_E_CLOSED`.
+ *
+ * Preconditions:
+ * `messages` points to `count` valid messages. `first` is NULL or points to memory for a number.
+ */
+quorate_status_t quorate_spool_send(struct quorate_spool_t *spool,
+                                    const struct quorate_message_t *messages,
+                                    size_t count,
+                                    int32_t timeout_ms,
+                                    uint64_t *first);
+
+/**
+ * Waits until no message waits that was accepted before. They are then in the topic, except for
+ * those that `quorate_spool_status` counts. Call it from any thread.
+ *
+ * Errors, after which the messages stay in the spool: `QUORATE_E_WAIT_TIMEOUT`,
+ * `QUORATE_E_CLOSED`, or what blocks the spool, such as `QUORATE_E_CERTIFICATE_EXPIRED`.
+ */
+quorate_status_t quorate_spool_drain(struct quorate_spool_t *spool, int32_t timeout_ms);
+
+/**
+ * Returns the status in `*json`, in the format of `quorate spool status --json`. Free it with
+ * `quorate_string_free`. The number of accepted messages is also what `quorate_spool_send` with
+ * `count` 0 returns in `*first`.
+ * Waits for the disk. Call it from any thread.
+ *
+ * Errors, with `*json` NULL: `QUORATE_E_SPOOL_FILES`, `QUORATE_E_CLOSED`.
+ *
+ * Preconditions:
+ * `json` is NULL or points to memory for a string.
+ */
+quorate_status_t quorate_spool_status(struct quorate_spool_t *spool, char **json);
+
+/**
+ * Stops forwarding, flushes the files, unlocks the directory and frees the spool. Waiting messages
+ * stay in the directory; call `quorate_spool_drain` first to forward them. Calls that are waiting in
+ * other threads return `QUORATE_E_CLOSED`. Does nothing if `spool` is NULL.
+ * Waits for the disk, and up to three seconds for the brokers. Call it from any thread.
+ *
+ * Errors: `QUORATE_E_SPOOL_FILES`: the files could not be flushed; the spool is freed.
+ * `QUORATE_E_CLOSED`: it was closed before.
+ */
+quorate_status_t quorate_spool_close(struct quorate_spool_t *spool);
 
 /**
  * Subscribes to a topic. Free the consumer with `quorate_consumer_close`. If `config` is NULL, the

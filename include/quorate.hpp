@@ -94,6 +94,9 @@ struct close_member {
 struct close_table {
   void operator()(quorate_table_t *handle) const noexcept { quorate_table_close(handle); }
 };
+struct close_spool {
+  void operator()(quorate_spool_t *handle) const noexcept { quorate_spool_close(handle); }
+};
 struct free_batch {
   void operator()(quorate_batch_t *handle) const noexcept { quorate_batch_free(handle); }
 };
@@ -499,6 +502,61 @@ class table {
 
  private:
   std::unique_ptr<quorate_table_t, detail::close_table> handle_;
+};
+
+// A directory that accepts messages for one topic without a broker, and forwards each exactly once.
+// Thread-safe. Messages that wait when it is destroyed stay in the directory.
+class spool {
+ public:
+  // With the options of the current context and the environment.
+  spool(const char *directory, const char *topic) : spool(directory, topic, nullptr) {}
+  spool(const char *directory, const char *topic, const config &options)
+      : spool(directory, topic, options.get()) {}
+
+  // Writes a message to the disk and returns its number. `timeout` limits the wait for room.
+  std::uint64_t send(const message &message, milliseconds timeout = for_ever) {
+    const quorate_message_t raw = message.get();
+    return write(&raw, 1, timeout);
+  }
+  // Writes all messages or none, with one flush, and returns the number of the first.
+  std::uint64_t send_all(const std::vector<message> &messages, milliseconds timeout = for_ever) {
+    std::vector<quorate_message_t> raw;
+    raw.reserve(messages.size());
+    for (const auto &one : messages) raw.push_back(one.get());
+    return write(raw.data(), raw.size(), timeout);
+  }
+  // How many messages the directory has accepted, which is the number of the next one.
+  std::uint64_t accepted() { return write(nullptr, 0, for_ever); }
+  // Waits until the messages so far are forwarded. Returns false if they are not in time.
+  bool drain(milliseconds timeout = for_ever) {
+    const auto status = quorate_spool_drain(get(), detail::count(timeout));
+    if (detail::nothing_yet(status)) return false;
+    detail::check(status);
+    return true;
+  }
+  // As `quorate spool status --json`.
+  std::string status() const {
+    char *json = nullptr;
+    detail::check(quorate_spool_status(get(), &json));
+    return detail::taken(json);
+  }
+  // Unlike the destructor, reports that the files could not be flushed.
+  void close() { detail::check(quorate_spool_close(handle_.release())); }
+  quorate_spool_t *get() const noexcept { return handle_.get(); }
+
+ private:
+  spool(const char *directory, const char *topic, const quorate_config_t *options) {
+    quorate_spool_t *raw = nullptr;
+    detail::check(quorate_spool_open(options, directory, topic, &raw));
+    handle_.reset(raw);
+  }
+  std::uint64_t write(const quorate_message_t *messages, std::size_t count, milliseconds timeout) {
+    std::uint64_t first = 0;
+    detail::check(quorate_spool_send(get(), messages, count, detail::count(timeout), &first));
+    return first;
+  }
+
+  std::unique_ptr<quorate_spool_t, detail::close_spool> handle_;
 };
 
 // A client of one cluster. Thread-safe. Declare it before its producers and consumers, so that it

@@ -45,4 +45,6 @@ pub use schema::{
 };
 pub use skeleton::{Skeleton, run_skeleton_process};
 pub use workers::{WorkerProgram, run_worker};
-pub use workload::{RunEnvironment, RunProgress, run, run_with_ids, run_with_neighbor};
+pub use workload::{
+    RunEnvironment, RunProgress, SpoolRates, measure_spool, run, run_with_ids, run_with_neighbor,
+};

@@ -106,6 +106,7 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         Command::Group(command) => commands::group::run(command, invocation),
         Command::Join(arguments) => commands::join::run(&arguments, invocation),
         Command::Acl(command) => commands::acl::run(command, invocation),
+        Command::Spool(command) => commands::spool::run(command, invocation),
         Command::Quota(command) => commands::quota::run(command, invocation),
         Command::Cert(command) => commands::cert::run(command, invocation),
         Command::Cluster(command) => commands::cluster::run(command, invocation),

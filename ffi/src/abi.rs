@@ -111,6 +111,12 @@ pub struct quorate_table_t {
     _never: (),
 }
 
+/// A directory that accepts messages without a broker, and forwards each exactly once. Thread-safe.
+#[derive(Debug)]
+pub struct quorate_spool_t {
+    _never: (),
+}
+
 /// A partition that is assigned to a member of a consumer group, or taken from it.
 #[repr(C)]
 #[derive(Debug, Clone, Copy)]

@@ -23,16 +23,18 @@ pub(crate) enum Kind {
     Consumer = 7,
     Batch = 9,
     Table = 11,
+    Spool = 13,
 }
 
 impl Kind {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Config,
         Self::Client,
         Self::Producer,
         Self::Consumer,
         Self::Batch,
         Self::Table,
+        Self::Spool,
     ];
 
     fn name(self) -> &'static str {
@@ -43,6 +45,7 @@ impl Kind {
             Self::Consumer => "consumer",
             Self::Batch => "batch",
             Self::Table => "table",
+            Self::Spool => "spool",
         }
     }
 }

@@ -34,6 +34,7 @@ mod pending_records;
 mod permit;
 pub mod producer;
 pub mod settings;
+pub mod spool;
 pub mod status;
 pub mod strings;
 pub mod table;

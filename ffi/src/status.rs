@@ -128,6 +128,12 @@ pub const QUORATE_E_ABI_MISMATCH: quorate_status_t = -0x0808;
 pub const QUORATE_E_WAIT_TIMEOUT: quorate_status_t = -0x0809;
 /// Records are missing from a subscription.
 pub const QUORATE_E_GAP: quorate_status_t = -0x080A;
+/// A spool has no room for more messages.
+pub const QUORATE_E_SPOOL_FULL: quorate_status_t = -0x080B;
+/// The files of a spool cannot be used.
+pub const QUORATE_E_SPOOL_FILES: quorate_status_t = -0x080C;
+/// A spool is open already, in this process or another.
+pub const QUORATE_E_SPOOL_LOCKED: quorate_status_t = -0x080D;
 /// A defect in the broker or the library.
 pub const QUORATE_E_INTERNAL: quorate_status_t = -0x0F01;
 

@@ -44,7 +44,8 @@ def test_script_publishes_and_reads(topic: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["Client", "Producer", "Subscription", "Group", "GroupRecord", "Table", "Admin"]
+    "name",
+    ["Client", "Producer", "Spool", "Subscription", "Group", "GroupRecord", "Table", "Admin"],
 )
 def test_both_faces_have_the_same_methods(name: str) -> None:
     def described(kind: type) -> dict[str, object]:

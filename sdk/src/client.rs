@@ -13,19 +13,19 @@ use crate::client_handle::ClientHandle;
 use crate::config::{IdentityTexts, Options};
 use crate::connection::Environment;
 use crate::consumer::{Subscribe, SubscribeTopics};
-use crate::core::Core;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use crate::get::Get;
 use crate::group::{JoinGroup, SettleRecords};
 use crate::message::Message;
-use crate::pool::{PoolMaintainer, State};
+use crate::pool::State;
 use crate::producer::{ProducerBuilder, Publish, Unanswered};
 use crate::reader::Read;
 use crate::record::Record;
 use crate::renewal::{CertificateRenewer, RenewCertificate};
 use crate::requester;
 use crate::requester::OpenRequester;
+use crate::spool::OpenSpool;
 use crate::stats::{CloseReport, LinkStats, Stats};
 use crate::table::OpenTable;
 use crate::timers::Timers;
@@ -107,20 +107,11 @@ impl Client {
     }
 
     async fn start(options: Options, environment: Environment) -> Result<Self> {
-        if tokio::runtime::Handle::try_current().is_err() {
-            return Err(Error::invalid(
-                "connect within a tokio runtime, which then runs the client; after that, any thread may use it",
-            ));
-        }
-        let core = Core::new(options, environment);
         let client = Self {
-            handle: ClientHandle::new(Arc::clone(&core)),
+            handle: ClientHandle::create(options, environment)?,
         };
-        core.pool.connect_once().await?;
-        core.tracker
-            .spawn(PoolMaintainer::new(&core.pool, &core.topology).run());
-        let renewer = CertificateRenewer::new(&core.pool, core.clock, &core.events);
-        core.tracker.spawn(renewer.run());
+        client.handle.core.pool.connect_once().await?;
+        client.handle.start_tasks();
         Ok(client)
     }
 
@@ -132,6 +123,12 @@ impl Client {
     /// Opens a producer for a topic. Await the returned builder.
     pub fn producer(&self, topic: &str) -> ProducerBuilder {
         ProducerBuilder::new(self.handle.clone(), topic)
+    }
+
+    /// Opens a [`Spool`](crate::Spool) that forwards through this client. Await the returned builder. To open one while no broker
+    /// answers, use [`ClientBuilder::spool`].
+    pub fn spool(&self, directory: impl Into<PathBuf>, topic: &str) -> OpenSpool {
+        OpenSpool::in_client(&self.handle, directory.into(), topic)
     }
 
     /// Subscribes to a topic. Await the returned builder.
@@ -397,6 +394,13 @@ impl ClientBuilder {
     pub fn environment(mut self, environment: Environment) -> Self {
         self.environment = environment;
         self
+    }
+
+    /// Opens a [`Spool`](crate::Spool) with a client of its own, which connects in the background. Await the returned builder; it
+    /// needs no broker.
+    pub fn spool(self, directory: impl Into<PathBuf>, topic: &str) -> OpenSpool {
+        let client = (self.options, self.environment);
+        OpenSpool::with_own_client(client, self.error, directory.into(), topic)
     }
 
     async fn connect(self) -> Result<Client> {

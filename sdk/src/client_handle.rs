@@ -4,9 +4,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::config::Options;
+use crate::connection::Environment;
 use crate::core::Core;
+use crate::error::{Error, Result};
 use crate::issued_positions::IssuedPositions;
+use crate::pool::PoolMaintainer;
 use crate::producer::{ProducerOwner, ProducerRegistry, Unanswered};
+use crate::renewal::CertificateRenewer;
 
 /// Ends the client's tasks when it is dropped.
 #[derive(Debug)]
@@ -26,6 +31,23 @@ impl ClientHandle {
             issued_positions: Mutex::default(),
             owner: None,
         })
+    }
+
+    /// A client that has no connection yet.
+    pub(crate) fn create(options: Options, environment: Environment) -> Result<Arc<Self>> {
+        if tokio::runtime::Handle::try_current().is_err() {
+            return Err(Error::invalid(
+                "connect within a tokio runtime, which then runs the client; after that, any thread may use it",
+            ));
+        }
+        Ok(Self::new(Core::new(options, environment)))
+    }
+
+    /// Starts the tasks that keep the client connected and its certificate valid.
+    pub(crate) fn start_tasks(&self) {
+        let core = &self.core;
+        core.spawn(PoolMaintainer::new(&core.pool, &core.topology).run());
+        core.spawn(CertificateRenewer::new(&core.pool, core.clock, &core.events).run());
     }
 
     /// A handle with producers of its own, whose streams and requests are authorized for a caller of the HTTP gateway.

@@ -359,6 +359,12 @@ kinds! {
     WaitTimeout = WAIT_TIMEOUT,
     /// Records are missing at this place. The subscription continues.
     Gap = GAP,
+    /// The spool has no room for more messages.
+    SpoolFull = SPOOL_FULL,
+    /// The files of the spool cannot be used.
+    SpoolFiles = SPOOL_FILES,
+    /// The spool is open already, in this process or another.
+    SpoolLocked = SPOOL_LOCKED,
 }
 
 impl ErrorKind {

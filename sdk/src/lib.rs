@@ -37,6 +37,7 @@ mod renewal;
 mod requester;
 mod retry;
 mod rfc3339;
+mod spool;
 mod stats;
 mod table;
 mod throttling;
@@ -58,7 +59,7 @@ pub use admin::{
 pub use client::{Client, ClientBuilder};
 pub use config::{
     Commit, Compression, Flush, OnTruncated, Partitioner, Storage, TopicSettings, Variable,
-    WhenSlow, environment_options, option_of_variable,
+    WhenFull, WhenSlow, environment_options, option_of_variable,
 };
 #[doc(hidden)]
 pub use connection::Environment;
@@ -93,5 +94,8 @@ pub use reader::{Read, ReadStream};
 pub use record::{Cursor, Gap, GapReason, Headers, Page, Receipt, Record};
 pub use renewal::{RenewCertificate, RenewedCertificate};
 pub use requester::{Ask, OpenRequester, Requester};
+pub use spool::{OpenSpool, RejectedMessage, Spool, SpoolMessages, SpoolStatus};
+#[doc(hidden)]
+pub use spool::{SpoolDirectory, SpoolFile};
 pub use stats::{CloseReport, LinkStats, Stats};
 pub use table::{OpenTable, Table};

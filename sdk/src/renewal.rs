@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate_protocol::{ErrorCode, rpc};
+use tokio::sync::Mutex;
 
 use crate::backoff::random;
-use crate::clock::{Clock, time_of};
+use crate::clock::{Clock, micros_of, time_of};
 use crate::error::{Error, Result};
 use crate::event::{Event, EventBus};
 use crate::pool::Pool;
@@ -17,10 +18,14 @@ use crate::pool::Pool;
 /// The longest wait before the certificate is checked again: another process may have renewed it,
 /// or the clock may have been set.
 const LOOK_AGAIN: Duration = Duration::from_secs(3600);
+/// The wait after a renewal has failed because of the network.
+const RETRY_WAIT: Duration = Duration::from_secs(10);
 /// The share of its lifetime, in percent, after which a certificate is renewed: at least this, and up to `SPREAD_PERCENT`
 /// more, so that not all clients renew at the same time.
 const RENEWED_AFTER_PERCENT: u32 = 57;
 const SPREAD_PERCENT: u32 = 20;
+/// The share for a client with a spool, which expects to be offline for long.
+const RENEWED_EARLY_PERCENT: u32 = 10;
 
 /// A renewed certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,12 +125,31 @@ impl CertificateRenewer {
 
     async fn keep(&self) {
         let percent = RENEWED_AFTER_PERCENT + random() % (SPREAD_PERCENT + 1);
+        self.keep_renewed(percent, &Mutex::new(())).await;
+    }
+
+    /// Renews the certificate early in its lifetime. Holds `renewing` while it checks or renews it. Never returns.
+    pub(crate) async fn keep_early(&self, renewing: &Mutex<()>) {
+        self.keep_renewed(RENEWED_EARLY_PERCENT, renewing).await;
+    }
+
+    /// A client may be connected for short times only, so a check that is due waits for the next connection.
+    async fn keep_renewed(&self, percent: u32, renewing: &Mutex<()>) {
         loop {
+            self.pool.connected().await;
+            let turn = renewing.lock().await;
             let pause = match self.pool.link_that_renews() {
                 Some(_) => self.renew_if_due(percent).await,
                 None => LOOK_AGAIN,
             };
-            tokio::time::sleep(pause.clamp(Duration::from_secs(1), LOOK_AGAIN)).await;
+            drop(turn);
+            let pause = pause.clamp(Duration::from_secs(1), LOOK_AGAIN);
+            // The first clock goes on while the machine is suspended, and the second cannot be set back.
+            let due = micros_of(time_of(self.clock.wall_micros()) + pause);
+            tokio::select! {
+                () = self.clock.wall_reaches(due) => {}
+                () = tokio::time::sleep(pause) => {}
+            }
         }
     }
 
@@ -151,6 +175,9 @@ impl CertificateRenewer {
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot renew this client's certificate; will retry");
+                if error.is_retryable() {
+                    return RETRY_WAIT;
+                }
             }
         }
         length / 50

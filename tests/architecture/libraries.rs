@@ -54,6 +54,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
             "sdk/src/connection/",
             "sdk/src/config/",
             "sdk/src/contexts/",
+            "sdk/src/spool/directory.rs",
             "bench/src/",
             "gateway/src/access/",
             "sdk/testing/src/",
@@ -96,6 +97,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
         &[
             "storage/src/file/",
             "ffi/src/executor.rs",
+            "sdk/src/spool/directory.rs",
             "cli/src/server/gateway/",
             "cli/src/local/relay.rs",
             "cli/src/logging/mod.rs",

@@ -16,9 +16,11 @@ mod phase;
 mod quota;
 mod recovery;
 mod results;
+mod spool;
 mod topic;
 
 pub use crate::workload::context::{RunEnvironment, RunProgress};
+pub use crate::workload::spool::{SpoolRates, measure_spool};
 
 use crate::clock::MonotonicTime;
 use crate::error::BenchError;

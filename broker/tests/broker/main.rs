@@ -46,6 +46,7 @@ mod restart;
 mod revocation;
 mod ring;
 mod sdk;
+mod spool;
 mod subscribe;
 mod teams;
 mod threads;

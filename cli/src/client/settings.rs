@@ -5,14 +5,14 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::{Client, ClientBuilder, ErrorCode};
+use quorate::{Client, ClientBuilder, ErrorCode, OpenSpool, Spool};
 
 use crate::client::known_cluster::ClusterCache;
 use crate::failure::{Exit, Failure};
 use crate::process::signals::Stop;
 
 /// The sections of client settings.
-const SECTIONS: [&str; 5] = ["client", "producer", "subscribe", "read", "topic"];
+const SECTIONS: [&str; 6] = ["client", "producer", "spool", "subscribe", "read", "topic"];
 /// How to choose a cluster.
 pub(crate) const NO_SERVERS_HELP: &str =
     "start a cluster with `quorate dev`, select one with `quorate ctx use NAME`, or use --servers";
@@ -230,11 +230,8 @@ impl Settings {
 
     /// Like [`connect`](Self::connect); `builder` carries the options that cannot be given as
     /// settings.
-    pub(crate) async fn connect_with(&self, mut builder: ClientBuilder) -> Result<Client, Failure> {
-        self.check_target()?;
-        for (key, (value, _)) in &self.with_known().values {
-            builder = builder.set(key, value);
-        }
+    pub(crate) async fn connect_with(&self, builder: ClientBuilder) -> Result<Client, Failure> {
+        let builder = self.apply(builder)?;
         let client = builder.await.map_err(|error| self.with_source(error))?;
         if let Some(known) = self.known()
             // The client has the answer cached; the call would wait only if the connection is
@@ -245,6 +242,25 @@ impl Settings {
             tracing::debug!(file = %known.path.display(), %error, "cannot record the brokers of the cluster");
         }
         Ok(client)
+    }
+
+    fn apply(&self, builder: ClientBuilder) -> Result<ClientBuilder, Failure> {
+        self.check_target()?;
+        let values = self.with_known().values.into_iter();
+        Ok(values.fold(builder, |builder, (key, (value, _))| {
+            builder.set(&key, &value)
+        }))
+    }
+
+    /// Opens a spool with these settings. Needs no broker.
+    pub(crate) async fn open_spool(
+        &self,
+        directory: &Path,
+        topic: &str,
+        adjust: impl FnOnce(OpenSpool) -> OpenSpool,
+    ) -> Result<Spool, Failure> {
+        let opening = adjust(self.apply(Client::builder())?.spool(directory, topic));
+        opening.await.map_err(|error| self.with_source(error))
     }
 
     /// Connects, runs `work` and closes the connection, so that no broker waits for this client.

@@ -5,7 +5,7 @@ use clap::{ArgAction, Args, Parser, Subcommand};
 use crate::client::settings::{PrivateKey, Target};
 use crate::commands::{
     acl, audit, cert, cluster, completions, ctx, debug, dev, doctor, explain, gateway, get, group,
-    join, manifests, manual, publish, quota, read, sub, topic, work,
+    join, manifests, manual, publish, quota, read, spool, sub, topic, work,
 };
 use crate::input::values;
 use crate::server::serve;
@@ -90,6 +90,9 @@ pub(crate) enum Command {
     Serve(serve::Arguments),
     /// Publish messages
     Pub(publish::Arguments),
+    /// Show and forward the messages that wait in a spool
+    #[command(subcommand)]
+    Spool(spool::Command),
     /// Print new or stored messages of topics
     Sub(sub::Arguments),
     /// Run a command for each message of a work queue

@@ -19,6 +19,7 @@ pub(crate) mod manual;
 pub(crate) mod publish;
 pub(crate) mod quota;
 pub(crate) mod read;
+pub(crate) mod spool;
 pub(crate) mod sub;
 pub(crate) mod topic;
 pub(crate) mod work;

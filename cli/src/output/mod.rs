@@ -4,6 +4,7 @@ pub(crate) mod check;
 pub(crate) mod encoding;
 pub(crate) mod quota_notes;
 pub(crate) mod record_line;
+pub(crate) mod spool_notes;
 
 use std::cell::RefCell;
 use std::io::{BufWriter, IsTerminal, StdoutLock, Write};

@@ -42,10 +42,15 @@ pub(crate) async fn noting_quotas<T>(
 
 /// Bytes per second with a binary unit, such as `20MiB/s` or `19.7MiB/s`.
 pub(crate) fn rate_text(bytes: u64) -> String {
+    format!("{}/s", size_text(bytes))
+}
+
+/// Bytes with a binary unit, such as `20MiB` or `19.7MiB`.
+pub(crate) fn size_text(bytes: u64) -> String {
     let units = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     let fitting = units.into_iter().find(|(_, size)| bytes >= *size);
     match fitting.unwrap_or(("B", 1)) {
-        (unit, size) if bytes.is_multiple_of(size) => format!("{}{unit}/s", bytes / size),
-        (unit, size) => format!("{:.1}{unit}/s", bytes as f64 / size as f64),
+        (unit, size) if bytes.is_multiple_of(size) => format!("{}{unit}", bytes / size),
+        (unit, size) => format!("{:.1}{unit}", bytes as f64 / size as f64),
     }
 }

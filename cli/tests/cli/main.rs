@@ -39,6 +39,7 @@ mod quotas;
 mod readme;
 mod secrets;
 mod service;
+mod spool;
 mod streams;
 mod topics;
 #[cfg(feature = "tools")]

@@ -137,3 +137,26 @@ fn first_program_of_the_manual_runs() {
     let built = compiler(Language::C).build(&file, &[], dir.path());
     assert_eq!(run(&mut broker.command(&built)), "orders/0@0\n");
 }
+
+#[test]
+fn device_continues_where_its_spool_ends() {
+    let (broker, dir) = (TestBroker::new(), support::scratch());
+    let device = example("device.c", &dir);
+    for count in ["30", "100"] {
+        let mut command = broker.command(&device);
+        let status = run(command
+            .arg(dir.path().join("spool"))
+            .args(["readings", count, "7"]));
+        assert!(
+            status.contains(&format!("\"accepted\":{count},\"waiting\":0")),
+            "{status}"
+        );
+    }
+    let printed = run(broker
+        .command(&example("subscribe.c", &dir))
+        .arg("readings"));
+    let values = printed
+        .lines()
+        .map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap());
+    assert!(values.eq(0..100), "{printed}");
+}

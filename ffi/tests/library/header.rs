@@ -7,7 +7,7 @@ use crate::compilers::{C_STANDARDS, CPP_STANDARDS, Language, compilers};
 use crate::support;
 
 /// The source files, in the order of the header.
-const SOURCES: [&str; 19] = [
+const SOURCES: [&str; 20] = [
     "abi.rs",
     "status.rs",
     "failure.rs",
@@ -17,6 +17,7 @@ const SOURCES: [&str; 19] = [
     "client.rs",
     "events.rs",
     "producer.rs",
+    "spool.rs",
     "consumer.rs",
     "group.rs",
     "batch.rs",

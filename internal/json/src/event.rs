@@ -105,7 +105,7 @@ impl From<&InheritedSetting> for InheritedView {
 
 /// An error. Its fields are named like those that the `quorate` command prints.
 #[derive(Debug, Serialize)]
-struct ErrorBody {
+pub(crate) struct ErrorBody {
     code: String,
     kind: &'static str,
     message: String,

@@ -13,6 +13,7 @@ mod outcome;
 mod quota;
 mod receipt;
 mod record;
+mod spool;
 mod time;
 mod topic;
 
@@ -31,6 +32,7 @@ pub use outcome::outcome_name;
 pub use quota::{QuotaListView, QuotaView};
 pub use receipt::ReceiptView;
 pub use record::{HeadersView, PageView, RecordView};
+pub use spool::{RejectedMessageView, SpoolView};
 pub use time::{parse_time, seconds, timestamp};
 pub use topic::{
     AlteredView, CreatedView, DeletedRangeView, DeletedRecordsView, DescriptionView, PartitionView,

@@ -64,7 +64,7 @@ impl Serialize for RecordView<'_> {
 }
 
 /// Exactly one of the two is `Some`: the text or null, or base64 for bytes that are not UTF-8.
-fn text_or_base64(bytes: Option<&[u8]>) -> (Option<Option<&str>>, Option<String>) {
+pub(crate) fn text_or_base64(bytes: Option<&[u8]>) -> (Option<Option<&str>>, Option<String>) {
     match bytes.map(std::str::from_utf8).transpose() {
         Ok(text) => (Some(text), None),
         Err(_) => (None, bytes.map(|bytes| STANDARD.encode(bytes))),
@@ -98,7 +98,8 @@ impl Serialize for HeadersView<'_> {
     }
 }
 
-struct HeaderView<'a>(Option<&'a [u8]>);
+#[derive(Debug)]
+pub(crate) struct HeaderView<'a>(pub(crate) Option<&'a [u8]>);
 
 impl Serialize for HeaderView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -200,6 +200,12 @@ codes! {
     WAIT_TIMEOUT = 0x0809 "WaitTimeout",
     /// Records are missing from a subscription.
     GAP = 0x080A "Gap",
+    /// A spool has no room for more messages.
+    SPOOL_FULL = 0x080B "SpoolFull",
+    /// The files of a spool cannot be used.
+    SPOOL_FILES = 0x080C "SpoolFiles",
+    /// A spool is open already.
+    SPOOL_LOCKED = 0x080D "SpoolLocked",
     /// The broker has a defect.
     INTERNAL = 0x0F01 "Internal",
 }
@@ -246,7 +252,10 @@ impl ErrorCode {
             ErrorClass::Throttled => !matches!(self, Self::QUOTA_EXCEEDED),
             ErrorClass::Data => matches!(self, Self::CORRUPT_BATCH | Self::DATA_UNAVAILABLE),
             ErrorClass::Local => {
-                matches!(self, Self::CONNECT | Self::WOULD_BLOCK | Self::WAIT_TIMEOUT)
+                matches!(
+                    self,
+                    Self::CONNECT | Self::WOULD_BLOCK | Self::WAIT_TIMEOUT | Self::SPOOL_FULL
+                )
             }
             // The network was slow, or either side was starved of CPU time.
             ErrorClass::Fault => matches!(self, Self::FRAME_TIMEOUT),

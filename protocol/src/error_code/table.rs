@@ -222,6 +222,15 @@ const TABLE: &[ErrorInfo] = table! {
     GAP: "records are missing from the subscription",
         cause "Retention removed them before they were read, the subscription skipped them because it was too slow, or the cluster lost them.",
         fix "The error names the missing range and the reason. The subscription continues after the gap. To avoid gaps, raise the retention or process records faster.";
+    SPOOL_FULL: "the spool is full",
+        cause "Its messages take `spool.bytes_max`, or its disk is full, and they are not forwarded fast enough.",
+        fix "`quorate spool status DIR` shows why messages wait. Raise `spool.bytes_max`, free disk space, or set `spool.when_full = drop_oldest`.";
+    SPOOL_FILES: "the files of the spool cannot be used",
+        cause "The directory is missing or not writable, its disk has failed, or a newer version has written the files.",
+        fix "The message names the file. Repair its permissions or its disk, then open the spool again.";
+    SPOOL_LOCKED: "the spool is open already",
+        cause "Only one process at a time can have a spool open. That process forwards its messages.",
+        fix "Give each program its own directory, or stop the other process. `quorate spool status DIR` works beside it.";
     INTERNAL: "the broker has a defect",
         cause "The broker reached a state that should be impossible.",
         fix "Retry a publish only with its original sequence or message id. Report the defect with the log of the broker.";

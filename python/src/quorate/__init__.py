@@ -24,6 +24,7 @@ from quorate._errors import (
     MessageTooLargeError,
     OffsetOutOfRangeError,
     PreconditionFailedError,
+    SpoolFullError,
     TimeoutError,
     UnknownGroupError,
     UnknownTopicError,
@@ -36,13 +37,14 @@ from quorate._message import Message, message_id
 from quorate._position import SubscriptionPosition
 from quorate._producer import CloseReport, Producer
 from quorate._records import Receipt, Record
+from quorate._spool import Spool
 from quorate._subscription import Page, Read, Subscription
 from quorate._table import Table
 
 __version__ = version()
 
 # Messages and tracebacks show the names that programs use.
-_CLASSES = (Client, Group, GroupRecord, Producer, Subscription, Table)
+_CLASSES = (Client, Group, GroupRecord, Producer, Spool, Subscription, Table)
 for _public in (Error, *Error.__subclasses__(), *_CLASSES):
     _public.__module__ = __name__
 
@@ -71,6 +73,8 @@ __all__ = [
     "Receipt",
     "Record",
     "Reject",
+    "Spool",
+    "SpoolFullError",
     "Subscription",
     "SubscriptionPosition",
     "Table",

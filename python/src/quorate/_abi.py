@@ -105,6 +105,9 @@ E_FORKED = -0x0807
 E_ABI_MISMATCH = -0x0808
 E_WAIT_TIMEOUT = -0x0809
 E_GAP = -0x080A
+E_SPOOL_FULL = -0x080B
+E_SPOOL_FILES = -0x080C
+E_SPOOL_LOCKED = -0x080D
 E_INTERNAL = -0x0F01
 
 
@@ -306,6 +309,11 @@ FUNCTIONS: dict[str, tuple[Any, list[Any]]] = {
         [c_void_p, c_char_p, c_void_p, c_int32, POINTER(c_void_p), POINTER(c_void_p)],
     ),
     "quorate_set_log": (c_int32, [c_void_p, c_void_p, c_int32]),
+    "quorate_spool_close": (c_int32, [c_void_p]),
+    "quorate_spool_drain": (c_int32, [c_void_p, c_int32]),
+    "quorate_spool_open": (c_int32, [c_void_p, c_char_p, c_char_p, POINTER(c_void_p)]),
+    "quorate_spool_send": (c_int32, [c_void_p, c_void_p, c_size_t, c_int32, POINTER(c_uint64)]),
+    "quorate_spool_status": (c_int32, [c_void_p, POINTER(c_void_p)]),
     "quorate_status_name": (c_char_p, [c_int32]),
     "quorate_status_retryable": (c_uint8, [c_int32]),
     "quorate_strerror": (c_char_p, [c_int32]),

@@ -25,7 +25,6 @@ from quorate._resource import CLOSE_SECONDS, INTERRUPTED_SECONDS
 from quorate._subscription import Read, Subscription
 from quorate._table import Table
 
-_IDENTITY = ("servers", "ca_file", "cert_file", "key_file")
 # The default of `expect_newest`, which distinguishes an explicit None from no argument.
 _NO_CONDITION: Any = ...
 
@@ -62,7 +61,7 @@ class Client(BaseClient):
     ) -> None:
         super().__init__()
         self._context = context
-        named = dict(zip(_IDENTITY, (servers, ca_file, cert_file, key_file)))
+        named = dict(zip(_options.IDENTITY, (servers, ca_file, cert_file, key_file)))
         self._options = {**_options.of_section("client", {**named, **options}), **(settings or {})}
         # Events that arrived after the task that waited for them was cancelled.
         self._undelivered_events: deque[Json] = deque()
@@ -75,11 +74,7 @@ class Client(BaseClient):
     async def _open(self) -> int:
         def connect() -> int:
             handle = ctypes.c_void_p()
-            with _options.config({}) as config:
-                complete = all(f"client.{key}" in self._options for key in _IDENTITY)
-                if self._context is not None or not complete:
-                    config.load(self._context)
-                config.set(self._options)
+            with _options.client_config(self._context, self._options) as config:
                 _errors.check(waiting.quorate_connect(config.handle, -1, ctypes.byref(handle)))
             return handle.value or 0
 

@@ -100,6 +100,10 @@ class OffsetOutOfRangeError(Error, LookupError):
     """The position is not in the log, or not any more."""
 
 
+class SpoolFullError(Error):
+    """The spool has no room for more messages."""
+
+
 class GapError(Error):
     """Records are missing in a subscription. Iterating it again continues after them."""
 
@@ -125,6 +129,7 @@ _CLASSES: dict[str, type[Error]] = {
     "AuthorizationFailed": AuthorizationError,
     "OffsetOutOfRange": OffsetOutOfRangeError,
     "Gap": GapError,
+    "SpoolFull": SpoolFullError,
 }
 
 

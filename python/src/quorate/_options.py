@@ -26,6 +26,9 @@ Value = Union[
 # A position: `earliest`, `latest`, `tail`, `offset:N`, `time:T`, `last:N`, or a time.
 Position = Union[str, datetime]
 
+# The options of the section `client` that say where and as whom a client connects.
+IDENTITY = ("servers", "ca_file", "cert_file", "key_file")
+
 
 def as_text(value: Value) -> str:
     """The value as the library reads it."""
@@ -98,3 +101,13 @@ def config(options: Mapping[str, Value]) -> Iterator[Config]:
         yield created
     finally:
         quick.quorate_config_free(handle)
+
+
+@contextmanager
+def client_config(context: str | None, options: Mapping[str, Value]) -> Iterator[Config]:
+    """Options on top of a context and the environment, which are not read if they are complete."""
+    with config({}) as created:
+        if context is not None or not all(f"client.{key}" in options for key in IDENTITY):
+            created.load(context)
+        created.set(options)
+        yield created

@@ -12,13 +12,13 @@ may be used from several threads at once. Ctrl-C ends a call that waits.
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
+import weakref
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
-from functools import wraps
-from types import TracebackType
-from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
+from typing import Any, Callable, Literal, TypeVar, overload
 
 from quorate import (
     _admin,
@@ -28,10 +28,12 @@ from quorate import (
     _group_record,
     _handlers,
     _producer,
+    _spool,
     _subscription,
     _table,
 )
 from quorate._arguments import Duration
+from quorate._blocking_resource import _attribute, _Resource, _waiting
 from quorate._errors import Error
 from quorate._group_record import PartitionNotice, PendingBatch
 from quorate._message import Data, Headers, Id, Message
@@ -40,72 +42,11 @@ from quorate._options import Position, Value
 from quorate._portal import Portal, result
 from quorate._position import SubscriptionPosition
 from quorate._records import Receipt, Record
-from quorate._resource import CLOSE_SECONDS, Resource
+from quorate._resource import CLOSE_SECONDS
 from quorate._subscription import Page
 from quorate._unanswered import nack_if_skipped
 
-if TYPE_CHECKING:
-    from typing_extensions import Concatenate, ParamSpec
-
-    P = ParamSpec("P")
-
 T = TypeVar("T")
-Self = TypeVar("Self", bound="_Resource")
-
-
-def _waiting(
-    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate[Any, P], T]:
-    """The same method, with the same arguments, for callers without an event loop."""
-
-    @wraps(method)
-    def wait(self: Any, /, *arguments: P.args, **options: P.kwargs) -> T:
-        returned: T = self._call(method(self._inner, *arguments, **options))
-        return returned
-
-    return wait
-
-
-def _attribute(name: str) -> Any:
-    """An attribute of the asynchronous object that any thread may read."""
-    return property(lambda self: getattr(self._inner, name))
-
-
-class _Resource:
-    """An open resource, which closes at the end of `with`."""
-
-    def __init__(self, portal: Portal, inner: Resource) -> None:
-        self._portal = portal
-        self._inner = inner
-        self._call(inner._ensure_open())
-
-    def _call(self, work: Coroutine[Any, Any, T]) -> T:
-        return self._portal.call(work)
-
-    def _needs_close(self) -> bool:
-        return not (self._inner._closed or self._inner._is_inherited())
-
-    def close(self) -> object:
-        """Frees everything. Closing again does nothing, and neither does it in a forked child."""
-        return self._call(self._inner.close()) if self._needs_close() else None
-
-    def __enter__(self: Self) -> Self:
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        if self._needs_close():
-            self._close_with(self._inner.__aexit__(kind, error, trace))
-
-    def _close_with(self, closing: Coroutine[Any, Any, None]) -> None:
-        self._call(closing)
-
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("quorate.", "quorate.blocking.", 1)
 
 
 class Client(_Resource):
@@ -398,6 +339,58 @@ class Table(_Resource):
         return len(self._inner)
 
     changed = _waiting(_table.Table.changed)
+
+
+class Spool(_Resource):
+    """A directory that accepts messages without a broker; see `quorate.Spool`. Opens at once."""
+
+    _inner: _spool.Spool
+    topic: str = _attribute("topic")
+
+    def __init__(
+        self,
+        directory: str | os.PathLike[str],
+        topic: str,
+        *,
+        context: str | None = None,
+        servers: str | Sequence[str] | None = None,
+        ca_file: Value | None = None,
+        cert_file: Value | None = None,
+        key_file: Value | None = None,
+        settings: Mapping[str, Value] | None = None,
+        **options: Value | None,
+    ) -> None:
+        spool = _spool.Spool(
+            directory,
+            topic,
+            context=context,
+            servers=servers,
+            ca_file=ca_file,
+            cert_file=cert_file,
+            key_file=key_file,
+            settings=settings,
+            **options,
+        )
+        portal = Portal()
+        # Ends the loop of a spool that failed to open, or was never closed.
+        self._stop = weakref.finalize(self, portal.stop)
+        super().__init__(portal, spool)
+
+    send = _waiting(_spool.Spool.send)
+    send_many = _waiting(_spool.Spool.send_many)
+    drain = _waiting(_spool.Spool.drain)
+    status = _waiting(_spool.Spool.status)
+
+    def close(self) -> None:
+        """Flushes and unlocks the directory. Waiting messages stay in it: call `drain` first."""
+        if self._needs_close():
+            self._close_with(self._inner.close())
+
+    def _close_with(self, closing: Coroutine[Any, Any, None]) -> None:
+        try:
+            self._call(closing)
+        finally:
+            self._stop()
 
 
 class GroupRecord(_group_record.GroupRecord):

@@ -7,6 +7,7 @@ use crate::config::group::GroupOptions;
 use crate::config::option_key::OptionKey;
 use crate::config::producer::ProducerOptions;
 use crate::config::read::ReadOptions;
+use crate::config::spool::SpoolOptions;
 use crate::config::subscribe::SubscribeOptions;
 use crate::error::Error;
 
@@ -14,6 +15,7 @@ use crate::error::Error;
 const SECTIONS: &[(&str, &[OptionKey])] = &[
     ("client", ClientOptions::KEYS),
     ("producer", ProducerOptions::KEYS),
+    ("spool", SpoolOptions::KEYS),
     ("subscribe", SubscribeOptions::KEYS),
     ("group", GroupOptions::KEYS),
     ("read", ReadOptions::KEYS),

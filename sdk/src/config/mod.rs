@@ -10,6 +10,7 @@ mod keys;
 mod option_key;
 mod producer;
 mod read;
+mod spool;
 mod subscribe;
 mod topic;
 mod variables;
@@ -19,11 +20,13 @@ pub(crate) use group::GroupOptions;
 pub(crate) use identity_text::{IdentityText, IdentityTexts};
 pub(crate) use producer::ProducerOptions;
 pub(crate) use read::ReadOptions;
+pub(crate) use spool::SpoolOptions;
 pub(crate) use subscribe::SubscribeOptions;
 pub(crate) use topic::TopicOptions;
 
 pub use group::Commit;
 pub use producer::{Compression, Partitioner};
+pub use spool::WhenFull;
 pub use subscribe::{OnTruncated, WhenSlow};
 pub use topic::{Flush, Storage, TopicSettings};
 pub use variables::{Variable, environment_options, option_of_variable};
@@ -37,6 +40,7 @@ use crate::error::{Error, Result};
 pub(crate) struct Options {
     pub(crate) client: ClientOptions,
     pub(crate) producer: ProducerOptions,
+    pub(crate) spool: SpoolOptions,
     pub(crate) subscribe: SubscribeOptions,
     pub(crate) group: GroupOptions,
     pub(crate) read: ReadOptions,
@@ -51,6 +55,7 @@ impl Options {
         let set = match section {
             "client" => self.client.set(key, value),
             "producer" => self.producer.set(key, value),
+            "spool" => self.spool.set(key, value),
             "subscribe" => self.subscribe.set(key, value),
             "group" => self.group.set(key, value),
             "read" => self.read.set(key, value),

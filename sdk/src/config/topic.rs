@@ -162,7 +162,7 @@ impl TopicOptions {
 }
 
 /// Reads `batch` or `interval:50ms`.
-fn flush(text: &str) -> Result<Flush, String> {
+pub(super) fn flush(text: &str) -> Result<Flush, String> {
     if text == "batch" {
         return Ok(Flush::Batch);
     }

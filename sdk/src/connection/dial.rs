@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use quorate_protocol::{
     Bounded, ClusterId, ErrorClass, ErrorCode, FEATURE_CALLERS, FEATURE_CERTIFICATES,
-    FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, Hello, HelloAck,
-    HelloReject, InstanceId, Kind, Limits, PROTOCOL_VERSION, Text,
+    FEATURE_CLUSTER_ID, FEATURE_FAILING_JOBS, FEATURE_PATTERNS, FEATURE_QUOTAS, FEATURE_SPOOLS,
+    Hello, HelloAck, HelloReject, InstanceId, Kind, Limits, PROTOCOL_VERSION, Text,
 };
 use rustls::crypto::CryptoProvider;
 use tokio::sync::mpsc;
@@ -332,6 +332,7 @@ impl Dialer {
                 | FEATURE_FAILING_JOBS
                 | FEATURE_CALLERS
                 | FEATURE_QUOTAS
+                | FEATURE_SPOOLS
                 | FEATURE_CLUSTER_ID,
             sdk: Text::clipped(SDK),
             client_name: Text::clipped(&self.options.client_id),

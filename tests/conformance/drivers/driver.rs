@@ -2,6 +2,8 @@
 //!
 //! The runtime has a thread of its own, so every answer is given from a thread outside of it.
 
+mod spool_driver;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
@@ -29,6 +31,9 @@ fn main() -> Result<()> {
     let handle = runtime.handle().clone();
     std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
 
+    if std::env::args().nth(1).as_deref() == Some("--spool") {
+        return spool_driver::run(&handle);
+    }
     let client = handle.block_on(Client::from_env())?;
     let group = handle.block_on(join(&client))?;
     let mut driver = Driver {

@@ -9,7 +9,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack
 from functools import partial
@@ -24,6 +24,8 @@ from runner.member import Joining, Member
 from runner.play import Play
 from runner.process import Failure
 from runner.scenario import ROOT, SUITE, Client, Scenario, gaps, load_clients, load_scenarios
+from runner.spool_client import CommandSpool, LibrarySpool, Open
+from runner.spool_play import CLIENTS, SpoolPlay, SpoolScenario, load_spool_scenarios
 
 Start = Callable[[Joining], Member]
 
@@ -36,12 +38,14 @@ def parse_arguments(clients: list[Client]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/conformance/run", description=__doc__)
     add = parser.add_argument
     add("filters", nargs="*", metavar="TEXT", help="only scenarios whose FILE/NAME/ORDER has this")
-    add("--client", action="append", choices=[each.name for each in clients], help="only this one")
+    names = {*(each.name for each in clients), *CLIENTS}
+    add("--client", action="append", choices=sorted(names), help="only this one")
     add("--broker", type=Path, default=debug / "quorate", help="the program `quorate`")
     add("--library", type=Path, default=debug / "libquorate.so", help="for C and Python")
     add("--rust-driver", type=Path, default=debug / "examples/conformance-driver")
     add("--jobs", type=int, default=6, help="scenarios of each client at a time")
     add("--repeat", type=int, default=1, help="play each so often, to find rare failures")
+    add("--full", action="store_true", help="spool/crashes at its full size, which takes minutes")
     add("--verbose", action="store_true", help="also print each scenario that passes")
     add("--check", action="store_true", help="only check the coverage and its page")
     return parser.parse_args()
@@ -53,30 +57,62 @@ def built(path: Path) -> Path:
     return path.resolve()
 
 
+def compile_driver(name: str, arguments: argparse.Namespace, directory: Path, *flags: str) -> Path:
+    # The name under which a program looks for the library.
+    library, driver = directory / "libquorate.so.0", directory / name
+    if not library.exists():
+        library.symlink_to(built(arguments.library))
+    command = [os.environ.get("CC", "cc"), "-std=c11", "-Wall", "-Wextra", "-Werror", *flags]
+    command += [f"-I{ROOT}/include", f"{SUITE}/drivers/{name}.c", str(library)]
+    subprocess.run([*command, "-o", driver], check=True)
+    return driver
+
+
+def python_environment(arguments: argparse.Namespace, directory: Path) -> dict[str, str]:
+    environment = {
+        "QUORATE_LIBRARY": str(built(arguments.library)),
+        "PYTHONPATH": str(ROOT / "python/src"),
+        # Compiled once for all programs, and not into the source tree.
+        "PYTHONPYCACHEPREFIX": str(directory / "bytecode"),
+        "PYTHONDONTWRITEBYTECODE": "",
+    }
+    subprocess.run([sys.executable, "-c", "import quorate"], env=environment, check=True)
+    return environment
+
+
+def prepare_spool(client: str, arguments: argparse.Namespace, directory: Path) -> Open:
+    """Builds what the client needs. Returns the function that opens a spool with it."""
+    driver: list[object]
+    match client:
+        case "pub":
+            return partial(CommandSpool, built(arguments.broker))
+        case "rust":
+            driver, own = [built(arguments.rust_driver), "--spool"], {}
+        case "c":
+            sanitized = "-fsanitize=address,undefined", "-fno-sanitize-recover=all"
+            driver = [compile_driver("spool_driver", arguments, directory, *sanitized)]
+            own = {"LD_LIBRARY_PATH": str(directory)}
+        case _:
+            driver = [sys.executable, SUITE / "drivers/spool_driver.py", client]
+            own = python_environment(arguments, directory)
+
+    def open_spool(spool: Path, topic: str, environment: Mapping[str, str]) -> LibrarySpool:
+        return LibrarySpool(driver, spool, topic, {**environment, **own})
+
+    return open_spool
+
+
 def prepare(client: str, arguments: argparse.Namespace, directory: Path) -> Start:
     """Builds what the client needs. Returns the function that starts one of its members."""
     match client:
         case "rust":
             return partial(LibraryMember, [built(arguments.rust_driver)], {})
         case "c":
-            # The name under which a program looks for the library.
-            library, driver = directory / "libquorate.so.0", directory / "driver"
-            library.symlink_to(built(arguments.library))
-            command = [os.environ.get("CC", "cc"), "-std=c11", "-Wall", "-Wextra", "-Werror"]
-            command += [f"-I{ROOT}/include", f"{SUITE}/drivers/driver.c", str(library)]
-            subprocess.run([*command, "-o", driver], check=True)
+            driver = compile_driver("driver", arguments, directory)
             return partial(LibraryMember, [driver], {"LD_LIBRARY_PATH": str(directory)})
         case "asyncio" | "blocking":
-            environment = {
-                "QUORATE_LIBRARY": str(built(arguments.library)),
-                "PYTHONPATH": str(ROOT / "python/src"),
-                # Compiled once for all members, and not into the source tree.
-                "PYTHONPYCACHEPREFIX": str(directory / "bytecode"),
-                "PYTHONDONTWRITEBYTECODE": "",
-            }
-            subprocess.run([sys.executable, "-c", "import quorate"], env=environment, check=True)
             python = [sys.executable, SUITE / "drivers/driver.py", client]
-            return partial(LibraryMember, python, environment)
+            return partial(LibraryMember, python, python_environment(arguments, directory))
         case "work" | "sub":
             return partial(WorkMember if client == "work" else SubMember, built(arguments.broker))
         case _:
@@ -89,14 +125,19 @@ def data_directory() -> Path | None:
     return MEMORY if MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 4 << 30 else None
 
 
-def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -> int:
+def play_all(
+    plays: list[tuple[Scenario | SpoolScenario, str]], arguments: argparse.Namespace
+) -> int:
     """Returns how many have failed."""
     with ExitStack() as stack:
         temporary = partial(tempfile.TemporaryDirectory, prefix="conformance-")
         directory = Path(stack.enter_context(temporary()))
         data = Path(stack.enter_context(temporary(dir=data_directory())))
         clients = {client for _, client in plays}
-        starts = {client: prepare(client, arguments, directory) for client in clients}
+        of_spools = {client for it, client in plays if isinstance(it, SpoolScenario)}
+        of_groups = {client for it, client in plays if isinstance(it, Scenario)}
+        opens = {client: prepare_spool(client, arguments, directory) for client in of_spools}
+        starts = {client: prepare(client, arguments, directory) for client in of_groups}
         quorate = built(arguments.broker)
         # One broker for all would be busy with hundreds of topics and groups, in a debug build.
         shared = {}
@@ -105,14 +146,19 @@ def play_all(plays: list[tuple[Scenario, str]], arguments: argparse.Namespace) -
             stack.callback(shared[client].stop)
         cancelled = threading.Event()
 
-        def play(number: int, scenario: Scenario, client: str) -> tuple[bool, str]:
+        def play(number: int, scenario: Scenario | SpoolScenario, client: str) -> tuple[bool, str]:
             if cancelled.is_set():
                 return False, ""
             began, cluster = time.monotonic(), shared[client]
             try:
                 if scenario.brokers > 1:
-                    cluster = Cluster(quorate, data / str(number), scenario.brokers)
-                Play(scenario, cluster, starts[client], f"p{number}-").run(cancelled.is_set)
+                    respawn = "100ms" if isinstance(scenario, SpoolScenario) else "0"
+                    cluster = Cluster(quorate, data / str(number), scenario.brokers, respawn)
+                if isinstance(scenario, SpoolScenario):
+                    spool = data / f"spool-{number}"
+                    SpoolPlay(cluster, opens[client], spool, full=arguments.full).run(scenario)
+                else:
+                    Play(scenario, cluster, starts[client], f"p{number}-").run(cancelled.is_set)
             except Failure as failure:
                 return False, f"FAILED {scenario} --client {client}\n    {failure}"
             finally:
@@ -154,13 +200,22 @@ def main() -> int:
         for client in clients
         if client.name in (arguments.client or [client.name])
     ]
+    plays: list[tuple[Scenario | SpoolScenario, str]]
     plays = [(client.adapt(it), client.name) for it, client in chosen if not client.reasons(it)]
+    impossible = len(chosen) - len(plays)
+    plays += [
+        (scenario, client)
+        for scenario in load_spool_scenarios()
+        if any(text in str(scenario) for text in arguments.filters or [""])
+        for client in CLIENTS
+        if client in (arguments.client or CLIENTS)
+    ]
     if not plays:
         sys.exit("these clients can play no scenario of this name; see docs/reference/clients.md")
     failed = play_all(plays * arguments.repeat, arguments)
     print(
         f"conformance: {len(plays) * arguments.repeat - failed} passed, {failed} failed,"
-        f" {len(chosen) - len(plays)} not possible, in {time.monotonic() - began:.0f} s"
+        f" {impossible} not possible, in {time.monotonic() - began:.0f} s"
     )
     return 1 if failed or problems else 0
 

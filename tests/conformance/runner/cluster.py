@@ -3,7 +3,9 @@
 import http.client
 import json
 import os
+import signal
 import ssl
+import subprocess
 import time
 from pathlib import Path
 from typing import Any
@@ -25,7 +27,8 @@ class Refused(Failure):
 class Cluster:
     """Runs `quorate dev` on free ports, with data and context in a new directory."""
 
-    def __init__(self, quorate: Path, directory: Path, brokers: int) -> None:
+    def __init__(self, quorate: Path, directory: Path, brokers: int, respawn: str = "0") -> None:
+        self._quorate = quorate
         inherited = os.environ.items()
         self.environment = {
             name: value for name, value in inherited if not name.startswith("QUORATE_")
@@ -33,7 +36,8 @@ class Cluster:
         self.environment["XDG_CONFIG_HOME"] = str(directory / "config")
         for limit in ("CONNECT", "REQUEST"):
             self.environment[f"QUORATE_CLIENT__{limit}_TIMEOUT_MS"] = str(int(DEADLINE_S * 1000))
-        command = [quorate, "dev", "--json", "--base-port", 0, "--respawn", 0, "--nodes", brokers]
+        command = [quorate, "dev", "--json", "--base-port", 0, "--respawn", respawn]
+        command += ["--nodes", brokers]
         # As in production, publishing creates no topic.
         command += ["--set", "limits.auto_create_partitions=0"]
         self._process = Process([*command, "--data", directory / "data"], self.environment)
@@ -45,6 +49,24 @@ class Cluster:
         self.brokers: list[dict[str, Any]] = ready["brokers"]
         self.authorization = f"Bearer {ready['gateway_token']}"
         self.tls = ssl.create_default_context(cafile=ready["ca_file"])
+
+    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """Runs a command of `quorate` with this cluster."""
+        command = [str(self._quorate), *arguments]
+        return subprocess.run(
+            command, env=self.environment, capture_output=True, text=True, check=False
+        )
+
+    def crash(self, broker_id: int) -> None:
+        """Kills a broker of a cluster with `respawn`, and waits until it was started again."""
+        broker = self.brokers[broker_id - 1]
+        os.kill(broker["pid"], signal.SIGKILL)
+        while (line := self._process.line(DEADLINE_S)) is not None:
+            event = json.loads(line)
+            if event["event"] == "broker_start" and event["name"] == broker["name"]:
+                broker["pid"] = event["pid"]
+                return
+        raise Failure(f"{broker['name']} is not started again")
 
     def stop(self) -> None:
         self._process.terminate()

@@ -4,6 +4,7 @@ import os
 from itertools import groupby
 
 from runner.scenario import ROOT, Client, Scenario
+from runner.spool_play import CLIENTS, load_spool_scenarios
 
 PAGE = ROOT / "docs/reference/clients.md"
 MARKER = "<!-- The rest is generated: cargo xtask generate clients -->\n"
@@ -36,6 +37,9 @@ def _tables(scenarios: list[Scenario], clients: list[Client]) -> str:
         lacks = {what for client in having for what, why in client.lacks.items() if why == reason}
         listed = ", ".join(what if " " in what else f"`{what}`" for what in sorted(lacks))
         lines += [f"| {number} | {titles} | {reason} | {listed} |"]
+    lines += ["", "## Spools", "", "The HTTP gateway has no [spool](../guides/spool.md).", ""]
+    lines += [f"| scenario | {' | '.join(CLIENTS.values())} |", "|---" * (1 + len(CLIENTS)) + "|"]
+    lines += [f"| {each.says} |{' yes |' * len(CLIENTS)}" for each in load_spool_scenarios()]
     return "\n".join(lines) + "\n"
 
 

@@ -3,6 +3,7 @@
 mod lines;
 mod pipeline;
 mod source;
+mod spooling;
 mod template;
 
 use std::path::PathBuf;
@@ -14,6 +15,7 @@ use crate::client::settings;
 use crate::client::settings::{PrivateKey, Settings, Target};
 use crate::commands::publish::pipeline::{Outcomes, Pipeline};
 use crate::commands::publish::source::ValueSource;
+use crate::commands::publish::spooling::SpoolTarget;
 use crate::commands::publish::template::Template;
 use crate::failure::{Exit, Failure};
 use crate::input::values;
@@ -94,6 +96,13 @@ pub(crate) struct Arguments {
     /// When a message counts as acknowledged: quorum, leader or none [default: the topic's setting]
     #[arg(long, value_name = "LEVEL")]
     ack: Option<String>,
+    /// Write the messages to this directory, which needs no broker, and forward them exactly once. Exit status 0 means that all are
+    /// on the disk; a warning says how many still wait
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["expect_end", "expect_newest", "ack"])]
+    spool: Option<PathBuf>,
+    /// After the last message, forward the spool for at most this long [default: while a broker answers]
+    #[arg(long, value_name = "TIME", value_parser = values::duration, requires = "spool")]
+    drain_timeout: Option<Duration>,
 }
 
 impl Arguments {
@@ -139,7 +148,10 @@ fn check_overflow(duration: Option<Duration>, option: &str) -> Result<Option<Dur
 
 /// Publishes all messages and prints their receipts in order.
 pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
-    logging::start_client(invocation.verbose);
+    match arguments.spool {
+        Some(_) => logging::start_member(invocation.verbose, invocation.output.is_json()),
+        None => logging::start_client(invocation.verbose),
+    }
     let source = arguments.source()?;
     let template = Template {
         single: arguments.is_single(),
@@ -167,6 +179,14 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         template,
         rate: arguments.rate,
     };
+    if let Some(directory) = arguments.spool {
+        let target = SpoolTarget {
+            directory,
+            topic: arguments.topic,
+            drain_timeout: arguments.drain_timeout,
+        };
+        return runtime::run(target.publish(pipeline, &settings, &invocation.output));
+    }
     runtime::run(publish(arguments.topic, pipeline, settings, invocation))
 }
 

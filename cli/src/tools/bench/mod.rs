@@ -3,6 +3,7 @@
 mod cluster;
 mod files;
 mod progress;
+mod spool;
 mod summary;
 mod worker;
 
@@ -130,6 +131,12 @@ pub(crate) struct Arguments {
     /// Smallest change in percent that counts as a difference
     #[arg(long, value_name = "PERCENT", default_value_t = 10.0)]
     threshold: f64,
+    /// For `pub`: measure how fast a spool in this directory accepts `--messages` [default: 256 MiB] and forwards them, compared
+    /// with a producer
+    #[arg(long, value_name = "DIR", conflicts_with_all = [
+        "processes", "producers", "consumers", "rate", "duration", "warmup", "ack", "in_flight", "repeat", "skeleton", "against", "out", "hdr", "html", "compare", "ids",
+    ])]
+    spool: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -195,6 +202,9 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     logging::start_client(invocation.verbose);
     let old = arguments.compare.as_deref().map(files::load).transpose()?;
     let params = arguments.params();
+    if let Some(directory) = &arguments.spool {
+        return spool::run(arguments, directory, invocation);
+    }
     params.validate()?;
     arguments.check_skeleton(&params)?;
     arguments.check_links()?;
@@ -222,16 +232,28 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
 }
 
 impl Arguments {
-    /// Starts a temporary cluster with `--nodes`, and makes all runs.
+    /// Makes all runs.
     async fn measure(
         &self,
         params: &Params,
         invocation: &Invocation,
     ) -> Result<Option<Run>, Failure> {
+        let repeating = async |settings: &Settings, cluster: Option<&mut BenchCluster>| {
+            self.repeat_on(settings, cluster, params, invocation).await
+        };
+        let runs = self.with_cluster(params, invocation, repeating).await?;
+        Ok(quorate_bench::middle(runs))
+    }
+
+    /// Runs `work` with the cluster of the context, or with a temporary one.
+    async fn with_cluster<T>(
+        &self,
+        params: &Params,
+        invocation: &Invocation,
+        work: impl AsyncFnOnce(&Settings, Option<&mut BenchCluster>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let Some(nodes) = self.nodes else {
-            let settings = self.settings(invocation)?;
-            let runs = self.repeat_on(&settings, None, params, invocation).await?;
-            return Ok(quorate_bench::middle(runs));
+            return work(&self.settings(invocation)?, None).await;
         };
         let overrides = self.overrides(params, invocation);
         let mut stop = Stop::listen()?;
@@ -239,16 +261,14 @@ impl Arguments {
         let settings = cluster.settings(&overrides);
         let running = async {
             cluster.start().await?;
-            self.repeat_on(&settings, Some(&mut cluster), params, invocation)
-                .await
+            work(&settings, Some(&mut cluster)).await
         };
-        let runs = tokio::select! {
-            runs = running => runs,
+        let done = tokio::select! {
+            done = running => done,
             () = stop.requested() => Err(Failure::silent(Exit::Interrupted)),
         };
         let stopped = cluster.stop().await;
-        let runs = runs.and_then(|runs| stopped.map(|()| runs))?;
-        Ok(quorate_bench::middle(runs))
+        done.and_then(|done| stopped.map(|()| done))
     }
 
     async fn repeat_on(

@@ -71,9 +71,33 @@ static void look_up(quorate::client &client) {
   CHECK(prices.size() == 1 && prices.records().size() == 1);
 }
 
+static void spool_readings(quorate::client &client) {
+  const std::string dir = std::string(std::getenv("XDG_CONFIG_HOME")) + "/spool";
+  quorate::spool spool(dir.c_str(), "readings");
+  CHECK(spool.send(quorate::message("a")) == 0);
+  CHECK(spool.send_all({quorate::message("b"), quorate::message("c").key("k")}) == 1);
+  CHECK(spool.accepted() == 3 && spool.drain());
+  CHECK(spool.status().find("\"waiting\":0") != std::string::npos);
+  CHECK(client.subscribe("readings", {{"subscribe.from", "offset:2"}}).next()[0].payload() == "c");
+
+  quorate_spool_t *const handle = spool.get(), *other = nullptr;
+  IS(quorate_spool_open(nullptr, dir.c_str(), "readings", &other), QUORATE_E_SPOOL_LOCKED);
+  IS(quorate_spool_open(nullptr, nullptr, "readings", &other), QUORATE_E_INVALID_ARGUMENT);
+  IS(quorate_spool_send(handle, nullptr, 1, 0, nullptr), QUORATE_E_INVALID_ARGUMENT);
+  IS(quorate_spool_status(handle, nullptr), QUORATE_E_INVALID_ARGUMENT);
+  spool.close();
+  IS(quorate_spool_drain(handle, 0), QUORATE_E_CLOSED);
+  IS(quorate_spool_close(handle), QUORATE_E_CLOSED);
+
+  // Without options it knows no broker.
+  quorate::spool offline(dir.c_str(), "readings", quorate::config());
+  CHECK(offline.send(quorate::message("d")) == 3 && !offline.drain(0ms) && !offline.drain(1ms));
+}
+
 int main() {
   quorate::client client;
   run_in_threads(client);
   answer_by_hand(client);
   look_up(client);
+  spool_readings(client);
 }

@@ -1,0 +1,199 @@
+//! Spools with a complete broker: one test for each failure in docs/guides/spool.md.
+
+mod addresses;
+mod cluster;
+mod files;
+mod identities;
+mod simulated;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use quorate::{Client, ClientBuilder, End, Message, OpenSpool, Record, Spool, SpoolStatus, Start};
+use quorate_broker::Broker;
+
+use crate::sdk::connect;
+use crate::world::{PATIENCE, Site, within};
+
+const TOPIC: &str = "readings";
+
+/// A broker with the topic, and a directory for a spool.
+struct Station {
+    site: Site,
+    broker: Broker,
+    admin: Client,
+    dir: PathBuf,
+}
+
+impl Station {
+    async fn new(partitions: u32) -> Self {
+        Self::at(Site::new(), partitions).await
+    }
+
+    async fn at(site: Site, partitions: u32) -> Self {
+        let broker = site.start().await;
+        let admin = connect(&site, broker.client_address()).await;
+        let dir = site.data_dir().with_file_name("spool");
+        let station = Self {
+            site,
+            broker,
+            admin,
+            dir,
+        };
+        station.create_topic(partitions).await;
+        station
+    }
+
+    async fn create_topic(&self, partitions: u32) {
+        let create = self
+            .admin
+            .admin()
+            .create_topic(TOPIC)
+            .partitions(partitions);
+        within(create).await.unwrap();
+    }
+
+    /// A client with the certificate in a directory.
+    fn client_of(&self, identity: &Path) -> ClientBuilder {
+        Client::builder()
+            .servers(&self.broker.client_address().to_string())
+            .ca_file(identity.join("ca.pem"))
+            .cert_file(identity.join("cert.pem"))
+            .key_file(identity.join("key.pem"))
+    }
+
+    /// The administrator's client.
+    fn client(&self) -> ClientBuilder {
+        self.client_of(self.site.admin_files().1.parent().unwrap())
+    }
+
+    fn online(&self) -> OpenSpool {
+        self.client().spool(&self.dir, TOPIC)
+    }
+
+    fn offline(&self) -> OpenSpool {
+        offline(&self.dir)
+    }
+
+    /// The records of the topic. Those of each partition are in order.
+    async fn records(&self) -> Vec<Record> {
+        records(&self.admin).await
+    }
+
+    /// The numbers in the topic, sorted. Checks that each partition has them in order.
+    async fn numbers(&self) -> Vec<u64> {
+        let mut last = BTreeMap::new();
+        let records = self.records().await;
+        for record in &records {
+            let before = last.insert(record.partition, number(record));
+            assert!(
+                before < Some(number(record)),
+                "{before:?} before {record:?}"
+            );
+        }
+        sorted(&records)
+    }
+
+    /// Forwards these messages, and leaves the directory as a process does that is killed before it has saved its progress. Returns
+    /// how many wait according to the directory.
+    async fn forward_and_kill(&self, client: ClientBuilder, numbers: Range<u64>) -> u64 {
+        accept(self.offline(), numbers).await;
+        let spool = within(client.spool(&self.dir, TOPIC)).await.unwrap();
+        spool.drain(PATIENCE).await.unwrap();
+        let killed = DirectoryCopy::of(&self.dir);
+        spool.close().await.unwrap();
+        killed.restore(&self.dir);
+        Spool::inspect(&self.dir).unwrap().waiting
+    }
+}
+
+/// The files of a directory at one time.
+struct DirectoryCopy(BTreeMap<String, Vec<u8>>);
+
+impl DirectoryCopy {
+    fn of(dir: &Path) -> Self {
+        let entries = fs::read_dir(dir).unwrap().map(Result::unwrap);
+        let read = |entry: fs::DirEntry| {
+            Some((
+                entry.file_name().into_string().unwrap(),
+                fs::read(entry.path()).ok()?,
+            ))
+        };
+        Self(entries.filter_map(read).collect())
+    }
+
+    fn restore(&self, dir: &Path) {
+        if dir.exists() {
+            fs::remove_dir_all(dir).unwrap();
+        }
+        fs::create_dir(dir).unwrap();
+        for (name, bytes) in &self.0 {
+            fs::write(dir.join(name), bytes).unwrap();
+        }
+    }
+}
+
+/// A spool whose client knows no broker.
+fn offline(dir: &Path) -> OpenSpool {
+    Client::builder().spool(dir, TOPIC)
+}
+
+fn message(number: u64) -> Message {
+    Message::new(format!("{number:08}")).key(format!("sensor-{}", number % 16))
+}
+
+fn number(record: &Record) -> u64 {
+    record.text().unwrap().parse().unwrap()
+}
+
+fn sorted(records: &[Record]) -> Vec<u64> {
+    let mut numbers: Vec<_> = records.iter().map(number).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+async fn records(client: &Client) -> Vec<Record> {
+    let subscribe = client
+        .subscribe(TOPIC)
+        .from(Start::Earliest)
+        .until(End::Tail);
+    let mut subscription = within(subscribe).await.unwrap();
+    let mut records = Vec::new();
+    while let Some(record) = within(subscription.next()).await {
+        records.push(record.unwrap());
+    }
+    records
+}
+
+/// Opens a spool, sends these messages, and closes it.
+async fn accept(opening: OpenSpool, numbers: Range<u64>) {
+    let spool = within(opening).await.unwrap();
+    spool.send_all(numbers.map(message)).await.unwrap();
+    spool.close().await.unwrap();
+}
+
+/// The same, and forwards everything.
+async fn forward(opening: OpenSpool, numbers: Range<u64>) -> SpoolStatus {
+    let spool = within(opening).await.unwrap();
+    spool.send_all(numbers.map(message)).await.unwrap();
+    spool.drain(PATIENCE).await.unwrap();
+    spool.close().await.unwrap();
+    spool.status().await.unwrap()
+}
+
+/// Dropped, rejected, damaged, maybe repeated, and lost by the cluster.
+fn exceptions(status: &SpoolStatus) -> [u64; 5] {
+    [
+        status.dropped,
+        status.rejected,
+        status.damaged,
+        status.maybe_repeated,
+        status.lost_by_cluster,
+    ]
+}
+
+fn all(numbers: Range<u64>) -> Vec<u64> {
+    numbers.collect()
+}

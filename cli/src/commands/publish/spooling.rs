@@ -1,0 +1,205 @@
+//! `quorate pub --spool`: writes the messages to a spool, then forwards it while a broker answers.
+
+use std::path::PathBuf;
+use std::pin::pin;
+use std::time::Duration;
+
+use quorate::{ErrorCode, Message, Spool};
+use quorate_json::SpoolView;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+
+use crate::client::settings::Settings;
+use crate::commands::publish::pipeline::Pipeline;
+use crate::failure::{Exit, Failure};
+use crate::output::Output;
+use crate::output::encoding::counted;
+use crate::output::spool_notes::{warn_of_exceptions, warn_of_waiting};
+use crate::process::clock;
+use crate::process::signals::Stop;
+
+/// The most bytes that are read ahead while the spool flushes. They are written with one call.
+const AHEAD_BYTES: u64 = 1 << 20;
+/// What a message takes besides its value, key and headers.
+const MESSAGE_BYTES: usize = 128;
+/// How often the end of the command checks for progress.
+const PROGRESS_WAIT: Duration = Duration::from_millis(250);
+/// Without progress, it ends after this long if no broker is reachable...
+const OFFLINE_WAIT: Duration = Duration::from_secs(2);
+/// ...and otherwise after this long.
+const STALLED_WAIT: Duration = Duration::from_secs(15);
+
+/// A message that was read, with its index and its share of the bytes that may be read ahead.
+type ReadMessage<'a> = (u64, Message, SemaphorePermit<'a>);
+
+/// The spool of a `pub` command.
+#[derive(Debug)]
+pub(super) struct SpoolTarget {
+    pub(super) directory: PathBuf,
+    pub(super) topic: String,
+    pub(super) drain_timeout: Option<Duration>,
+}
+
+impl SpoolTarget {
+    /// Waiting messages do not change the exit status: a script that took it for a failure would publish them again.
+    pub(super) async fn publish(
+        self,
+        pipeline: Pipeline,
+        settings: &Settings,
+        output: &Output,
+    ) -> Result<Exit, Failure> {
+        let mut stop = Stop::listen()?;
+        let spool = settings
+            .open_spool(&self.directory, &self.topic, |opening| opening)
+            .await?;
+        let before = spool.status().await?;
+        let mut ended = accept(pipeline, &spool, before.bytes_max, output, &mut stop).await;
+        if matches!(ended, Ok(Exit::Done | Exit::Partly)) {
+            let limit = self.drain_timeout.unwrap_or(Duration::MAX);
+            tokio::select! {
+                _ = tokio::time::timeout(limit, drain_while_answered(&spool)) => {}
+                () = stop.requested() => ended = Ok(Exit::Interrupted),
+            }
+        }
+        let closed = spool.close().await;
+        let now = spool.status().await?;
+        let accepted = now.accepted.saturating_sub(before.accepted);
+        let has_lost = warn_of_exceptions(output, &self.directory, &before, &now);
+        warn_of_waiting(output, &self.directory, &now);
+        if output.is_json() {
+            output.object(&SpoolView::from(&now))?;
+        }
+        let waits = if now.waiting == 0 {
+            ", nothing waits"
+        } else {
+            ""
+        };
+        let messages = counted(accepted, "message");
+        output.note(format_args!("{messages} accepted by the spool{waits}"));
+        match ended.and_then(|exit| Ok(closed.map(|()| exit)?)) {
+            Err(failure) if accepted > 0 => {
+                output.failure(&failure.with_cause(format!("accepted before: {messages}")));
+                Ok(Exit::Partly)
+            }
+            Ok(Exit::Done) if has_lost => Ok(Exit::Partly),
+            Ok(Exit::Partly) if accepted == 0 => Ok(Exit::Failed),
+            ended => ended,
+        }
+    }
+}
+
+/// Writes the messages until the input ends or a signal arrives. Then it writes what it has read, unless another signal arrives.
+async fn accept(
+    pipeline: Pipeline,
+    spool: &Spool,
+    bytes_max: u64,
+    output: &Output,
+    stop: &mut Stop,
+) -> Result<Exit, Failure> {
+    let ahead = u32::try_from(AHEAD_BYTES.min(bytes_max / 8)).unwrap_or(u32::MAX);
+    let room = Semaphore::new(ahead as usize);
+    let (queue, read) = mpsc::channel(ahead as usize / MESSAGE_BYTES);
+    let mut writing = pin!(write_all(spool, read, output));
+    let input = tokio::select! {
+        written = &mut writing => return written,
+        input = read_all(pipeline, queue, (&room, ahead), output) => input.map(|()| None),
+        () = stop.requested() => Ok(Some(Exit::Interrupted)),
+    };
+    tokio::select! {
+        written = writing => written.and_then(|exit| Ok(input?.unwrap_or(exit))),
+        () = stop.requested() => Ok(Exit::Interrupted),
+    }
+}
+
+async fn read_all<'a>(
+    mut pipeline: Pipeline,
+    queue: mpsc::Sender<ReadMessage<'a>>,
+    (room, ahead): (&'a Semaphore, u32),
+    output: &Output,
+) -> Result<(), Failure> {
+    let (template, start) = (&pipeline.template, clock::now());
+    let headers = template
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len() + 8);
+    let common =
+        MESSAGE_BYTES + template.key.as_ref().map_or(0, String::len) + headers.sum::<usize>();
+    for index in 0.. {
+        let Some(value) = pipeline.source.next().await? else {
+            break;
+        };
+        for artifact in pipeline.source.take_artifacts() {
+            output.remark(
+                &artifact.to_string(),
+                "add --windows-text to convert the text",
+            );
+        }
+        if let Some(rate) = pipeline.rate {
+            tokio::time::sleep_until(start + rate.due(index)).await;
+        }
+        // A large message takes all the room, and so is written alone.
+        let bytes = u32::try_from(common + value.len()).unwrap_or(u32::MAX);
+        let Ok(share) = room.acquire_many(bytes.min(ahead)).await else {
+            break;
+        };
+        let message = template.message(index, value, clock::wall);
+        if queue.send((index, message, share)).await.is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// A message that is too large is reported and left out. Any other error ends the command.
+async fn write_all(
+    spool: &Spool,
+    mut read: mpsc::Receiver<ReadMessage<'_>>,
+    output: &Output,
+) -> Result<Exit, Failure> {
+    let (mut exit, mut group) = (Exit::Done, Vec::new());
+    while read.recv_many(&mut group, usize::MAX).await > 0 {
+        let (first, count) = (group.first().map_or(0, |(index, ..)| *index), group.len());
+        match spool
+            .send_all(group.drain(..).map(|(_, message, _)| message))
+            .await
+        {
+            Ok(_) => {}
+            Err(error) if count == 1 && error.code() == ErrorCode::BATCH_TOO_LARGE => {
+                output.failure(&Failure::from(error).with_index(first));
+                exit = Exit::Partly;
+            }
+            Err(error) => return Err(Failure::from(error).with_index(first)),
+        }
+    }
+    Ok(exit)
+}
+
+/// Returns when nothing waits, the spool is blocked, or it makes no progress.
+async fn drain_while_answered(spool: &Spool) {
+    let (mut waiting, mut since) = (u64::MAX, clock::now());
+    while spool
+        .drain(PROGRESS_WAIT)
+        .await
+        .is_err_and(|error| error.code() == ErrorCode::WAIT_TIMEOUT)
+    {
+        // The caller reads the status again, and reports an error.
+        let Ok(status) = spool.status().await else {
+            return;
+        };
+        if status.waiting < waiting {
+            (waiting, since) = (status.waiting, clock::now());
+        }
+        let is_offline = status
+            .error
+            .is_some_and(|error| error.code() == ErrorCode::CONNECT);
+        if status.blocked
+            || clock::since(since)
+                >= if is_offline {
+                    OFFLINE_WAIT
+                } else {
+                    STALLED_WAIT
+                }
+        {
+            return;
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! The directory of a spool: two traits, and their implementation on this machine's file system.
+//!
+//! The content of a file is durable after `sync`, its name after `sync_names`.
+
+use std::fmt::{Debug, Display};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_protocol::ErrorCode;
+use tokio::runtime::Handle;
+
+use crate::error::{Error, Result};
+
+/// The directory of a spool, for simulators. Not part of the stable interface.
+#[expect(
+    clippy::missing_errors_doc,
+    reason = "errors are those of the file system"
+)]
+pub trait SpoolDirectory: Debug + Send + Sync {
+    /// Creates the directory if it is missing, and locks it until the guard is dropped. `WouldBlock` if it is locked.
+    fn lock(&self) -> io::Result<Box<dyn Send + Sync>>;
+
+    /// The names of the files, with their lengths.
+    fn list(&self) -> io::Result<Vec<(String, u64)>>;
+
+    /// Opens a file. For writing, a missing file is created.
+    fn open(&self, name: &str, for_writing: bool) -> io::Result<Box<dyn SpoolFile>>;
+
+    /// Removes a file.
+    fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// Makes the names of the files durable.
+    fn sync_names(&self) -> io::Result<()>;
+
+    /// Whether calls wait for a device, and so need a thread of their own.
+    fn blocks(&self) -> bool;
+}
+
+/// An open file of a spool, for simulators. Not part of the stable interface.
+#[expect(
+    clippy::missing_errors_doc,
+    reason = "errors are those of the file system"
+)]
+pub trait SpoolFile: Debug + Send + Sync {
+    /// Reads until the buffer is full or the file ends, and returns the number of bytes.
+    fn read(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
+
+    /// Writes all bytes. After an error, any part of them may be written.
+    fn write(&self, bytes: &[u8], position: u64) -> io::Result<()>;
+
+    /// Shortens the file.
+    fn truncate(&self, len: u64) -> io::Result<()>;
+
+    /// Makes the content durable.
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// A directory, and its path for errors.
+#[derive(Debug, Clone)]
+pub(super) struct Directory {
+    pub(super) files: Arc<dyn SpoolDirectory>,
+    pub(super) path: Arc<Path>,
+}
+
+impl Directory {
+    pub(super) fn on_disk(path: PathBuf) -> Self {
+        // The process may change its working directory later.
+        let absolute = std::path::absolute(&path).unwrap_or_else(|_| path.clone());
+        Self {
+            files: Arc::new(DiskDirectory(absolute)),
+            path: Arc::from(path),
+        }
+    }
+
+    /// The error for something that could not be done in this directory.
+    pub(super) fn failed(&self, action: impl Display, cause: &io::Error) -> Error {
+        let code = match cause.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorCode::SPOOL_FULL,
+            _ => ErrorCode::SPOOL_FILES,
+        };
+        Error::new(code, format!("cannot {action}: {cause}")).at(self.path.display())
+    }
+
+    /// Runs work on its files without blocking the runtime. The work goes on if the future is dropped.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        executor: &Handle,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        if !self.files.blocks() {
+            return work();
+        }
+        let done = executor.spawn_blocking(work).await;
+        done.unwrap_or_else(|_| Err(Error::closed("spool's runtime")))
+    }
+}
+
+#[derive(Debug)]
+struct DiskDirectory(PathBuf);
+
+impl DiskDirectory {
+    fn open_file(&self, name: &str, for_writing: bool) -> io::Result<File> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(for_writing).create(for_writing);
+        options.mode(0o600).open(self.0.join(name))
+    }
+}
+
+impl SpoolDirectory for DiskDirectory {
+    fn lock(&self) -> io::Result<Box<dyn Send + Sync>> {
+        let missing = self.0.ancestors().take_while(|path| !path.exists()).count();
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)?;
+        for parent in self.0.ancestors().skip(1).take(missing) {
+            File::open(parent)?.sync_all()?;
+        }
+        let file = self.open_file("lock", true)?;
+        match file.try_lock() {
+            Ok(()) => Ok(Box::new(DirectoryLock(file, std::process::id()))),
+            Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+
+    fn list(&self) -> io::Result<Vec<(String, u64)>> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(&self.0)? {
+            let entry = entry?;
+            match (entry.file_name().into_string(), entry.metadata()) {
+                (Ok(name), Ok(metadata)) => files.push((name, metadata.len())),
+                (Ok(_), Err(error)) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(error);
+                }
+                _ => {}
+            }
+        }
+        Ok(files)
+    }
+
+    fn open(&self, name: &str, for_writing: bool) -> io::Result<Box<dyn SpoolFile>> {
+        Ok(Box::new(DiskFile(self.open_file(name, for_writing)?)))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        fs::remove_file(self.0.join(name))
+    }
+
+    fn sync_names(&self) -> io::Result<()> {
+        File::open(&self.0)?.sync_all()
+    }
+
+    fn blocks(&self) -> bool {
+        true
+    }
+}
+
+/// The locked file, and the process that has locked it.
+struct DirectoryLock(File, u32);
+
+impl Drop for DirectoryLock {
+    /// Closing the file is not enough: a forked child has it open too.
+    fn drop(&mut self) {
+        if self.1 == std::process::id()
+            && let Err(error) = self.0.unlock()
+        {
+            tracing::warn!(%error, "could not unlock a spool");
+        }
+    }
+}
+
+#[derive(Debug)]
+struct DiskFile(File);
+
+impl SpoolFile for DiskFile {
+    fn read(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let mut filled = 0;
+        while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {
+            match self.0.read_at(rest, position + filled as u64) {
+                Ok(0) => break,
+                Ok(bytes) => filled += bytes,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(filled)
+    }
+
+    fn write(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        self.0.write_all_at(bytes, position)
+    }
+
+    fn truncate(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+}

@@ -1,0 +1,296 @@
+//! The task that forwards a spool: asks the partitions for its positions, runs a round, and begins again after a failure, as it
+//! does after a crash.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_protocol::{
+    Codec, ErrorCode, FindSpool, PartitionId, SpoolFound, TopicId, TopicInfo, rpc,
+};
+
+use crate::backoff::random;
+use crate::config::Compression;
+use crate::connection::Link;
+use crate::error::{Error, Result};
+use crate::retry::Retry;
+use crate::spool::ledger::blocks;
+use crate::spool::reconcile::{ForwardPlan, PositionSurvey};
+use crate::spool::round;
+use crate::spool::router::{KnownRefusals, SpoolRouter};
+use crate::spool::shared::SpoolShared;
+use crate::spool::store::SpoolStore;
+use crate::spool::stream::{ForwardStop, with_leader};
+use crate::topology::PartitionRef;
+
+/// The first and the longest wait of a blocked spool between two attempts.
+const BLOCKED_WAIT: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+/// The first and the longest wait before the spool notes why it has no connection.
+const OFFLINE_WAIT: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(10)];
+/// How long a broker may be behind with the number of partitions. After that, the cluster counts as restored from a backup.
+const STALE_WAIT: Duration = Duration::from_secs(10);
+/// Requests for positions at a time.
+const REQUESTS_MAX: usize = 16;
+
+pub(super) struct SpoolForwarder<'a> {
+    shared: &'a SpoolShared,
+    /// The messages below this number were in the directory when it was opened.
+    inherited: u64,
+    /// The spool may move to another cluster.
+    to_this_cluster: bool,
+    topic: Option<TopicId>,
+    /// Since when the topic has fewer partitions than it had.
+    shrunk_since: Option<Duration>,
+    refusals: KnownRefusals,
+    retry: Retry,
+    blocked_wait: Duration,
+}
+
+impl<'a> SpoolForwarder<'a> {
+    pub(super) fn new(shared: &'a SpoolShared, inherited: u64, to_this_cluster: bool) -> Self {
+        Self {
+            shared,
+            inherited,
+            to_this_cluster,
+            topic: None,
+            shrunk_since: None,
+            refusals: KnownRefusals::default(),
+            retry: Retry::new(shared.core.options.client.reconnect_max),
+            blocked_wait: BLOCKED_WAIT[0],
+        }
+    }
+
+    /// Never returns.
+    pub(super) async fn run(mut self) {
+        let shared = self.shared;
+        let _user = shared.core.pool.register_user();
+        loop {
+            shared
+                .until(|ledger| ledger.state.from < ledger.state.flushed)
+                .await;
+            let (before, since) = (
+                shared.ledger.borrow().state.from,
+                shared.core.clock.monotonic(),
+            );
+            let ended = Box::pin(self.attempt()).await;
+            let from = shared.ledger.borrow().state.from;
+            let lasted = shared.core.clock.monotonic().saturating_sub(since);
+            self.retry.ended(from > before, lasted);
+            if from > before {
+                self.blocked_wait = BLOCKED_WAIT[0];
+            }
+            self.refusals.suspects.retain(|number| *number >= from);
+            self.refusals.refused.retain(|number, _| *number >= from);
+            if let Err(stop) = ended {
+                self.recover(stop).await;
+            }
+        }
+    }
+
+    async fn attempt(&mut self) -> Result<(), ForwardStop> {
+        let (shared, core) = (self.shared, &self.shared.core);
+        shared.ledger.send_modify(|ledger| ledger.attempts += 1);
+        let link = self.connect().await?;
+        self.check_cluster(&link)?;
+        let is_new = shared.ledger.borrow().state.binding.is_none();
+        let topic = core.topic_now(&shared.topic, is_new).await?;
+        self.topic = Some(topic.id);
+        self.check_partitions(&topic)?;
+        let partitions = 0..u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
+        let asked = stream::iter(partitions).map(|partition| self.find(topic.id, partition));
+        let survey = PositionSurvey {
+            cluster: link.cluster.to_string(),
+            cluster_id: core.pool.cluster_id(),
+            topic: topic.id,
+            found: asked.buffered(REQUESTS_MAX).try_collect().await?,
+        };
+        let plan = self.reconcile(survey);
+        // The epoch and the spread are saved before a batch depends on them.
+        shared.with_store(SpoolStore::save).await?;
+        let Some(plan) = plan else {
+            return Ok(());
+        };
+        let compresses =
+            core.options.producer.compression == Compression::Lz4 && !topic.settings.is_compacted();
+        let router = SpoolRouter {
+            plan,
+            topic,
+            codec: if compresses { Codec::LZ4 } else { Codec::NONE },
+            batch_bytes: core
+                .options
+                .producer
+                .batch_bytes_max
+                .min(link.batch_bytes_max()),
+            broker_bytes_max: link.batch_bytes_max(),
+            skipped: shared.ledger.borrow().state.skipped.clone(),
+            refusals: self.refusals.clone(),
+        };
+        round::forward(shared, router).await
+    }
+
+    /// Waits for a connection, and meanwhile notes why there is none.
+    async fn connect(&self) -> Result<Arc<Link>> {
+        let pool = &self.shared.core.pool;
+        let mut connecting = std::pin::pin!(pool.any());
+        let [mut wait, longest] = OFFLINE_WAIT;
+        loop {
+            if let Ok(link) = tokio::time::timeout(wait, &mut connecting).await {
+                return link;
+            }
+            // A refusal is noted when `any` returns it.
+            if let Some(error) = pool.no_broker().filter(|error| !blocks(error)) {
+                self.note_failure(&error);
+                wait = longest.min(wait * 2);
+            }
+        }
+    }
+
+    fn check_cluster(&self, link: &Link) -> Result<()> {
+        let id = self.shared.core.pool.cluster_id();
+        let checked = self
+            .shared
+            .ledger
+            .borrow()
+            .state
+            .check_cluster(&link.cluster, id);
+        if checked.is_err() && self.to_this_cluster {
+            self.shared
+                .ledger
+                .send_modify(|ledger| ledger.state.unbind());
+            return Ok(());
+        }
+        checked
+    }
+
+    fn check_partitions(&mut self, topic: &TopicInfo) -> Result<()> {
+        let ledger = self.shared.ledger.borrow();
+        let known = ledger
+            .state
+            .binding
+            .as_ref()
+            .filter(|known| known.topic == topic.id);
+        let (had, has) = (
+            known.map_or(0, |known| known.positions.len()),
+            topic.partitions.len(),
+        );
+        let now = self.shared.core.clock.monotonic();
+        self.shrunk_since = (has < had).then(|| self.shrunk_since.unwrap_or(now));
+        if self
+            .shrunk_since
+            .is_some_and(|since| now < since + STALE_WAIT)
+        {
+            let message =
+                format!("a broker reports {has} partitions of the topic, which had {had}");
+            return Err(Error::new(ErrorCode::STALE_TOPOLOGY, message));
+        }
+        Ok(())
+    }
+
+    async fn find(&self, topic: TopicId, partition: u32) -> Result<SpoolFound, ForwardStop> {
+        let core = &self.shared.core;
+        let request = FindSpool {
+            topic,
+            partition: PartitionId::new(partition),
+            spool: self.shared.ledger.borrow().state.spool,
+        };
+        let place = PartitionRef {
+            name: &self.shared.topic,
+            topic,
+            partition: request.partition,
+        };
+        with_leader(core, place, async |leader| {
+            let asking = async {
+                let link = core.pool.connection_to(leader).await?;
+                if !link.knows_spools {
+                    let message = format!(
+                        "{} is a broker of an earlier version, which does not support spools",
+                        link.address
+                    );
+                    return Err(Error::new(ErrorCode::FEATURE_NOT_FINALIZED, message).into());
+                }
+                let limit = core.options.client.request_timeout;
+                Ok(core
+                    .request(&link, rpc::FIND_SPOOL, &request, limit)
+                    .await?)
+            };
+            Ok(core.while_leader_unchanged(place, leader, asking).await?)
+        })
+        .await
+    }
+
+    fn reconcile(&self, survey: PositionSurvey) -> Option<ForwardPlan> {
+        let mut plan = None;
+        self.shared.ledger.send_modify(|ledger| {
+            let before = ledger.state.exceptions;
+            plan = ledger.state.reconcile(survey, self.inherited, random().max(1));
+            let now = ledger.state.exceptions;
+            if now != before {
+                tracing::warn!(
+                    directory = %self.shared.directory.path.display(),
+                    maybe_repeated = now.maybe_repeated - before.maybe_repeated,
+                    lost_by_cluster = now.lost_by_cluster - before.lost_by_cluster,
+                    "the topic does not have the positions that a spool expects; sending its waiting messages again"
+                );
+            }
+        });
+        plan
+    }
+
+    fn note_failure(&self, error: &Error) {
+        let mut is_new = false;
+        self.shared
+            .ledger
+            .send_modify(|ledger| is_new = ledger.note_failure(error));
+        if is_new && blocks(error) {
+            let directory = self.shared.directory.path.display();
+            tracing::warn!(%directory, %error, "a spool cannot forward its messages; will retry");
+        }
+    }
+
+    /// Learns from a failure, and waits until the next attempt may succeed.
+    async fn recover(&mut self, stop: ForwardStop) {
+        let (shared, core) = (self.shared, &self.shared.core);
+        let error = match stop.tried {
+            Some((partition, _)) => stop
+                .rejected
+                .error
+                .at(format_args!("{}/{partition}", shared.topic)),
+            None => stop.rejected.error,
+        };
+        match (stop.refused.as_slice(), stop.duplicates.as_slice()) {
+            ([], []) => {}
+            ([], known) => {
+                return shared.ledger.send_modify(|ledger| {
+                    let from = ledger.state.from;
+                    ledger
+                        .state
+                        .skipped
+                        .extend(known.iter().filter(|number| **number >= from));
+                });
+            }
+            ([alone], _) => return drop(self.refusals.refused.insert(*alone, error.to_string())),
+            (several, _) => return self.refusals.suspects.extend(several),
+        }
+        if error.code() != ErrorCode::NOT_LEADER {
+            self.note_failure(&error);
+        }
+        if blocks(&error) {
+            let wait = self.blocked_wait;
+            self.blocked_wait = BLOCKED_WAIT[1].min(wait * 2);
+            let _woken = tokio::time::timeout(wait, shared.retry_now.notified())
+                .await
+                .is_ok();
+        } else if let Some(((partition, tried), topic)) = stop.tried.zip(self.topic) {
+            let name = &shared.topic;
+            let place = PartitionRef {
+                name,
+                topic,
+                partition,
+            };
+            core.wait_before_retry(place, &tried, &error, stop.rejected.leader, &mut self.retry)
+                .await;
+        } else {
+            tokio::time::sleep(self.retry.wait(random())).await;
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! Spools: directories that accept messages without a broker, and forward each exactly once.
+//!
+//! Every message has a number. Each partition stores the number up to which it has the spool's messages, so the spool's own progress
+//! only frees space. `docs/internals/spool.md` explains the files and the rules.
+
+mod builder;
+mod contents;
+mod directory;
+mod forwarder;
+mod frame;
+mod handle;
+mod ledger;
+mod reader;
+mod reconcile;
+mod rejected;
+mod round;
+mod router;
+mod shared;
+mod state;
+mod store;
+mod stream;
+mod writer;
+
+pub use builder::OpenSpool;
+pub use directory::{SpoolDirectory, SpoolFile};
+pub use handle::{Spool, SpoolMessages};
+pub use ledger::SpoolStatus;
+pub use rejected::RejectedMessage;
