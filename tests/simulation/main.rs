@@ -45,6 +45,9 @@ mod random;
 mod run;
 mod scenario;
 mod socket;
+#[path = "../../broker/tests/broker/spool/simulated.rs"]
+mod spool_disk;
+mod spools;
 mod tests;
 mod tombstones;
 mod trace;

@@ -4,6 +4,7 @@
 //! them; the environment variable `PLANTED` activates one.
 
 mod groups;
+mod spools;
 mod tested;
 
 use std::fs;
@@ -315,7 +316,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Planted> {
 
 /// The bugs that simulated histories detect.
 pub(crate) fn simulated() -> impl Iterator<Item = &'static Planted> {
-    CORE.iter().chain(groups::ALL)
+    CORE.iter().chain(groups::ALL).chain(spools::ALL)
 }
 
 /// The function that the edits call; it is added to the crate on which all others depend.

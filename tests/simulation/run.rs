@@ -26,7 +26,8 @@ use crate::trace::Summary;
 use crate::workload::{Plan, Shared, TOPIC};
 use crate::world::World;
 use crate::{
-    clock, copies, counters, coverage, large_topic, members, merged, tombstones, trace, workload,
+    clock, copies, counters, coverage, large_topic, members, merged, spools, tombstones, trace,
+    workload,
 };
 
 /// Limit for the first start of a cluster, and for the creation of its first topic.
@@ -268,6 +269,7 @@ impl Run {
                     .if_not_exists();
                 let created = async {
                     topic.if_not_exists().await?;
+                    spools::create_topic(&client, &plan).await?;
                     let window = "topic.dedup_window_ms";
                     copies.set(window, copies::REMEMBERED).await?;
                     let counters =
@@ -309,8 +311,9 @@ impl Run {
             let deleting =
                 tombstones::write(client.clone(), format!("writer {life}"), shared.clone());
             let producing = workload::produce_all(&client, life, &shared);
+            let spooling = spools::write(client.clone(), life, shared.clone());
             tokio::select! {
-                ((), (), ()) = async { tokio::join!(producing, counting, deleting) } => {}
+                ((), (), (), ()) = async { tokio::join!(producing, counting, deleting, spooling) } => {}
                 () = member => {}
             }
             workload::close(&client, &shared).await;
@@ -530,6 +533,9 @@ impl Run {
         let checking = tombstones::check(client.clone(), self.shared.clone()?);
         let checked = self.world.clients[PROBING].host.spawn(checking);
         self.expect("C14 the compacted topic cannot be read", CALM, &checked)?;
+        let checking = spools::check(client.clone(), self.shared.clone()?);
+        let checked = self.world.clients[PROBING].host.spawn(checking);
+        self.expect("E2 the topic of the spool cannot be read", CALM, &checked)?;
         self.compare_orders(client)
     }
 

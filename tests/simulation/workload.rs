@@ -16,6 +16,7 @@ use crate::counters::Counters;
 use crate::handled::Handled;
 use crate::operator::Task;
 use crate::random::Random;
+use crate::spools::SpoolRecord;
 use crate::tombstones::KeyChanges;
 use crate::{clock, trace};
 
@@ -113,6 +114,8 @@ pub(crate) struct Shared {
     pub(crate) counters: Counters,
     /// The keys of the compacted topic that are set and deleted.
     pub(crate) keys: Arc<Mutex<KeyChanges>>,
+    /// The spool of the producing machine.
+    pub(crate) spool: Arc<Mutex<SpoolRecord>>,
     /// The number of messages that each producer has started to send.
     sent: Arc<Mutex<BTreeMap<u32, u64>>>,
 }
@@ -132,6 +135,7 @@ impl Shared {
             merged: Arc::default(),
             keys: Arc::default(),
             counters: Counters::default(),
+            spool: Arc::default(),
             sent: Arc::default(),
         }
     }

@@ -1,0 +1,27 @@
+//! Planted bugs of spools.
+
+use crate::planted::Planted;
+
+pub(super) const ALL: &[Planted] = &[
+    Planted {
+        name: "spool-skips-one-more",
+        file: "sdk/src/spool/router.rs",
+        right: "if is_stored || self",
+        wrong: "if PLANTED && position.is_some_and(|position| number == position.next.get()) {
+            return Ok(());
+        }
+        if is_stored || self",
+    },
+    Planted {
+        name: "spool-accepts-before-fsync",
+        file: "sdk/src/spool/store.rs",
+        right: "if let Err(cause) = file.sync() {",
+        wrong: "if !PLANTED && let Err(cause) = file.sync() {",
+    },
+    Planted {
+        name: "spool-position-not-checked",
+        file: "broker/src/partition/condition.rs",
+        right: "if follows && batch.base_sequence >= position.next {",
+        wrong: "if PLANTED || follows && batch.base_sequence >= position.next {",
+    },
+];
