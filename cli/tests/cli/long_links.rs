@@ -9,9 +9,8 @@ use crate::process::{Home, JsonProcess};
 fn detail<'a>(report: &'a Value, name: &str) -> &'a str {
     let mut checks = report["checks"].as_array().unwrap().iter();
     let found = checks.find(|check| check["name"].as_str().unwrap().starts_with(name));
-    found.unwrap_or_else(|| panic!("no {name} in {report}"))["detail"]
-        .as_str()
-        .unwrap()
+    assert!(found.is_some(), "no {name} in {report}");
+    found.unwrap()["detail"].as_str().unwrap()
 }
 
 #[test]
