@@ -105,7 +105,7 @@ const fn key(
 }
 
 /// Every key, grouped by section.
-pub(crate) static KEYS: [Key; 64] = [
+pub(crate) static KEYS: [Key; 65] = [
     key(
         ("node", "id"),
         number(Unit::One, 1, 65_535),
