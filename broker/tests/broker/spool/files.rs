@@ -45,7 +45,8 @@ async fn power_cuts_lose_and_repeat_no_message() {
         };
         disk.volume
             .stop_after(random % 24 + if forwards { 12 } else { 0 });
-        if let Ok(spool) = opening.bytes_max(1 << 20).files(disk.clone()).await {
+        let opening = opening.bytes_max(1 << 20).full_timeout(Duration::ZERO);
+        if let Ok(spool) = opening.files(disk.clone()).await {
             let status = spool.status().await.unwrap();
             assert!(
                 status.accepted >= returned,
