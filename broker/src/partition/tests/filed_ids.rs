@@ -212,3 +212,24 @@ fn damaged_table_refuses_the_batch() {
         Some(ErrorCode::LEADER_NOT_READY)
     );
 }
+
+#[test]
+fn only_a_file_topic_with_a_large_cap_writes_tables() {
+    use quorate_protocol::StorageMode;
+    let cases = [
+        (StorageMode::FILE, 131_072, 0),
+        (StorageMode::FILE, 131_073, 4),
+        (StorageMode::MEMORY, TopicSettings::NO_DEDUP_CAP, 0),
+    ];
+    for (storage, dedup_ids_max, filed) in cases {
+        let mut leader = FilingLeader::new(TopicSettings {
+            storage,
+            dedup_ids_max,
+            ..TopicSettings::default()
+        });
+        leader.publish(&[1, 2, 3, 4]);
+        assert_eq!(leader.log.reader.ids().tables().count(), filed);
+        let version = leader.pair.machine.checkpoint()[0];
+        assert_eq!(version, if filed > 0 { 6 } else { 1 });
+    }
+}
