@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_protocol::{ByteSize, GroupTag, LogIndex, ReplicaId, Term};
-use quorate_storage::{Crash, IoPool, LogConfig, LogReader, SimulatedStorage, StateLog, Storage};
+use quorate_storage::{Crash, IoPool, LogConfig, LogReader, SimulatedStorage, Storage};
 use tokio::sync::watch;
 
 use crate::replication::config::{Durability, ElectionWindow, GroupSpec, ReplicationConfig};
@@ -18,6 +18,7 @@ use crate::replication::shard::Shard;
 use crate::replication::shard::action::{Action, ReadyNumber, WriteJob};
 use crate::replication::shard::input::{Completion, GroupRequest, Input, ReplicaSetup};
 use crate::replication::shard::inspect::ReplicaView;
+use crate::replication::shard_files::ShardFiles;
 use crate::replication::status::GroupStatus;
 use crate::replication::tests::Rng;
 use crate::replication::tests::test_machine::{GROUP, TestMachine, time};
@@ -150,7 +151,8 @@ impl Node {
         self.starts += 1;
         let volume = self.volume();
         let inbox = Arc::new(Inbox::new());
-        let log = StateLog::open(&volume, Path::new("/state.log")).expect("state is whole");
+        let state_log = Path::new("/state.log").to_owned().into();
+        let log = ShardFiles::open(&volume, &state_log, 0).expect("state is whole");
         let volumes = (Arc::clone(&volume), Arc::clone(&volume));
         let tick = Duration::from_millis(50);
         let io = IoScheduler::new(volumes, Arc::clone(&inbox), log, 2000, tick, Arc::default());
