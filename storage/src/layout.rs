@@ -46,6 +46,7 @@ pub(crate) static ZEROS: [u8; 4096] = [0; 4096];
 
 /// Converts a length or position to `usize`. One that does not fit becomes the maximum, which is larger than
 /// any buffer.
+#[inline]
 pub(crate) fn in_memory(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }

@@ -55,12 +55,14 @@ impl TableBuilder {
         }
         self.entries += 1;
         let hash = entry & !PAGE_MASK;
-        self.write_blocks_before(block_of(hash, blocks_for(self.shape.ids)))?;
+        let number = block_of(hash, blocks_for(self.shape.ids));
+        if number > self.block_number {
+            self.write_blocks_before(number)?;
+        }
         self.block.add(&FilterBlock::of(hash));
         self.index.push_word(&self.file, entry)
     }
 
-    #[inline]
     fn write_blocks_before(&mut self, number: u64) -> Result<(), Fault> {
         while self.block_number < number {
             for word in std::mem::take(&mut self.block).0 {

@@ -17,17 +17,20 @@ const ODD: [u64; 3] = [
     0xa076_1d64_78bd_642f,
 ];
 
+#[inline]
 fn halves(number: u128) -> (u64, u64) {
     let low = u64::try_from(number & u128::from(u64::MAX)).unwrap_or_default();
     (low, u64::try_from(number >> 64).unwrap_or_default())
 }
 
+#[inline]
 fn mix(value: u64, factor: u64) -> u64 {
     let (low, high) = halves(u128::from(value) * u128::from(factor));
     low ^ high
 }
 
 /// The hash of an id, with zeros for the page number. It differs between partitions, whose tags are random.
+#[inline]
 pub(super) fn hash(id: MessageId, tag: GroupTag) -> u64 {
     let (low, high) = halves(id.get());
     let mixed = mix(mix(low ^ tag.get(), ODD[0]) ^ high, ODD[1]);
@@ -35,11 +38,13 @@ pub(super) fn hash(id: MessageId, tag: GroupTag) -> u64 {
 }
 
 /// The number of blocks in the filter of so many ids.
+#[inline]
 pub(super) const fn blocks_for(ids: u64) -> u64 {
     (ids * BITS_PER_ID).div_ceil(512)
 }
 
 /// The block that has the bits of a hash.
+#[inline]
 pub(super) fn block_of(hash: u64, blocks: u64) -> u64 {
     halves(u128::from(hash) * u128::from(blocks)).1
 }
@@ -54,27 +59,65 @@ impl FilterBlock {
     #[inline]
     pub(super) fn of(hash: u64) -> Self {
         let bits = mix(hash, ODD[0]);
-        Self(std::array::from_fn(|word| {
-            1 << ((bits >> (16 + 6 * word)) & 63)
-        }))
+        let bit = |shift: u32| 1 << ((bits >> shift) & 63);
+        Self([
+            bit(16),
+            bit(22),
+            bit(28),
+            bit(34),
+            bit(40),
+            bit(46),
+            bit(52),
+            bit(58),
+        ])
     }
 
     #[inline]
-    pub(super) fn add(&mut self, bits: &Self) {
-        for (word, bit) in self.0.iter_mut().zip(bits.0) {
-            *word |= bit;
-        }
+    pub(super) const fn add(&mut self, bits: &Self) {
+        let (a, b) = (&self.0, &bits.0);
+        self.0 = [
+            a[0] | b[0],
+            a[1] | b[1],
+            a[2] | b[2],
+            a[3] | b[3],
+            a[4] | b[4],
+            a[5] | b[5],
+            a[6] | b[6],
+            a[7] | b[7],
+        ];
+    }
+
+    /// Whether all these bits are set.
+    #[inline]
+    const fn has(&self, bits: &Self) -> bool {
+        let (a, b) = (&self.0, &bits.0);
+        let low = (b[0] & !a[0]) | (b[1] & !a[1]) | (b[2] & !a[2]) | (b[3] & !a[3]);
+        let high = (b[4] & !a[4]) | (b[5] & !a[5]) | (b[6] & !a[6]) | (b[7] & !a[7]);
+        low | high == 0
     }
 }
 
-/// Whether a filter has all bits of a hash. Free of branches, so that the cache misses of many calls overlap.
-#[inline]
-pub(super) fn passes(filter: &[FilterBlock], hash: u64, bits: &FilterBlock) -> bool {
-    let block = filter.get(in_memory(block_of(hash, filter.len() as u64)));
-    block.is_none_or(|block| {
-        let pairs = block.0.iter().zip(&bits.0);
-        pairs.fold(0, |missing, (word, bit)| missing | (bit & !word)) == 0
-    })
+/// The indices of the hashes that pass a filter. `bits` has those of each hash.
+pub(super) fn passing(filter: &[FilterBlock], hashes: &[u64], bits: &[FilterBlock]) -> Vec<usize> {
+    let block = |hash: u64| filter.get(in_memory(block_of(hash, filter.len() as u64)));
+    // This short loop has many blocks on their way into the cache at once.
+    let mut touched = 0;
+    for hash in hashes {
+        if let Some(block) = block(*hash) {
+            touched |= block.0[0];
+        }
+    }
+    std::hint::black_box(touched);
+    let mut passing = Vec::new();
+    for (at, hash) in hashes.iter().enumerate() {
+        if let (Some(block), Some(bits)) = (block(*hash), bits.get(at))
+            && !block.has(bits)
+        {
+            continue;
+        }
+        passing.push(at);
+    }
+    passing
 }
 
 #[cfg(test)]
@@ -95,9 +138,9 @@ mod tests {
             for hash in (0..IDS).map(hash) {
                 filter[in_memory(block_of(hash, blocks_for(IDS)))].add(&FilterBlock::of(hash));
             }
-            let passing = |hash: &u64| passes(&filter, *hash, &FilterBlock::of(*hash));
-            assert!((0..IDS).map(hash).all(|hash| passing(&hash)));
-            let wrong = (IDS..2 * IDS).map(hash).filter(passing).count();
+            let passes = |hash: &u64| passing(&filter, &[*hash], &[FilterBlock::of(*hash)]) == [0];
+            assert!((0..IDS).map(hash).all(|hash| passes(&hash)));
+            let wrong = (IDS..2 * IDS).map(hash).filter(passes).count();
             assert!(wrong < 140, "{wrong} of {IDS} pass with shift {shift}");
         }
     }

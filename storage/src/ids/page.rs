@@ -104,7 +104,8 @@ pub(super) struct PageWriter {
     /// Pages that are not written yet.
     buffer: Vec<u8>,
     /// The words of the next page.
-    words: Vec<u8>,
+    words: [[u8; 8]; CONTENT_BYTES / 8],
+    filled: usize,
     crc: Crc,
 }
 
@@ -115,7 +116,8 @@ impl PageWriter {
             first,
             next: first,
             buffer: Vec::new(),
-            words: Vec::new(),
+            words: [[0; 8]; CONTENT_BYTES / 8],
+            filled: 0,
             crc: Crc::new(),
         }
     }
@@ -138,19 +140,19 @@ impl PageWriter {
 
     #[inline]
     pub(super) fn push_word(&mut self, file: &Staged, word: u64) -> Result<(), Fault> {
-        self.words.extend_from_slice(&word.to_le_bytes());
-        match self.words.len() as u64 == PAGE_WORDS * 8 {
+        if let Some(slot) = self.words.get_mut(self.filled) {
+            *slot = word.to_le_bytes();
+        }
+        self.filled += 1;
+        match self.filled == self.words.len() {
             true => self.end_page(file),
             false => Ok(()),
         }
     }
 
     fn end_page(&mut self, file: &Staged) -> Result<(), Fault> {
-        let mut words = std::mem::take(&mut self.words);
-        self.push_page(file, &words)?;
-        words.clear();
-        self.words = words;
-        Ok(())
+        let (words, filled) = (self.words, std::mem::take(&mut self.filled));
+        self.push_page(file, words.get(..filled).unwrap_or_default().as_flattened())
     }
 
     fn write(&mut self, file: &Staged) -> Result<(), Fault> {
@@ -167,7 +169,7 @@ impl PageWriter {
 
     /// Writes the rest. Returns the CRC32C and the length of all pages.
     pub(super) fn finish(&mut self, file: &Staged) -> Result<(u32, u64), Fault> {
-        if !self.words.is_empty() {
+        if self.filled > 0 {
             self.end_page(file)?;
         }
         self.write(file)?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_protocol::{GroupTag, HybridTime, MessageId, Offset};
 
-use super::filter::{FilterBlock, PAGE_MASK, blocks_for, passes};
+use super::filter::{FilterBlock, PAGE_MASK, blocks_for, passing};
 use super::page::{PAGE_BYTES, PAGE_WORDS, Page, PageFile, words};
 use super::records;
 use super::records::IdPosition;
@@ -209,9 +209,7 @@ impl IdTable {
     /// Searches for the ids that are not found yet.
     pub(super) fn search(&self, search: &mut IdSearch<'_>) -> Result<(), SearchStop> {
         let summary = self.summary(search.reads_left.is_none())?;
-        let probes = search.hashes.iter().zip(&search.bits).enumerate();
-        let passing = probes.filter(|(_, (hash, bits))| passes(&summary.filter, **hash, bits));
-        let candidates: Vec<usize> = passing.map(|(at, _)| at).collect();
+        let candidates = passing(&summary.filter, &search.hashes, &search.bits);
         let since = search.since_micros;
         let counts = |found: &IdPosition| found.offset < self.end && found.time.micros() >= since;
         let mut last: Option<Page> = None;

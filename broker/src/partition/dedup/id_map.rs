@@ -10,15 +10,18 @@ pub(super) type Key = (u64, u64);
 
 pub(super) type IdMap = HashMap<Key, Offset, IdHasher>;
 
+#[inline]
 fn halves(bits: u128) -> Key {
     let low = u64::try_from(bits & u128::from(u64::MAX)).unwrap_or(u64::MAX);
     (low, u64::try_from(bits >> 64).unwrap_or(u64::MAX))
 }
 
+#[inline]
 pub(super) fn key_of(id: MessageId) -> Key {
     halves(id.get())
 }
 
+#[inline]
 pub(super) fn id_of((low, high): &Key) -> MessageId {
     MessageId::new(u128::from(*high) << 64 | u128::from(*low))
 }
@@ -36,6 +39,7 @@ impl Default for IdHasher {
 impl BuildHasher for IdHasher {
     type Hasher = Self;
 
+    #[inline]
     fn build_hasher(&self) -> Self {
         *self
     }
@@ -46,11 +50,13 @@ impl Hasher for IdHasher {
         bytes.iter().for_each(|byte| self.write_u64((*byte).into()));
     }
 
+    #[inline]
     fn write_u64(&mut self, word: u64) {
         let (low, high) = halves(u128::from(self.0 ^ word) * 0x9e37_79b9_7f4a_7c15);
         self.0 = low ^ high;
     }
 
+    #[inline]
     fn finish(&self) -> u64 {
         self.0
     }

@@ -417,6 +417,8 @@ impl IdWindow {
         // Few ids stay, so indexing them is cheaper than removing the others.
         if let Some(mut offsets) = self.offsets.take_if(|_| ids > 0) {
             offsets.clear();
+            // A burst must not keep its memory.
+            offsets.shrink_to(ids.saturating_mul(2));
             self.offsets = Some(self.index(offsets));
         }
     }
