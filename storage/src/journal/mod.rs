@@ -82,7 +82,7 @@ impl Journal {
         unique: u64,
     ) -> Result<Self, OpenError> {
         let generations = Generations {
-            journal: saved.map_or(unique.max(1), |saved| saved.vote.get()),
+            journal: saved.map_or_else(|| unique.max(1), |saved| saved.vote.get()),
             first: saved.map_or(1, |saved| saved.commit.get()),
             last: saved.map_or(0, |saved| saved.term.get()),
         };
