@@ -32,6 +32,7 @@ FULL = "--warmup 1s --keys 10000"
 AWAITING = "--warmup 3s --producers 200 --in-flight 1"
 BUSY = "--warmup 1s --producers 16 --in-flight 4096 --mtu 1452"
 THREADS = "--set node.threads=4"
+CREDIT = "--set limits.producer_credit_bytes=8MiB"
 BBR = "--set client.congestion=bbr"
 
 
@@ -56,7 +57,7 @@ SHAPES = [
     Shape("CPU per message, all brokers", CPU, BUSY, THREADS),
     Shape("Distant client", BYTES, "--warmup 3s --client-rtt 80ms"),
     Shape("Distant client: median ack", ACK, "--warmup 1s --client-rtt 80ms --rate 200"),
-    Shape("Distant brokers", BYTES, "--warmup 3s --rtt 80ms"),
+    Shape("Distant brokers", BYTES, "--warmup 3s --rtt 80ms", CREDIT),
     Shape("Loss", BYTES, "--warmup 2s --client-rtt 20ms --loss 0.1", BBR),
 ]
 

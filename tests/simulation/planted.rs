@@ -388,6 +388,7 @@ pub(crate) fn scenario_of(name: &str) -> Option<&'static str> {
     match name {
         "clock-unchecked" => Some("yugabyte-31160"),
         "full-disk-acked" => Some("redpanda-3036"),
+        _ if name.starts_with("journal-") => Some("journal-power-cuts"),
         _ => None,
     }
 }
