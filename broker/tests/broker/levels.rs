@@ -152,6 +152,8 @@ async fn journal_is_used_only_at_level_3() {
     for level in [2, 3] {
         let mut brokers = Brokers::new(1);
         brokers.set_newest_level(1, level);
+        // A disk that is low only by its percentage changes nothing.
+        brokers.set("storage.disk_warn_percent", "50");
         let runs = brokers.start_cluster(1).await;
         let client = brokers.application(&runs).await;
         let create = client.admin().create_topic("orders").partitions(4);

@@ -126,7 +126,7 @@ impl<M: StateMachine> IoScheduler<M> {
 
     pub(super) fn set_disk_low(&self, low: bool) {
         self.disk_low.store(low, Ordering::Relaxed);
-        self.journal_policy.lock().set_disk_low(low);
+        self.check_journal_space();
     }
 
     pub(super) const fn journal(&self) -> &Journal {
