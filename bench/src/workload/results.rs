@@ -62,19 +62,33 @@ pub(super) fn compute(
     let e2e_latency_us = measured.total.deliveries.summary()?;
     let shortest_s = |latency: Option<&Latency>| latency.map_or(0.0, |one| one.min as f64 / 1e6);
     let last_delivery = worker_totals.iter().map(|one| one.delivery_gap.last());
+    // Late answers of the warm-up must not lift a rate above its schedule.
+    let arrived = |all: u64, counted: u64| {
+        if params.rate > 0.0 {
+            all.min(counted)
+        } else {
+            all
+        }
+    };
     let acks = Answers {
         counted: counts.acked,
-        arrived: worker_totals.iter().map(|one| one.arrivals.acks).sum(),
+        arrived: arrived(
+            worker_totals.iter().map(|one| one.arrivals.acks).sum(),
+            counts.acked,
+        ),
         window_s,
         last_s: seconds_until(measured.last_ack()),
         shortest_s: shortest_s(ack_latency_us.as_ref()),
     };
     let deliveries = Answers {
         counted: counts.received,
-        arrived: worker_totals
-            .iter()
-            .map(|one| one.arrivals.deliveries)
-            .sum(),
+        arrived: arrived(
+            worker_totals
+                .iter()
+                .map(|one| one.arrivals.deliveries)
+                .sum(),
+            counts.received,
+        ),
         window_s,
         last_s: seconds_until(last_delivery.max().unwrap_or_default()),
         shortest_s: shortest_s(e2e_latency_us.as_ref()),

@@ -49,6 +49,9 @@ impl ShardFiles {
                 source: explain(error),
             }
         })?;
+        if !journal.is_empty() {
+            tracing::info!(path = %journal_dir.display(), "read the journal of the last run; logs get the entries that they lack");
+        }
         Ok(Self {
             state_log: (log, states),
             journal,
@@ -68,6 +71,6 @@ fn explain(error: OpenError) -> Box<dyn std::error::Error + Send + Sync> {
         } => format!("{} is damaged at byte {position}: {why}", path.display()),
         other => return Box::new(other),
     };
-    let advice = "restore the whole data directory, or replace this broker's storage";
+    let advice = "put it back if it was moved; otherwise run `quorate cluster replace ID`, empty the data directory, and run `quorate cluster rejoin`";
     format!("{cause}; it may have held acknowledged records: {advice}").into()
 }

@@ -60,6 +60,14 @@ pub(crate) struct DrainArguments {
 
 pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
     logging::start_client(invocation.verbose);
+    if let Command::Status(DirectoryArgument { directory })
+    | Command::Rejected(DirectoryArgument { directory }) = &command
+        && !directory.is_dir()
+    {
+        let message = format!("{} is not a directory", directory.display());
+        return Err(Failure::local(message)
+            .with_help("name the directory of the spool, as for `pub --spool`"));
+    }
     match command {
         Command::Status(spool) => status(&Spool::inspect(spool.directory)?, &invocation.output),
         Command::Drain(arguments) => runtime::run(drain(arguments, invocation)),
@@ -170,7 +178,12 @@ async fn drain(arguments: DrainArguments, invocation: &Invocation) -> Result<Exi
 }
 
 fn rejected(directory: &Path, output: &Output) -> Result<Exit, Failure> {
-    for message in Spool::rejected(directory)? {
+    let mut messages = Spool::rejected(directory)?.peekable();
+    if messages.peek().is_none() {
+        // Fails if this is not a spool.
+        Spool::inspect(directory)?;
+    }
+    for message in messages {
         let message = message?;
         if output.is_json() {
             output.object(&RejectedMessageView::from(&message))?;

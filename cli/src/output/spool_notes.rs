@@ -38,7 +38,7 @@ pub(crate) fn exceptions(status: &SpoolStatus) -> [(u64, &'static str, &'static 
     ]
 }
 
-/// Warns about each counter that has grown. Returns whether messages were rejected or damaged.
+/// Warns about each counter that has grown. Returns whether messages were dropped, rejected or damaged.
 pub(crate) fn warn_of_exceptions(
     output: &Output,
     directory: &Path,
@@ -54,7 +54,7 @@ pub(crate) fn warn_of_exceptions(
             output.remark(&format!("{name}: {messages} {meaning}"), &help);
         }
     }
-    now.rejected > before.rejected || now.damaged > before.damaged
+    now.dropped > before.dropped || now.rejected > before.rejected || now.damaged > before.damaged
 }
 
 /// Warns if messages wait, also with `--quiet`.
@@ -69,8 +69,16 @@ pub(crate) fn warn_of_waiting(output: &Output, directory: &Path, status: &SpoolS
         None => String::new(),
     };
     let messages = counted(status.waiting, "message");
+    let remedy = status
+        .error
+        .as_ref()
+        .filter(|_| status.blocked)
+        .and_then(|error| error.help());
+    let first = remedy.map_or_else(String::new, |remedy| {
+        format!("first: {remedy}; after that ")
+    });
     output.remark(
         &format!("not in the topic {topic} yet: {messages} waiting in the spool {directory}{reason}"),
-        &format!("do not publish them again; the next `pub --spool` forwards them, and so does `quorate spool drain {directory}`"),
+        &format!("do not publish them again; {first}the next `pub --spool` forwards them, and so does `quorate spool drain {directory}`"),
     );
 }

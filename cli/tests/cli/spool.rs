@@ -136,3 +136,35 @@ fn bench_measures_a_spool_and_deletes_it() {
     }
     assert_eq!(std::fs::read_dir(home.path("disk")).unwrap().count(), 0);
 }
+
+#[test]
+fn messages_that_never_reach_the_topic_are_counted_once() {
+    let home = Home::new();
+    let _dev = cluster(&home);
+    let lines = format!("{}\n", "x".repeat(2_000)).repeat(6) + "last\n";
+    home.json(&[
+        "topic",
+        "create",
+        "small",
+        "--set",
+        "topic.record_bytes_max=1KiB",
+    ]);
+    let publish = |line: &str, input: &str| {
+        let line = format!("{line} --stdin-lines --set spool.bytes_max=64KiB");
+        offline(&home, &line, input)
+    };
+    assert_says(
+        &publish("pub small --spool out", &lines),
+        0,
+        &["7 messages"],
+    );
+    let blocked = run(&home, "spool drain out");
+    assert_says(&blocked, 1, &["rejected: 4 messages", "3 messages waiting"]);
+    std::fs::remove_file(home.path().join("out/rejected")).unwrap();
+    assert_says(&run(&home, "spool drain out"), 3, &["1 message forwarded"]);
+
+    let dropping = "pub small --spool tiny --set spool.when_full=drop_oldest";
+    assert_says(&publish(dropping, &lines.repeat(10)), 3, &["dropped: "]);
+    assert_says(&run(&home, "spool rejected ."), 1, &["not a spool"]);
+    assert_says(&run(&home, "spool status none"), 1, &["not a directory"]);
+}

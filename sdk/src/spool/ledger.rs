@@ -94,10 +94,12 @@ impl SpoolLedger {
 
     pub(super) fn status(&self, oldest: Option<SystemTime>) -> SpoolStatus {
         let exceptions = self.state.exceptions;
+        let from = self.state.from;
+        let skipped = self.state.skipped.iter().filter(|number| **number >= from);
         SpoolStatus {
             topic: self.state.topic.clone(),
             accepted: self.accepted,
-            waiting: self.accepted.saturating_sub(self.state.from),
+            waiting: self.accepted.saturating_sub(from + skipped.count() as u64),
             oldest,
             bytes: self.bytes(),
             bytes_max: self.state.bytes_max,

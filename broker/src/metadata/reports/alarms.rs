@@ -151,11 +151,13 @@ pub(crate) fn slow_link(
     let known = peer.state == Reach::Up && now.saturating_sub(peer.since) >= ROUND_TRIP_KNOWN_AFTER;
     (known && peer.rtt > limit).then(|| {
         let ms = peer.rtt.as_millis();
+        // Rounded, so that brokers with similar links suggest the same values.
+        let election_ms = (5 * ms).next_multiple_of(250);
         let text = format!(
             "a round trip from broker {from} takes {ms} ms, more than a quarter of raft.election_ms_min: set that to \
              {} and raft.election_ms_max to {} on all brokers",
-            5 * ms,
-            10 * ms
+            election_ms,
+            2 * election_ms
         );
         alarm("slow_link", to, &text)
     })

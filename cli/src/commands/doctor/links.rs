@@ -43,25 +43,29 @@ impl MeasuredLink {
         let by_window = self.window_bytes / seconds;
         // Mathis et al., "The macroscopic behavior of the TCP congestion avoidance algorithm".
         let by_loss = PACKET_BYTES / seconds * (1.5 / loss).sqrt();
-        let detail = |rate: f64, cause: &str| {
+        let detail = |bound: &str, rate: f64, cause: &str| {
             format!(
-                "{}, lost {} of {} packets ({:.2} %): about {:.1} MB/s {cause}",
+                "{}, lost {} of {} packets ({:.2} %): {bound} {:.1} MB/s {cause}",
                 round_trip(self.round_trip),
                 self.lost,
                 self.sent,
                 loss * 100.0,
-                rate / 1e6
+                (rate / 1e6).max(0.1)
             )
         };
         match self
             .cubic
             .filter(|_| self.lost >= LOST_MIN && by_loss < by_window)
         {
-            Some(setting) => Check::warn(name, detail(by_loss, &format!("with {setting} = cubic")))
-                .with_help(format!(
-                    "if the link loses packets although it is not full, set {setting} = bbr"
-                )),
-            None => Check::ok(name, detail(by_window, self.window)),
+            Some(setting) => Check::warn(
+                name,
+                detail("about", by_loss, &format!("with {setting} = cubic")),
+            )
+            .with_help(format!(
+                "if the link loses packets although it is not full, set {setting} = bbr"
+            )),
+            // A loss that so few packets do not show may still limit the rate.
+            None => Check::ok(name, detail("at most", by_window, self.window)),
         }
     }
 }
