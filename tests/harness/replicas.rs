@@ -191,7 +191,8 @@ fn read(storage: &Arc<dyn Storage>, dir: PathBuf) -> Result<ReplicaLog, String> 
 fn common_part(state: &[u8]) -> &[u8] {
     match state.split_last_chunk() {
         Some((rest, length)) if state.starts_with(&[6, 0]) => {
-            &rest[..rest.len() - usize::try_from(u32::from_le_bytes(*length)).unwrap()]
+            let own = usize::try_from(u32::from_le_bytes(*length)).unwrap();
+            rest.split_at(rest.len() - own).0
         }
         _ => state,
     }

@@ -90,7 +90,6 @@ async fn start(
     let client = bind(CLIENTS, config.listeners.client, &environment)?;
     let peer = bind(PEERS, config.listeners.peer, &environment)?;
     let starting_point = starting_point(&config, mode, fresh, &environment)?;
-    let tracker = TaskTracker::new();
     let stop = CancellationToken::new();
     let certificates = load_certificates(&config, &environment)?;
     let transport = TaskTracker::new();
@@ -107,7 +106,7 @@ async fn start(
         data: Arc::new(data),
         local_status: Arc::default(),
         metrics,
-        tracker,
+        tracker: TaskTracker::new(),
         transport,
         cancel_transport: CancellationToken::new(),
         // Stops the tasks that were already started if a later step fails.
@@ -136,10 +135,6 @@ async fn start(
         started = startup.start_metadata(components, addresses, starting_point) => started?,
     };
     startup.spawn_until_stopped(membership.update(metadata.watch(), used).await?);
-    startup.spawn_until_stopped(permit_journal(
-        metadata.watch_feature_level(),
-        groups.clone(),
-    ));
     let took = startup.since(began);
     log_recovery(&startup.config.node, &metadata, &registry, took);
     let service = Service::new(startup.session_parts(metadata.clone(), registry));
@@ -226,6 +221,8 @@ impl Startup {
             peers,
             metadata,
         } = lower;
+        let levels = metadata.watch_feature_level();
+        self.spawn_until_stopped(permit_journal(levels, groups.clone()));
         let sessions = TaskTracker::new();
         let (report, exit) = watch::channel(None);
         let stop = self.stop.clone();
@@ -253,11 +250,7 @@ impl Startup {
             self.tracker.spawn(watch_audit_log(log, status, stop));
         }
         self.spawn_until_stopped(Arc::clone(&service).follow_leaders());
-        self.spawn_until_stopped(watch_thread_load(
-            Arc::clone(&self.environment.clock),
-            Arc::clone(&self.local_status),
-            Arc::clone(&self.metrics),
-        ));
+        self.watch_own_thread();
         let local_status = Arc::clone(&self.local_status);
         let metrics = Arc::clone(&self.metrics);
         let config = &self.config.storage;
@@ -285,6 +278,14 @@ impl Startup {
             reload: Arc::clone(&self.reload),
             data,
         }
+    }
+
+    fn watch_own_thread(&self) {
+        self.spawn_until_stopped(watch_thread_load(
+            Arc::clone(&self.environment.clock),
+            Arc::clone(&self.local_status),
+            Arc::clone(&self.metrics),
+        ));
     }
 
     /// Creates the reloader, and registers it with the metadata.

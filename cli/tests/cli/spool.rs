@@ -160,7 +160,7 @@ fn messages_that_never_reach_the_topic_are_counted_once() {
     );
     let blocked = run(&home, "spool drain out");
     assert_says(&blocked, 1, &["rejected: 4 messages", "3 messages waiting"]);
-    std::fs::remove_file(home.path().join("out/rejected")).unwrap();
+    std::fs::remove_file(home.path("out/rejected")).unwrap();
     assert_says(&run(&home, "spool drain out"), 3, &["1 message forwarded"]);
 
     let dropping = "pub small --spool tiny --set spool.when_full=drop_oldest";
