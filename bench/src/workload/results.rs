@@ -34,6 +34,14 @@ struct Answers {
 }
 
 impl Answers {
+    /// Late answers of the warm-up must not lift a rate above its schedule, if it has one.
+    fn within(mut self, scheduled_rate: f64) -> Self {
+        if scheduled_rate > 0.0 {
+            self.arrived = self.arrived.min(self.counted);
+        }
+        self
+    }
+
     /// Answers per second, and the seconds over which they were counted.
     fn rate(self, on_schedule: bool) -> (f64, f64) {
         // At full speed, the first messages of the measured time wait behind those of the warm-up, on a slow link for seconds.
@@ -62,48 +70,32 @@ pub(super) fn compute(
     let e2e_latency_us = measured.total.deliveries.summary()?;
     let shortest_s = |latency: Option<&Latency>| latency.map_or(0.0, |one| one.min as f64 / 1e6);
     let last_delivery = worker_totals.iter().map(|one| one.delivery_gap.last());
-    // Late answers of the warm-up must not lift a rate above its schedule.
-    let arrived = |all: u64, counted: u64| {
-        if params.rate > 0.0 {
-            all.min(counted)
-        } else {
-            all
-        }
-    };
     let acks = Answers {
         counted: counts.acked,
-        arrived: arrived(
-            worker_totals.iter().map(|one| one.arrivals.acks).sum(),
-            counts.acked,
-        ),
+        arrived: worker_totals.iter().map(|one| one.arrivals.acks).sum(),
         window_s,
         last_s: seconds_until(measured.last_ack()),
         shortest_s: shortest_s(ack_latency_us.as_ref()),
     };
     let deliveries = Answers {
         counted: counts.received,
-        arrived: arrived(
-            worker_totals
-                .iter()
-                .map(|one| one.arrivals.deliveries)
-                .sum(),
-            counts.received,
-        ),
+        arrived: worker_totals
+            .iter()
+            .map(|one| one.arrivals.deliveries)
+            .sum(),
         window_s,
         last_s: seconds_until(last_delivery.max().unwrap_or_default()),
         shortest_s: shortest_s(e2e_latency_us.as_ref()),
     };
     let on_schedule = params.rate > 0.0 && acks.rate(true).0 >= ACHIEVED_MIN * params.rate;
+    let [acks, deliveries] = [acks, deliveries].map(|answers| answers.within(params.rate));
     let (msgs_per_s, duration_s) = acks.rate(on_schedule);
     // The brokers are sampled until the last receipt.
     let sampled_messages = msgs_per_s * acks.last_s.max(window_s);
     let received = || worker_totals.iter().flat_map(|totals| &totals.received);
     let lost = received().map(|one| one.lost(&measured.outcome.published));
-    let brokers: Vec<_> = processes
-        .iter()
-        .filter(|one| !one.name.starts_with("load-"))
-        .map(|one| one.cpu_s)
-        .collect();
+    let is_broker = |one: &&Usage| !one.name.starts_with("load-");
+    let brokers = Vec::from_iter(processes.iter().filter(is_broker).map(|one| one.cpu_s));
     let measurable = !brokers.is_empty() && msgs_per_s > 0.0;
     let results = Results {
         open_loop: params.rate > 0.0,
