@@ -41,7 +41,7 @@ fn doctor_describes_long_links_and_their_alarm() {
         "{own}"
     );
     let between = detail(&report, "link of broker 1");
-    let (_, rate) = between.split_once("about ").unwrap();
+    let (_, rate) = between.split_once("at most ").unwrap();
     let (rate, cause) = rate.split_once(' ').unwrap();
     // 2 MiB in 130 ms or more.
     assert!(

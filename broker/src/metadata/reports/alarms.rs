@@ -154,7 +154,7 @@ pub(crate) fn slow_link(
         // Rounded, so that brokers with similar links suggest the same values.
         let election_ms = (5 * ms).next_multiple_of(250);
         let text = format!(
-            "a round trip from broker {from} takes {ms} ms, more than a quarter of raft.election_ms_min: set that to \
+            "a round trip from broker {from} to {to} takes {ms} ms, more than a quarter of raft.election_ms_min: set that to \
              {} and raft.election_ms_max to {} on all brokers",
             election_ms,
             2 * election_ms

@@ -124,7 +124,8 @@ pub(super) async fn of_broker(
     let others = status
         .brokers
         .iter()
-        .filter(|broker| broker.id != id && broker.state == BrokerState::Up);
+        .filter(|broker| broker.id != id)
+        .filter(|broker| !matches!(broker.state, BrokerState::Down | BrokerState::Suspect));
     let farthest = others.max_by_key(|broker| broker.clock_error)?;
     // A clock is read with an error of half the round trip.
     let time = farthest.clock_error.saturating_mul(2);
