@@ -16,6 +16,7 @@ mod producers;
 mod readers;
 mod second;
 mod sessions;
+mod spools;
 
 use std::ffi::CStr;
 use std::io::{BufRead, BufReader};

@@ -19,7 +19,7 @@ use crate::handles::{HandleKind, choose, handles, limit};
 use crate::messages::Messages;
 use crate::producers::delivery;
 
-pub const CALLS: [Call; 9] = [
+pub const CALLS: [Call; 10] = [
     config_set,
     config_new,
     config_set,
@@ -29,6 +29,7 @@ pub const CALLS: [Call; 9] = [
     publish,
     config_free,
     next_event,
+    crate::spools::session,
 ];
 
 /// Every server address is replaced by this one, so that no input connects to another machine.
