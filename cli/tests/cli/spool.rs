@@ -58,11 +58,8 @@ fn waiting_messages_are_reported_and_drained_later() {
             "quorate spool drain out",
         ],
     );
-    assert_says(
-        &run(&home, "spool status out"),
-        0,
-        &["readings: 2 waiting of 2 accepted", "oldest", "QRT-0801"],
-    );
+    let waiting = ["readings: 2 waiting of 2 accepted", "oldest", "QRT-0801"];
+    assert_says(&run(&home, "spool status out"), 0, &waiting);
     assert_keys(&home.json(&["spool", "status", "out"]), &STATUS);
     assert_says(
         &offline(&home, "spool drain out --timeout 1ms", ""),
