@@ -180,7 +180,7 @@ pub fn run(input: &[u8]) {
         0xE0: ParkedList,
         0xE1: DropParked,
         0xE2: ForCaller,
-        0xF0: FindSpool,
-        0xF1: SpoolFound,
+        0xD5: FindSpool,
+        0xD6: SpoolFound,
     });
 }
