@@ -6,5 +6,7 @@ fn main() {
     if target == "linux" {
         println!("cargo:rustc-cdylib-link-arg=-Wl,-soname,libquorate.so.0");
         println!("cargo:rustc-cdylib-link-arg=-Wl,-z,nodelete");
+        // Built together with the command, a dependency has a C interface of its own, which is not to be exported.
+        println!("cargo:rustc-cdylib-link-arg=-Wl,--exclude-libs,ALL");
     }
 }

@@ -7,7 +7,7 @@ use toml::Table;
 use crate::source;
 
 /// Which of our crates each crate may name in its normal dependencies.
-const DIRECTIONS: [(&str, &[&str]); 14] = [
+const DIRECTIONS: [(&str, &[&str]); 15] = [
     ("protocol", &[]),
     ("internal/pem", &[]),
     ("internal/net", &[]),
@@ -38,6 +38,7 @@ const DIRECTIONS: [(&str, &[&str]); 14] = [
             "quorate-protocol",
         ],
     ),
+    ("copy", &["quorate", "quorate-protocol"]),
     (
         "sdk/testing",
         &[
@@ -55,6 +56,7 @@ const DIRECTIONS: [(&str, &[&str]); 14] = [
             "quorate-broker",
             "quorate-certs",
             "quorate-checker",
+            "quorate-copy",
             "quorate-gateway",
             "quorate-json",
             "quorate-protocol",
@@ -75,8 +77,8 @@ const FLOORS: [(&str, [u64; 3]); 12] = [
     ("tracing-subscriber", [0, 3, 20]),
     ("raft", [0, 7, 0]),
 ];
-/// Ratchet: raised only with a reason in the commit. 28 of them are only built with the feature `rivals`.
-const LOCKED_MAX: usize = 318;
+/// Ratchet: raised only with a reason in the commit. Many of them are only built with the features `rivals` and `s3`.
+const LOCKED_MAX: usize = 362;
 
 fn read(path: &str) -> Table {
     let text = std::fs::read_to_string(source::workspace().join(path)).expect("a manifest");

@@ -3,7 +3,7 @@
 use crate::source;
 
 /// (what may be named, where: path prefixes)
-const HOMES: [(&[&str], &[&str]); 16] = [
+const HOMES: [(&[&str], &[&str]); 17] = [
     (&["prometheus_client"], &["broker/src/metrics/"]),
     (&["raft", "protobuf", "slog"], &["broker/src/replication/"]),
     (
@@ -25,6 +25,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
             "gateway/src/live/message_id.rs",
             "gateway/src/live/upgrade.rs",
             "bench/src/skeleton/",
+            "copy/src/format/mod.rs",
             "cli/src/local/relay.rs",
             "cli/src/server/audit_log/",
         ],
@@ -55,6 +56,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
             "sdk/src/config/",
             "sdk/src/contexts/",
             "sdk/src/spool/directory.rs",
+            "copy/src/store/",
             "bench/src/",
             "gateway/src/access/",
             "sdk/testing/src/",
@@ -66,12 +68,14 @@ const HOMES: [(&[&str], &[&str]); 16] = [
             "broker/src/clock/",
             "sdk/src/clock.rs",
             "gateway/src/clock.rs",
+            "copy/src/clock.rs",
             "bench/src/",
             "cli/src/",
             "certs/src/",
         ],
     ),
     (&["x509_parser"], &["broker/src/auth/", "certs/src/"]),
+    (&["object_store"], &["copy/src/store/bucket.rs"]),
     (&["rcgen"], &["certs/src/"]),
     (
         &["lz4_flex", "zstd"],
@@ -97,6 +101,7 @@ const HOMES: [(&[&str], &[&str]); 16] = [
         &[
             "storage/src/file/",
             "ffi/src/executor.rs",
+            "copy/src/task.rs",
             "sdk/src/spool/directory.rs",
             "cli/src/server/gateway/",
             "cli/src/local/relay.rs",

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// The directories whose code ships.
-pub(crate) const CRATES: [&str; 14] = [
+pub(crate) const CRATES: [&str; 15] = [
     "protocol",
     "internal/pem",
     "internal/net",
@@ -16,6 +16,7 @@ pub(crate) const CRATES: [&str; 14] = [
     "internal/checker",
     "bench",
     "gateway",
+    "copy",
     "cli",
     "sdk/testing",
 ];

@@ -1,0 +1,85 @@
+//! Why a backup, a restore or a mirror has failed.
+
+use std::fmt::Display;
+
+/// The result of this crate's functions.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A failure, with its cause.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A request to a cluster has failed.
+    #[error(transparent)]
+    Cluster(#[from] quorate::Error),
+    /// The directory or the bucket cannot be read or written.
+    #[error("cannot {action}: {cause}")]
+    Store {
+        /// What was tried, with the name of the file.
+        action: String,
+        /// The answer of the system or of the server.
+        cause: String,
+    },
+    /// A file of a backup is missing or has changed.
+    #[error("{file} {problem}")]
+    Damaged {
+        /// The name of the file within the backup.
+        file: String,
+        /// What is wrong with it.
+        problem: String,
+    },
+    /// The work cannot be done as it was asked for. Another attempt would not help.
+    #[error("{message}")]
+    Refused {
+        /// The reason.
+        message: String,
+        /// The next step.
+        help: String,
+    },
+}
+
+impl Error {
+    /// A refusal, with the next step.
+    pub fn refused(message: impl Into<String>, help: impl Into<String>) -> Self {
+        Self::Refused {
+            message: message.into(),
+            help: help.into(),
+        }
+    }
+
+    /// What to do next.
+    #[must_use]
+    pub fn help(&self) -> Option<&str> {
+        match self {
+            Self::Cluster(error) => error.help(),
+            Self::Store { .. } => Some(
+                "check that the store is reachable, permits the access and has space; the same command continues",
+            ),
+            Self::Damaged { .. } => Some(
+                "`quorate backup verify` names the last good point, and `quorate backup restore --point` restores it",
+            ),
+            Self::Refused { help, .. } => Some(help),
+        }
+    }
+
+    pub(crate) fn store(action: impl Into<String>, cause: impl Display) -> Self {
+        Self::Store {
+            action: action.into(),
+            cause: cause.to_string(),
+        }
+    }
+
+    pub(crate) fn damaged(file: &str, problem: impl Into<String>) -> Self {
+        Self::Damaged {
+            file: file.to_owned(),
+            problem: problem.into(),
+        }
+    }
+
+    pub(crate) fn second_writer(location: &str) -> Self {
+        Self::refused(
+            format!("another process writes to the backup {location}"),
+            "stop that process, or choose another destination",
+        )
+    }
+}

@@ -1,0 +1,164 @@
+//! A data file: batches of any partitions of one topic.
+
+use std::collections::BTreeMap;
+
+use bytes::{Buf, BufMut, Bytes};
+use quorate_protocol::{Codec, Offset, PartitionId, RecordBatch, TopicId, compress, decompress};
+
+use crate::error::{Error, Result};
+use crate::format::{VERSION, data_name, newer_format, sha256};
+
+const MAGIC: &[u8] = b"QRBK";
+const HASH_LEN: usize = 64;
+/// A file is closed before its batches exceed this size. A larger batch has a file of its own.
+pub(crate) const BODY_BYTES: usize = 4 * 1024 * 1024;
+/// The hash that the first file of a chain has in place of its predecessor's.
+const NO_HASH: [u8; HASH_LEN] = [b'0'; HASH_LEN];
+
+/// The place of a data file in its backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FileHeader {
+    pub(crate) topic: TopicId,
+    pub(crate) number: u64,
+    /// The point for which the file was written, and the time at which its round began.
+    pub(crate) point: u64,
+    pub(crate) round_us: u64,
+    /// The hash of the file before; empty in the first file of a chain.
+    pub(crate) previous: String,
+}
+
+/// The batches of a file that is not written yet.
+#[derive(Debug, Default)]
+pub(crate) struct FileBody(Vec<u8>);
+
+/// A data file whose checksums are right.
+#[derive(Debug)]
+pub(crate) struct DataFile {
+    pub(crate) header: FileHeader,
+    pub(crate) sha256: String,
+    /// The size of the file, and that of its batches before compression.
+    pub(crate) stored_bytes: u64,
+    pub(crate) batch_bytes: u64,
+    pub(crate) batches: Vec<(PartitionId, RecordBatch)>,
+}
+
+impl FileBody {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether the file must be closed before `batch` is added.
+    pub(crate) fn is_full_for(&self, batch: &RecordBatch) -> bool {
+        !self.0.is_empty() && self.0.len() + 4 + batch.bytes().len() > BODY_BYTES
+    }
+
+    pub(crate) fn push(&mut self, partition: PartitionId, batch: &RecordBatch) {
+        self.0.put_u32_le(partition.get());
+        self.0.put_slice(batch.bytes());
+    }
+
+    /// The bytes of the file, and their hash.
+    pub(crate) fn seal(self, header: &FileHeader) -> (Bytes, String) {
+        let plain_len = self.0.len() as u64;
+        let packed = compress(&self.0);
+        drop(self);
+        let mut file = Vec::with_capacity(packed.len() + 256);
+        file.put_slice(MAGIC);
+        file.put_u32_le(VERSION);
+        file.put_u128_le(header.topic.get());
+        file.put_u64_le(header.number);
+        file.put_u64_le(header.point);
+        file.put_u64_le(header.round_us);
+        file.put_slice(match header.previous.as_bytes() {
+            [] => &NO_HASH,
+            hash => hash,
+        });
+        file.put_u64_le(plain_len);
+        file.put_slice(&packed);
+        let hash = sha256(&file);
+        file.put_slice(hash.as_bytes());
+        (file.into(), hash)
+    }
+}
+
+impl DataFile {
+    pub(crate) fn decode(topic: TopicId, number: u64, mut bytes: Bytes) -> Result<Self> {
+        let name = data_name(topic, number);
+        let damaged = |why: &str| Error::damaged(&name, format!("is damaged: {why}"));
+        let stored_bytes = bytes.len() as u64;
+        let stored_hash = bytes.split_off(bytes.len().saturating_sub(HASH_LEN));
+        let sha256 = sha256(&bytes);
+        if stored_hash != sha256.as_bytes() || !bytes.starts_with(MAGIC) {
+            return Err(damaged("its checksum is wrong"));
+        }
+        bytes.advance(MAGIC.len());
+        let version = bytes.try_get_u32_le().unwrap_or_default();
+        if version > VERSION {
+            return Err(newer_format(&name, version));
+        }
+        let (header, plain_len) =
+            header(&mut bytes).ok_or_else(|| damaged("its header is invalid"))?;
+        if (header.topic, header.number) != (topic, number) {
+            let other = data_name(header.topic, header.number);
+            return Err(Error::damaged(&name, format!("was written as {other}")));
+        }
+        let mut body =
+            decompress(bytes, Codec::LZ4, plain_len).map_err(|why| damaged(&why.to_string()))?;
+        let mut batches = Vec::new();
+        while !body.is_empty() {
+            let partition = body
+                .try_get_u32_le()
+                .map_err(|_| damaged("it ends early"))?;
+            let batch =
+                RecordBatch::split_first(&mut body).map_err(|why| damaged(&why.to_string()))?;
+            batches.push((PartitionId::new(partition), batch));
+        }
+        Ok(Self {
+            header,
+            sha256,
+            stored_bytes,
+            batch_bytes: plain_len.into(),
+            batches,
+        })
+    }
+
+    /// Checks that the file was written after the one with the hash `before`, if that is known.
+    pub(crate) fn following(self, before: Option<&str>) -> Result<Self> {
+        if before.is_some_and(|hash| hash != self.header.previous) {
+            let name = data_name(self.header.topic, self.header.number);
+            return Err(Error::damaged(&name, "does not follow the file before it"));
+        }
+        Ok(self)
+    }
+
+    /// The offset after the last record of each partition in this file.
+    pub(crate) fn ends(&self) -> BTreeMap<PartitionId, Offset> {
+        let batches = self.batches.iter();
+        batches
+            .map(|(partition, batch)| (*partition, batch.next_offset()))
+            .collect()
+    }
+}
+
+/// The header after the version, and the size of the batches.
+fn header(bytes: &mut Bytes) -> Option<(FileHeader, u32)> {
+    let topic = TopicId::new(bytes.try_get_u128_le().ok()?);
+    let number = bytes.try_get_u64_le().ok()?;
+    let point = bytes.try_get_u64_le().ok()?;
+    let round_us = bytes.try_get_u64_le().ok()?;
+    let mut hash = NO_HASH;
+    bytes.try_copy_to_slice(&mut hash).ok()?;
+    let previous = match hash == NO_HASH {
+        true => String::new(),
+        false => String::from_utf8(hash.to_vec()).ok()?,
+    };
+    let plain_len = u32::try_from(bytes.try_get_u64_le().ok()?).ok()?;
+    let header = FileHeader {
+        topic,
+        number,
+        point,
+        round_us,
+        previous,
+    };
+    Some((header, plain_len))
+}

@@ -1,0 +1,40 @@
+//! The names and bytes of the files of a backup; `docs/internals/backup.md` describes them.
+
+pub(crate) mod data_file;
+pub(crate) mod document;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use quorate_protocol::TopicId;
+
+use crate::error::Error;
+
+/// The version of the format that this release writes, and the newest that it reads.
+pub(crate) const VERSION: u32 = 1;
+pub(crate) const HEAD: &str = "backup.json";
+pub(crate) const POINTS: &str = "points";
+
+pub(crate) fn point_name(number: u64) -> String {
+    format!("{POINTS}/{number:012}.json")
+}
+
+pub(crate) fn topic_directory(topic: TopicId) -> String {
+    format!("topics/{topic}")
+}
+
+pub(crate) fn data_name(topic: TopicId, number: u64) -> String {
+    format!("{}/{number:012}", topic_directory(topic))
+}
+
+/// The SHA-256 of `bytes`, in hexadecimal.
+fn sha256(bytes: &[u8]) -> String {
+    let hash = digest(&SHA256, bytes);
+    let digits = hash.as_ref().iter().map(|byte| format!("{byte:02x}"));
+    digits.collect()
+}
+
+fn newer_format(file: &str, version: u32) -> Error {
+    Error::refused(
+        format!("{file} has format {version}, and this release reads formats up to {VERSION}"),
+        "use the release of quorate that wrote the backup, or a later one",
+    )
+}

@@ -1,0 +1,272 @@
+//! A point: the state of a cluster at one time, without its records.
+//!
+//! These types are stored as JSON. A new field needs a default, because older backups lack it.
+
+use std::collections::BTreeMap;
+
+use quorate_protocol::{Offset, RecordBatch, Term, TopicId, TopicSettings};
+use serde::{Deserialize, Serialize};
+
+/// Everything that a restore needs beside the data files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// The number within its backup, from 1. The writer sets it.
+    pub number: u64,
+    /// What was acknowledged before this time, in microseconds since 1970, is in the point.
+    pub time_us: u64,
+    /// When the last record had been read.
+    pub finished_us: u64,
+    /// The topics, ordered by name.
+    pub topics: Vec<TopicPoint>,
+    /// The consumer groups, ordered by name.
+    pub groups: Vec<GroupPoint>,
+    /// The access rules, quotas and revocations; `None` if they are not known.
+    pub access: Option<AccessPoint>,
+    /// The size of the data files that were written for this point.
+    pub new_bytes: u64,
+}
+
+/// A topic at a point.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicPoint {
+    /// The name.
+    pub name: String,
+    /// The id in the source.
+    #[serde(with = "as_text")]
+    pub id: TopicId,
+    /// The number of replicas of each partition.
+    pub replicas: u32,
+    /// The settings.
+    pub settings: TopicSettings,
+    /// All partitions, in the order of their numbers.
+    pub partitions: Vec<PartitionPoint>,
+    /// The data files that hold the records.
+    pub files: Files,
+}
+
+/// A partition at a point.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionPoint {
+    /// The log start.
+    pub start: Offset,
+    /// The offset after the last record.
+    pub end: Offset,
+    /// The last term of the log.
+    pub term: Term,
+    /// The append time of the last copied batch, by which a different history is recognized.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<LastBatch>,
+    /// The time of the last round that read the partition to its end; 0 if none has.
+    pub read_us: u64,
+    /// The offsets `[from, to)` that the source deleted before this round could copy them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed: Option<(Offset, Offset)>,
+    /// Why the partition lacks records that were acknowledged before the time of the point.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete: Option<String>,
+    /// Whether nothing is known about the partition, not even that it is empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub absent: bool,
+    /// The positions of consumer groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub positions: Vec<PositionPoint>,
+}
+
+/// The last batch of a partition that was copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBatch {
+    /// The offset of its last record.
+    pub offset: Offset,
+    /// Its append time, in microseconds since 1970.
+    pub appended_us: u64,
+}
+
+/// The position of a consumer group in one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PositionPoint {
+    /// The name of the group.
+    pub group: String,
+    /// The first offset that is not settled.
+    pub committed: Offset,
+    /// The settled, failed and parked records, as brokers encode them.
+    #[serde(with = "as_base64")]
+    pub cursor: Vec<u8>,
+}
+
+/// A consumer group at a point.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupPoint {
+    /// The name.
+    pub name: String,
+    /// The time of its creation, in microseconds since 1970.
+    pub created_us: u64,
+    /// The settings, as text.
+    pub settings: BTreeMap<String, String>,
+    /// The principals that created the group, set `release`, and set `dead_letter`; empty if unknown.
+    pub authors: [String; 3],
+}
+
+/// What clients may do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessPoint {
+    /// The access rules.
+    pub rules: Vec<RulePoint>,
+    /// The quotas.
+    pub quotas: Vec<QuotaPoint>,
+    /// The revocations.
+    pub revocations: Vec<RevocationPoint>,
+}
+
+/// An access rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RulePoint {
+    /// Whether the rule denies.
+    pub denies: bool,
+    /// The principals.
+    pub principals: String,
+    /// The actions, separated by commas.
+    pub actions: String,
+    /// The topics.
+    pub on: String,
+    /// The note of the administrator.
+    pub note: String,
+}
+
+/// A quota.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaPoint {
+    /// The principals.
+    pub principals: String,
+    /// Published bytes per second.
+    pub publish: Option<u64>,
+    /// Delivered bytes per second.
+    pub deliver: Option<u64>,
+    /// Open connections.
+    pub connections: Option<u32>,
+}
+
+/// A revocation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevocationPoint {
+    /// The principal.
+    pub principal: String,
+    /// The serial number of the only refused certificate.
+    pub serial: Option<String>,
+    /// What was issued later is accepted, unless the principal is banned.
+    pub issued_until_us: u64,
+    /// Whether new certificates are refused too.
+    pub banned: bool,
+}
+
+/// The data files `first..next` of a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Files {
+    /// The number of the file with which the topic was last copied from its log start.
+    pub chain: u64,
+    /// The first file that the point needs.
+    pub first: u64,
+    /// The number after the last file.
+    pub next: u64,
+    /// The SHA-256 of the last file, in hexadecimal; empty if the chain has no file yet.
+    pub sha256: String,
+    /// The size of the batches in these files, before compression.
+    pub batch_bytes: u64,
+    /// What `batch_bytes` was at the first point of the chain.
+    pub first_batch_bytes: u64,
+}
+
+impl LastBatch {
+    /// The description of `batch`.
+    #[must_use]
+    pub fn of(batch: &RecordBatch) -> Self {
+        Self {
+            offset: Offset::new(batch.next_offset().get().saturating_sub(1)),
+            appended_us: batch.append_time().micros(),
+        }
+    }
+}
+
+impl Point {
+    /// The topic with this id.
+    #[must_use]
+    pub fn topic(&self, id: TopicId) -> Option<&TopicPoint> {
+        self.topics.iter().find(|topic| topic.id == id)
+    }
+
+    /// One sentence for each partition that lacks records which the source still had.
+    #[must_use]
+    pub fn lacks(&self) -> Vec<String> {
+        self.describe(|partition| Some(format!(" is {}", partition.lack()?)))
+    }
+
+    /// One sentence for each range of offsets that was deleted before this round could copy it.
+    #[must_use]
+    pub fn missed(&self) -> Vec<String> {
+        self.describe(|partition| {
+            let (from, to) = partition.missed?;
+            let last = to.get().saturating_sub(1);
+            Some(format!(
+                ": offsets {from} to {last} were deleted before they were copied"
+            ))
+        })
+    }
+
+    fn describe(&self, text: impl Fn(&PartitionPoint) -> Option<String>) -> Vec<String> {
+        let partitions = self.topics.iter().flat_map(|topic| {
+            let numbered = topic.partitions.iter().enumerate();
+            numbered.map(move |(number, partition)| (&topic.name, number, partition))
+        });
+        partitions
+            .filter_map(|(name, number, partition)| {
+                Some(format!("{name}/{number}{}", text(partition)?))
+            })
+            .collect()
+    }
+}
+
+impl PartitionPoint {
+    /// Whether the partition is incomplete or missing, and why.
+    #[must_use]
+    pub fn lack(&self) -> Option<String> {
+        match (&self.incomplete, self.absent) {
+            (Some(why), true) => Some(format!("missing: {why}")),
+            (Some(why), false) => Some(format!("incomplete: {why}")),
+            (None, absent) => absent.then(|| "missing".to_owned()),
+        }
+    }
+}
+
+pub(crate) mod as_text {
+    use std::fmt::Display;
+    use std::str::FromStr;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(id: &impl Display, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(id)
+    }
+
+    pub(crate) fn deserialize<'de, D, T>(from: D) -> Result<T, D::Error>
+    where
+        D: Deserializer<'de>,
+        T: FromStr<Err: Display>,
+    {
+        let text = String::deserialize(from)?;
+        text.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+mod as_base64 {
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&STANDARD.encode(bytes))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+        let text = String::deserialize(from)?;
+        STANDARD.decode(text).map_err(serde::de::Error::custom)
+    }
+}

@@ -1,0 +1,12 @@
+//! The files of a backup, without a cluster.
+
+#![expect(
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a failed step fails the test"
+)]
+
+mod damage;
+mod golden;
+mod sample;
+mod writing;
