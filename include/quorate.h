@@ -378,6 +378,9 @@ typedef struct quorate_notice_t {
 /** The consumer group does not exist. */
 #define QUORATE_E_UNKNOWN_GROUP (-0x0410)
 
+/** The topic is a copy that was not promoted. */
+#define QUORATE_E_READ_ONLY_TOPIC (-0x0411)
+
 /** The principal has no permission for this. */
 #define QUORATE_E_AUTHORIZATION_FAILED (-0x0501)
 

@@ -72,6 +72,8 @@ pub const QUORATE_E_PRECONDITION_FAILED: quorate_status_t = -0x040E;
 pub const QUORATE_E_WRONG_CLUSTER: quorate_status_t = -0x040F;
 /// The consumer group does not exist.
 pub const QUORATE_E_UNKNOWN_GROUP: quorate_status_t = -0x0410;
+/// The topic is a copy that was not promoted.
+pub const QUORATE_E_READ_ONLY_TOPIC: quorate_status_t = -0x0411;
 /// The principal has no permission for this.
 pub const QUORATE_E_AUTHORIZATION_FAILED: quorate_status_t = -0x0501;
 /// The certificate has expired.

@@ -319,7 +319,7 @@ fn status_and_name(code: ErrorCode) -> (StatusCode, &'static str) {
             (StatusCode::NOT_FOUND, "NOT_FOUND")
         }
         ErrorCode::ALREADY_EXISTS => (StatusCode::CONFLICT, "TOPIC_EXISTS"),
-        ErrorCode::PRECONDITION_FAILED | ErrorCode::TOPIC_MISMATCH => {
+        ErrorCode::PRECONDITION_FAILED | ErrorCode::TOPIC_MISMATCH | ErrorCode::READ_ONLY_TOPIC => {
             (StatusCode::CONFLICT, "CONFLICT")
         }
         ErrorCode::FRAME_TOO_LARGE | ErrorCode::BATCH_TOO_LARGE => {

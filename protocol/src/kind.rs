@@ -42,6 +42,16 @@ wire_code! {
         REWIND = 0x23,
         /// The broker delays the stream because of a quota.
         THROTTLED = 0x24,
+        /// A stored batch for a copy, verbatim.
+        COPY_BATCH = 0x25,
+        /// Moves the start or the end of a copy's log.
+        COPY_STEP = 0x26,
+        /// A part of the position of a consumer group.
+        POSITION_PIECE = 0x27,
+        /// Items of a COPY stream are committed.
+        COPIED = 0x28,
+        /// The start, the end and the term of a partition.
+        COPY_STATE = 0x29,
         /// Credit for the broker to send more records.
         CREDIT = 0x30,
         /// Stored batches, verbatim.
@@ -157,7 +167,7 @@ impl Kind {
             Self::HELLO_ACK => Self::CONTROL_BYTES,
             _ if !limits.established => Self::HELLO_BYTES,
             Self::REPLY | Self::TOPOLOGY_UPDATE => Self::PAGE_BYTES,
-            Self::PUBLISH | Self::RECORDS => limits
+            Self::PUBLISH | Self::COPY_BATCH | Self::RECORDS => limits
                 .batch_bytes_max
                 .saturating_add(Self::BATCH_EXTRA_BYTES),
             Self::ENVELOPE => Self::ENVELOPE_BYTES,

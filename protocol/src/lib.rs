@@ -14,12 +14,14 @@ mod checksum;
 mod cluster;
 mod consumer_group;
 mod control;
+mod copy;
 mod debug;
 mod error_code;
 mod filter;
 mod frame;
 mod gateway;
 mod group_admin;
+mod group_position;
 mod group_settings;
 mod hello;
 mod history;
@@ -79,6 +81,11 @@ pub use consumer_group::{
     Settle, Settled, Suspects, Unassign, offset_ranges, offset_runs,
 };
 pub use control::{ForCaller, GoAway, GoAwayReason, Ping, Pong, Reply, Request, TopologyUpdate};
+pub use copy::{
+    COPY_BATCH_EXTRA_BYTES, Copied, CopyList, CopyPromoted, CopyState, CopyStateParams, CopyStep,
+    CreateCopy, DefinedGroup, DefinedGroups, ListCopies, ListDefinedGroups, ListedCopy,
+    PositionPiece, PositionPieces, PromoteCopy, RestoreGroup, copy_batch_prefix,
+};
 pub use debug::{DebugPart, DebugText, GetDebugReport};
 pub use error_code::{ErrorClass, ErrorCode, ErrorInfo, Outcome, ParseCodeError};
 pub use filter::{MatchingRecords, RecordFilter};
@@ -93,6 +100,7 @@ pub use group_admin::{
     GroupSurvey, GroupWork, ListAside, ListGroupMembers, ListGroups, ListParked, MovedPosition,
     ParkedList, ParkedRecord, PartitionWork, SetGroup, SurveyGroup, TopicSurvey,
 };
+pub use group_position::{FailedPosition, GroupPosition, ParkedReason, PositionError};
 pub use group_settings::{GroupOrder, GroupSettingError, GroupSettings, GroupStart, retry_wait};
 pub use hello::{
     BrokerInfo, ClusterIdentity, FEATURE_CALLERS, FEATURE_CERTIFICATES, FEATURE_CLUSTER_ID,

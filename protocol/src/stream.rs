@@ -23,6 +23,10 @@ wire_code! {
         GROUP = 5,
         /// The newest record of a key in a compacted topic. Answered like a READ stream.
         NEWEST = 6,
+        /// Writing one partition of a copy.
+        COPY = 7,
+        /// The state of one partition, and the positions of its consumer groups.
+        COPY_STATE = 10,
     }
 }
 

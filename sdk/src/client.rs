@@ -13,6 +13,7 @@ use crate::client_handle::ClientHandle;
 use crate::config::{IdentityTexts, Options};
 use crate::connection::Environment;
 use crate::consumer::{Subscribe, SubscribeTopics};
+use crate::copy::Copies;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use crate::get::Get;
@@ -202,6 +203,13 @@ impl Client {
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(&self.handle)
+    }
+
+    /// Reads and writes copies of topics. Not part of the stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copies(&self) -> Copies {
+        Copies::new(&self.handle)
     }
 
     /// The events of this client from now on. Does not wait.

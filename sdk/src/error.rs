@@ -301,6 +301,8 @@ kinds! {
     WrongCluster = WRONG_CLUSTER,
     /// The consumer group does not exist.
     UnknownGroup = UNKNOWN_GROUP,
+    /// The topic is a copy that was not promoted.
+    ReadOnlyTopic = READ_ONLY_TOPIC,
     /// This client is not authorized to do this.
     AuthorizationFailed = AUTHORIZATION_FAILED,
     /// This client's certificate has expired.

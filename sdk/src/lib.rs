@@ -13,6 +13,8 @@ mod config;
 mod connection;
 mod consumer;
 mod contexts;
+#[doc(hidden)]
+pub mod copy;
 mod core;
 mod error;
 mod event;

@@ -2,7 +2,7 @@
 
 use quorate_protocol::{ControlRecord, LogIndex, Offset, RecordBatch, Term};
 
-/// What an entry holds. Only data entries have offsets.
+/// What an entry holds. Only data entries have records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryKind {
     /// Records of producers.
@@ -65,12 +65,18 @@ impl Entry {
             && matches!(ControlRecord::decode(&self.batch), Ok(ControlRecord::Blank))
     }
 
-    /// The offset after this entry, given the offset before it: only data entries advance it.
+    /// The offset after this entry, given the offset before it: records and skipped offsets advance it.
     #[must_use]
     pub fn next_offset(&self, before: Offset) -> Offset {
         match self.kind {
             EntryKind::Data => self.batch.next_offset(),
-            _ => before,
+            _ => {
+                let skipped = self
+                    .batch
+                    .next_offset()
+                    .distance_from(self.batch.base_offset());
+                Offset::new(before.get().saturating_add(skipped))
+            }
         }
     }
 }

@@ -139,11 +139,11 @@ const CORE: &[Planted] = &[
     Planted {
         name: "dedup-lost-in-checkpoint",
         file: MACHINE,
-        right: "        checkpoint::encode(&self.dedup, &cursors, &removed)",
+        right: "        let state = checkpoint::encode(&self.dedup, &cursors, &removed);",
         wrong: "        if PLANTED {
             return checkpoint::encode(&Dedup::new(self.rules.window), &cursors, &removed);
         }
-        checkpoint::encode(&self.dedup, &cursors, &removed)",
+        let state = checkpoint::encode(&self.dedup, &cursors, &removed);",
     },
     Planted {
         name: "duplicate-acked-early",

@@ -248,6 +248,15 @@ impl Metadata {
     /// # Errors
     /// The request is not valid, the topic exists, or the change was not committed.
     pub async fn create_topic(&self, request: &CreateTopic) -> Result<TopicCreated, MetadataError> {
+        self.create_topic_as(request, |command| command).await
+    }
+
+    /// `wrap` makes the command to propose from the one that creates the topic.
+    pub(super) async fn create_topic_as(
+        &self,
+        request: &CreateTopic,
+        wrap: impl FnOnce(Command) -> Command,
+    ) -> Result<TopicCreated, MetadataError> {
         let limits = &self.shared.limits();
         let name = validate::topic_name(request.name.as_str())?;
         validate::counts(request.partitions, request.replicas, limits)?;
@@ -288,7 +297,10 @@ impl Metadata {
             settings,
             segment_bytes: self.shared.registry.segment_bytes(),
         };
-        match self.propose(self.shared.context.placed(command)).await {
+        match self
+            .propose(self.shared.context.placed(wrap(command)))
+            .await
+        {
             Ok(Effect::TopicCreated { id, epoch }) => {
                 Ok(self.wait_for_topic_created(id, epoch, request).await)
             }

@@ -12,6 +12,7 @@ mod access_trial;
 mod alter_topic;
 mod auto_create;
 mod consumer_groups;
+mod copies;
 mod error;
 mod feature_level;
 mod gateway_tokens;

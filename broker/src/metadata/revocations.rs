@@ -65,6 +65,37 @@ impl Metadata {
         }
     }
 
+    /// Stores a revocation of another cluster with its own time. It never narrows one that is stored.
+    pub(crate) async fn restore_revocation(
+        &self,
+        wanted: &RevocationText,
+    ) -> Result<RevocationText, MetadataError> {
+        self.require_feature_level(2).await?;
+        let mut revocation = Revocation {
+            principal: self.checked_principal(wanted.principal.as_str())?,
+            serial: checked_serial(wanted.serial.as_str())?,
+            issued_until_us: wanted.issued_until_us,
+            banned: wanted.banned,
+        };
+        self.shared.proposer.catch_up().await?;
+        let stored = self.revocations();
+        let known = stored
+            .list
+            .iter()
+            .find(|known| key(known) == key(&revocation));
+        if let Some(known) = known {
+            revocation.banned |= known.banned;
+            revocation.issued_until_us = revocation.issued_until_us.max(known.issued_until_us);
+        }
+        let text = to_text(&revocation);
+        if known != Some(&revocation) {
+            let undo = false;
+            self.propose_and_apply(Command::Revocation(RevocationCommand { revocation, undo }))
+                .await?;
+        }
+        Ok(text)
+    }
+
     async fn revoke(
         &self,
         wanted: &Revocation,

@@ -27,6 +27,8 @@ const WITH_SPOOLS: u16 = 5;
 /// The same with an empty window of message ids, followed by the replica's own part and its u32 length. That part has the ids
 /// that this replica has not written to files yet, and how far its files must reach. From feature level 3 on.
 const WITH_ID_FILES: u16 = 6;
+/// The u64 offset at which a copy was promoted, followed by a state of another version. From feature level 3 on.
+const PROMOTED: u16 = 7;
 
 /// What was removed from the log apart from whole segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -79,6 +81,32 @@ pub(crate) fn encode(dedup: &Dedup, cursors: &Cursors, removed: &RemovedRecords)
         state.extend_from_slice(&u32::try_from(own.len()).unwrap_or(u32::MAX).to_le_bytes());
     }
     Bytes::from(state)
+}
+
+/// The state of a partition, which may be a copy that was promoted at an offset.
+pub(crate) fn with_promotion(state: Bytes, promoted_at: Option<Offset>) -> Bytes {
+    match promoted_at {
+        Some(end) => Bytes::from(
+            [
+                &PROMOTED.to_le_bytes()[..],
+                &end.get().to_le_bytes(),
+                &state,
+            ]
+            .concat(),
+        ),
+        None => state,
+    }
+}
+
+/// The reverse of [`with_promotion`].
+pub(crate) fn split_promoted(state: &[u8]) -> (Option<Offset>, &[u8]) {
+    let fields = state.strip_prefix(&PROMOTED.to_le_bytes());
+    match fields.and_then(<[u8]>::split_first_chunk) {
+        Some((end, state)) if !state.is_empty() => {
+            (Some(Offset::new(u64::from_le_bytes(*end))), state)
+        }
+        _ => (None, state),
+    }
 }
 
 /// Splits a state into what all replicas have alike, and the replica's own part if there is one.

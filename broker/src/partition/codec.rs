@@ -78,8 +78,12 @@ impl Writer {
     }
 
     pub(crate) fn text(&mut self, text: &str) {
-        self.count(text.len());
-        self.bytes.extend_from_slice(text.as_bytes());
+        self.bytes(text.as_bytes());
+    }
+
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        self.bytes.extend_from_slice(bytes);
     }
 
     pub(crate) fn into_bytes(self) -> Vec<u8> {
@@ -167,9 +171,17 @@ impl<'a> Reader<'a> {
         u32::try_from(self.varint()?).map_err(|_| CodecError::Number)
     }
 
-    pub(crate) fn text(&mut self, what: &'static str, limit: usize) -> Result<&'a str, CodecError> {
+    pub(crate) fn bytes(
+        &mut self,
+        what: &'static str,
+        limit: usize,
+    ) -> Result<&'a [u8], CodecError> {
         let length = self.count(what, limit)?;
-        let bytes = self.take(length)?;
+        self.take(length)
+    }
+
+    pub(crate) fn text(&mut self, what: &'static str, limit: usize) -> Result<&'a str, CodecError> {
+        let bytes = self.bytes(what, limit)?;
         std::str::from_utf8(bytes).map_err(|_| CodecError::Invalid("a text is not UTF-8"))
     }
 

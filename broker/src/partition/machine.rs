@@ -17,6 +17,7 @@ use crate::partition::batch_cache::BatchCache;
 use crate::partition::checkpoint;
 use crate::partition::checkpoint::RemovedRecords;
 use crate::partition::condition::{Condition, check_spool};
+use crate::partition::copy::{CopyEntry, CopyProposal};
 use crate::partition::cursors::SharedCursors;
 use crate::partition::dedup::{
     BatchFingerprint, BatchPosition, Dedup, FiledIds, IdVerdict, SequenceVerdict,
@@ -54,6 +55,8 @@ pub enum Proposal {
     Compact(CompactionOrder),
     /// Delete the records below an offset.
     DeleteBelow(Offset),
+    /// Write to a copy, or promote it.
+    Copy(CopyProposal),
 }
 
 /// The answer to a proposal.
@@ -146,7 +149,8 @@ impl PartitionMachine {
         early: bool,
         entry: NextEntry,
     ) -> Admission<Reply> {
-        if let Err(refusal) = self.rules.check(&draft) {
+        let writable = self.progress.copy.check_writable();
+        if let Err(refusal) = writable.and_then(|()| self.rules.check(&draft)) {
             return Admission::Answer(Reply::Refused(refusal));
         }
         let fingerprint = BatchFingerprint::of_draft(&draft);
@@ -254,6 +258,23 @@ impl PartitionMachine {
         )
     }
 
+    /// Copied batches are not deduplicated. Applying them fills the window of message ids and the positions of spools.
+    fn copy(&self, entry: CopyEntry, stamp: Stamp) -> Admission<Reply> {
+        let checked = match &entry {
+            CopyEntry::Batch { draft, .. } => self.rules.check_batch(draft),
+            _ => Ok(()),
+        };
+        let (status, compacted) = (&self.progress.copy, self.rules.compacted);
+        match checked.and_then(|()| entry.into_batch(status, compacted, stamp)) {
+            Ok(batch) => Admission::Append {
+                batch,
+                reply: None,
+                early: false,
+            },
+            Err(refusal) => Admission::Answer(Reply::Refused(refusal)),
+        }
+    }
+
     fn apply_data(&mut self, index: LogIndex, batch: &RecordBatch) {
         let fingerprint = BatchFingerprint::of_batch(batch);
         let position = BatchPosition::from(batch);
@@ -270,6 +291,10 @@ impl PartitionMachine {
                 self.progress.lose_from(from);
             }
             Ok(ControlRecord::DeleteBelow { start }) => self.progress.delete_below(start),
+            Ok(ControlRecord::Skip { to }) if !self.rules.compacted => {
+                self.progress.delete_below(to)
+            }
+            Ok(ControlRecord::Promote) => self.progress.promote(batch.base_offset()),
             Ok(ControlRecord::Cursors(changes)) => self.apply_cursors(index, &changes),
             Ok(ControlRecord::Compact {
                 pass,
@@ -281,7 +306,8 @@ impl PartitionMachine {
                     until,
                     drop_below,
                 };
-                let time = batch.append_time().micros();
+                // The same as the append time, except in a copy.
+                let time = batch.base_timestamp_us();
                 self.progress.compactions.write().order(order, time);
             }
             record => assert!(
@@ -324,6 +350,7 @@ impl StateMachine for PartitionMachine {
         match proposal {
             Proposal::Publish { draft, .. } => draft.len(),
             Proposal::Cursors(changes) => changes.len(),
+            Proposal::Copy(CopyProposal(entry)) => entry.size(),
             Proposal::Trim { .. }
             | Proposal::Roll
             | Proposal::Loss
@@ -365,6 +392,7 @@ impl StateMachine for PartitionMachine {
                 self.filed_ids.end_search();
                 return admission;
             }
+            Proposal::Copy(CopyProposal(entry)) => return self.copy(entry, stamp),
             Proposal::Trim { up_to } => ControlRecord::Trim { up_to },
             Proposal::Roll => ControlRecord::Blank,
             Proposal::Compact(order) => ControlRecord::Compact {
@@ -382,6 +410,10 @@ impl StateMachine for PartitionMachine {
             }
         };
         append_control(&record, stamp, Some(Reply::Noted))
+    }
+
+    fn clock_stands(&self) -> bool {
+        self.progress.copy.is_read_only()
     }
 
     fn can_apply(&mut self) -> bool {
@@ -443,13 +475,18 @@ impl StateMachine for PartitionMachine {
             below: self.progress.deleted_below(),
             compactions: compactions.clone(),
         };
-        checkpoint::encode(&self.dedup, &cursors, &removed)
+        let state = checkpoint::encode(&self.dedup, &cursors, &removed);
+        checkpoint::with_promotion(state, self.progress.copy.promoted_at())
     }
 
     fn restore(&mut self, state: &[u8]) -> Result<(), RestoreError> {
+        let (promoted_at, state) = checkpoint::split_promoted(state);
         let decoded = checkpoint::decode(state, self.rules.window);
         let (dedup, cursors, removed) =
             decoded.map_err(|error| RestoreError(format!("checkpoint of a partition: {error}")))?;
+        if let Some(end) = promoted_at {
+            self.progress.promote(end);
+        }
         self.dedup = dedup;
         self.dedup.share_spools(&self.progress.spools);
         *self.cursors.write() = cursors;

@@ -1,4 +1,4 @@
-//! Starts the periodic tasks on a broker's partitions (retention, compaction, scrubbing), and
+//! Starts the periodic tasks on a broker's partitions (retention, compaction, scrubbing, promotion), and
 //! previews the effect of other retention limits.
 
 use std::collections::BTreeSet;
@@ -65,6 +65,10 @@ impl Registry {
             clock: Arc::clone(&clock),
         };
         tracker.spawn(scrubber.run(stop.clone()));
+        tracker.spawn(
+            stop.clone()
+                .run_until_cancelled_owned(registry.clone().promote_copies()),
+        );
         let retained = registry.clone();
         tracker.spawn(async move {
             while stop

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::metrics::{Counter, Metrics};
 use crate::partition::compaction::CompactionHistory;
+use crate::partition::copy::CopyStatus;
 use crate::partition::dedup::{SharedIds, Spools};
 use crate::replication::RaftRole;
 
@@ -95,6 +96,7 @@ pub(crate) struct Progress {
     pub(crate) compactions: RwLock<CompactionHistory>,
     /// The positions of spools, as far as the log is applied.
     pub(crate) spools: Arc<RwLock<Spools>>,
+    pub(crate) copy: CopyStatus,
 }
 
 impl Progress {
@@ -116,6 +118,7 @@ impl Progress {
             deleted_below: AtomicU64::new(0),
             compactions: RwLock::default(),
             spools: Arc::default(),
+            copy: CopyStatus::default(),
         }
     }
 
@@ -134,6 +137,12 @@ impl Progress {
         self.deleted_below.fetch_max(start.get(), Ordering::Relaxed);
         let log_start = (*self.log_start.borrow()).max(start);
         replace(&self.log_start, log_start);
+    }
+
+    /// Ends the read-only state of a copy. Consumer groups look for their partitions again.
+    pub(crate) fn promote(&self, end: Offset) {
+        self.copy.promote(end);
+        self.changes.notify();
     }
 
     /// Replaces what was known: the state of the partition was restored.
@@ -189,9 +198,9 @@ impl Progress {
 
     /// Log start and high watermark, with start <= end.
     pub(crate) fn range(&self) -> (Offset, Offset) {
-        // The end is read last: since it never decreases, it is not below the start.
+        // An entry that skips offsets moves the start a moment before the end.
         let start = *self.log_start.borrow();
-        (start, *self.high_watermark.borrow())
+        (start, start.max(*self.high_watermark.borrow()))
     }
 }
 

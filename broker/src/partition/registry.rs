@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 use crate::clock::{Clock, settled};
 use crate::metrics::{Metrics, TracedBatches};
 use crate::partition::batch_cache::{BatchCache, CacheTotal};
+use crate::partition::copy::TopicCopies;
 use crate::partition::cursors::SharedCursors;
 use crate::partition::dedup::TABLE_IDS_DEFAULT;
 use crate::partition::handle::{Partition, PartitionMetrics};
@@ -143,6 +144,7 @@ struct RegistryInner {
     table_ids: AtomicUsize,
     /// The cluster's feature level, once it is known.
     feature_level: OnceLock<watch::Receiver<u16>>,
+    copies: watch::Sender<Arc<TopicCopies>>,
 }
 
 /// The open partitions. Sessions can find those in `published`.
@@ -181,6 +183,7 @@ impl Registry {
                 metrics,
                 table_ids: AtomicUsize::new(TABLE_IDS_DEFAULT),
                 feature_level: OnceLock::new(),
+                copies: watch::Sender::default(),
             }),
         }
     }
@@ -194,6 +197,11 @@ impl Registry {
     /// Sets `storage.dedup_table_ids` for the partitions that are opened from now on.
     pub(crate) fn set_table_ids(&self, ids: usize) {
         self.shared.table_ids.store(ids, Ordering::Relaxed);
+    }
+
+    /// The topics that are copies. They must be set before their partitions are opened.
+    pub(crate) fn copies(&self) -> &watch::Sender<Arc<TopicCopies>> {
+        &self.shared.copies
     }
 
     /// Which disks are low on space, and what blocks freeing it.
@@ -302,6 +310,9 @@ impl Registry {
         let label = spec.label();
         self.check_directory(&spec, &dir).await?;
         let progress = Arc::new(Progress::new(Arc::clone(&self.shared.leadership_changes)));
+        progress
+            .copy
+            .follow(self.copies().borrow().get(&spec.topic));
         let rules = Rules::new(spec.topic, &spec.settings, config.batch_bytes_max)
             .of_partition(spec.partition, spec.partitions);
         let settings = Arc::clone(rules.settings());

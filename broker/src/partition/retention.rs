@@ -114,6 +114,16 @@ impl Limits {
         (expired > oldest.saturating_add(overtime)).then_some(expired)
     }
 
+    /// Only deleted records are removed.
+    pub(crate) const fn unlimited(self) -> Self {
+        Self {
+            bytes_max: None,
+            age_max: None,
+            records_max: None,
+            ..self
+        }
+    }
+
     /// The same limits with a maximum number of records.
     pub(crate) const fn of_records(self, records_max: Option<u64>) -> Self {
         Self {

@@ -98,6 +98,12 @@ impl Rules {
     }
 
     pub(crate) fn check(&self, draft: &DraftBatch) -> Result<(), Refusal> {
+        self.check_batch(draft)?;
+        self.check_records(draft)
+    }
+
+    /// All checks but that of the size of records, which a copy's source may have allowed when they were published.
+    pub(crate) fn check_batch(&self, draft: &DraftBatch) -> Result<(), Refusal> {
         if draft.topic_hash() != self.topic_hash {
             return Err(Refusal::new(
                 ErrorCode::TOPIC_MISMATCH,
@@ -132,7 +138,7 @@ impl Rules {
         if self.compacted {
             check_keys(draft, self.place)?;
         }
-        self.check_records(draft)
+        Ok(())
     }
 
     /// Checks each record against the topic's limit. It does not decompress them, so that the

@@ -1,9 +1,9 @@
 //! The end of a log, as both a log index and a record offset.
 //!
-//! Only data entries have offsets, so an entry's index is usually higher than its offset.
+//! Most control entries take no offset and a batch takes many, so the two numbers are unrelated.
 
 use quorate_protocol::{HybridTime, LogIndex, Offset};
-use quorate_storage::{Entry, EntryKind};
+use quorate_storage::Entry;
 
 /// The end of a log, which its next entry must continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,16 +40,8 @@ impl LogEnd {
         }
         Ok(Self {
             index: entry.index,
-            next_offset: end_offset(entry),
+            next_offset: entry.batch.next_offset(),
             time: self.time.max(entry.batch.append_time()),
         })
-    }
-}
-
-/// The offset after an entry.
-pub(super) fn end_offset(entry: &Entry) -> Offset {
-    match entry.kind {
-        EntryKind::Data => entry.batch.next_offset(),
-        _ => entry.batch.base_offset(),
     }
 }

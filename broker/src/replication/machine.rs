@@ -36,6 +36,11 @@ pub trait StateMachine: Send + 'static {
     /// Leader only: turns a proposal into the batch of the entry at `slot`, or replies at once.
     fn admit(&mut self, proposal: Self::Proposal, slot: EntrySlot) -> Admission<Self::Reply>;
 
+    /// Whether new entries take the time of the entry before them. Only `admit` moves the time of the log then.
+    fn clock_stands(&self) -> bool {
+        false
+    }
+
     /// Whether the machine has memory for the next entry. If not, it calls the resumer of its group once it has.
     fn can_apply(&mut self) -> bool {
         true

@@ -9,9 +9,9 @@ use quorate_protocol::{ErrorCode, Message, StreamOpen, StreamType};
 use crate::session::connection::{Session, SessionEnd, printable};
 use crate::session::consume::{group, newest, read, subscribe};
 use crate::session::control::{Control, admin};
-use crate::session::produce;
 use crate::session::service::Service;
 use crate::session::stream::{Refusal, Stream, StreamError};
+use crate::session::{copy, produce};
 use crate::transport::ConnectionLost;
 
 /// Priorities of streams: the transport sends frames of a higher priority first.
@@ -121,6 +121,14 @@ impl Session {
             StreamType::NEWEST => {
                 stream.sender.set_priority(READ_PRIORITY);
                 Box::pin(newest::serve(self, open, stream)).await
+            }
+            StreamType::COPY => {
+                stream.sender.set_priority(PRODUCE_PRIORITY);
+                Box::pin(copy::serve(self, open, stream)).await
+            }
+            StreamType::COPY_STATE => {
+                stream.sender.set_priority(READ_PRIORITY);
+                Box::pin(copy::serve_state(self, open, stream)).await
             }
             StreamType::GROUP => {
                 stream.sender.set_priority(GROUP_PRIORITY);

@@ -1,7 +1,7 @@
 //! Client connections, from the Hello to the last stream.
 //!
 //! `hello` turns a connection into a session, and `dispatch` hands each of its streams to
-//! `control`, `produce` or `consume`. `connection` is the state of one session, and `service` the
+//! `control`, `produce`, `copy` or `consume`. `connection` is the state of one session, and `service` the
 //! state that all sessions share.
 //!
 //! This module does not know how records are stored or how frames are transported. The only records
@@ -10,6 +10,7 @@
 mod connection;
 mod consume;
 mod control;
+mod copy;
 mod dispatch;
 mod hello;
 mod produce;

@@ -51,6 +51,7 @@ mod subscribe;
 mod teams;
 mod threads;
 mod topic_changes;
+mod topic_copies;
 mod topics;
 mod trace;
 mod work_queue;

@@ -251,11 +251,11 @@ impl BatchBuilder {
     }
 
     /// Finishes a control batch.
-    pub(crate) fn finish_control(self) -> DraftBatch {
+    pub(crate) fn finish_control(self, skipped: Sequence) -> DraftBatch {
         let identity = BatchIdentity {
             producer_id: ProducerId::new(0),
             epoch: ProducerEpoch::new(0),
-            base_sequence: Sequence::ZERO,
+            base_sequence: skipped,
             topic_hash: 0,
         };
         let attributes = Attributes {

@@ -53,13 +53,26 @@ impl RecordBatch {
             return Ok(self.clone());
         }
         let plain = decompress(self.payload(), attributes.codec, self.uncompressed_len())?;
+        Ok(self.with_records(&plain, Codec::NONE))
+    }
+
+    /// The same batch, which is not compressed, with LZ4 if that is shorter.
+    pub(crate) fn compressed(self) -> Self {
+        let packed = compress(&self.payload());
+        match packed.len() < self.payload().len() {
+            true => self.with_records(&packed, Codec::LZ4),
+            false => self,
+        }
+    }
+
+    fn with_records(&self, records: &[u8], codec: Codec) -> Self {
         let before = self.bytes().len() - self.payload().len();
-        let mut bytes = BytesMut::with_capacity(before + plain.len());
+        let mut bytes = BytesMut::with_capacity(before + records.len());
         bytes.extend_from_slice(self.bytes().get(..before).unwrap_or_default());
-        bytes.extend_from_slice(&plain);
+        bytes.extend_from_slice(records);
         let attributes = Attributes {
-            codec: Codec::NONE,
-            ..attributes
+            codec,
+            ..self.attributes()
         };
         let length = u32::try_from(bytes.len() - BROKER_HEADER_LEN).unwrap_or(u32::MAX);
         layout::put(&mut bytes, layout::BATCH_LEN, &length.to_le_bytes());
@@ -69,7 +82,7 @@ impl RecordBatch {
             &attributes.bits().to_le_bytes(),
         );
         layout::put_checksums(&mut bytes);
-        Ok(Self::stamped(bytes.freeze()))
+        Self::stamped(bytes.freeze())
     }
 }
 

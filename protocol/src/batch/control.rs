@@ -1,6 +1,7 @@
 //! Control records: records that the brokers write into the log of a Raft group.
 //!
-//! Invariant: a control batch holds exactly one record and has no offset.
+//! Invariant: a control batch holds exactly one record and has no offset. Only that of a [`ControlRecord::Skip`] takes offsets; its
+//! header has their number as the base sequence, which is 0 in all others.
 
 use bytes::Bytes;
 
@@ -9,7 +10,7 @@ use crate::batch::draft::Stamp;
 use crate::batch::layout::{BATCH_HEADER_LEN, BatchError};
 use crate::batch::record_batch::RecordBatch;
 use crate::batch::records::records;
-use crate::ids::{LogIndex, Offset};
+use crate::ids::{LogIndex, Offset, Sequence};
 use crate::wire_code::wire_code;
 
 wire_code! {
@@ -33,6 +34,10 @@ wire_code! {
         COMPACT = 7,
         /// See [`ControlRecord::DeleteBelow`].
         DELETE_BELOW = 8,
+        /// See [`ControlRecord::Skip`].
+        SKIP = 9,
+        /// See [`ControlRecord::Promote`].
+        PROMOTE = 10,
     }
 }
 
@@ -75,6 +80,13 @@ pub enum ControlRecord {
         /// The first offset that stays.
         start: Offset,
     },
+    /// The offsets from the end of the log up to this one have no records. Only in a copy, from feature level 3 on.
+    Skip {
+        /// The offset of the next record.
+        to: Offset,
+    },
+    /// The copy accepts publishers from here on. From feature level 3 on.
+    Promote,
 }
 
 /// Creates a stamped batch with a control record.
@@ -92,7 +104,11 @@ pub fn control_batch(record: &ControlRecord, stamp: Stamp) -> Result<RecordBatch
         timestamp_us,
         id: None,
     })?;
-    Ok(builder.finish_control().stamp(stamp))
+    let skipped = match record {
+        ControlRecord::Skip { to } => to.distance_from(stamp.base_offset),
+        _ => 0,
+    };
+    Ok(builder.finish_control(Sequence::new(skipped)).stamp(stamp))
 }
 
 impl ControlRecord {
@@ -139,6 +155,8 @@ impl ControlRecord {
             Self::DeleteBelow { start } => {
                 (ControlType::DELETE_BELOW, &start.get().to_le_bytes()[..])
             }
+            Self::Skip { to } => (ControlType::SKIP, &to.get().to_le_bytes()[..]),
+            Self::Promote => (ControlType::PROMOTE, &[][..]),
             Self::Metadata(command) => (ControlType::METADATA, &command[..]),
             Self::Duplicates(note) => (ControlType::DUPLICATES, &note[..]),
             Self::Cursors(changes) => (ControlType::CURSORS, &changes[..]),
@@ -174,6 +192,10 @@ impl ControlRecord {
             ControlType::DELETE_BELOW => number().map(|raw| Self::DeleteBelow {
                 start: Offset::new(raw),
             }),
+            ControlType::SKIP => number().map(|raw| Self::Skip {
+                to: Offset::new(raw),
+            }),
+            ControlType::PROMOTE if body.is_empty() => Ok(Self::Promote),
             ControlType::METADATA => Ok(Self::Metadata(value.slice_ref(body))),
             ControlType::DUPLICATES => Ok(Self::Duplicates(value.slice_ref(body))),
             ControlType::CURSORS => Ok(Self::Cursors(value.slice_ref(body))),

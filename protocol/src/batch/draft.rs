@@ -81,6 +81,26 @@ impl DraftBatch {
     }
 }
 
+impl RecordBatch {
+    /// The batch as a draft for a copy in the topic with this hash. The id of its producer becomes 0, because the target may give that
+    /// id to another producer. The id of a spool stays.
+    pub fn into_copy(self, topic_hash: u32) -> DraftBatch {
+        let is_spool = self.producer_id().spool_owner().is_some();
+        let mut bytes = BytesMut::from(self.into_bytes());
+        layout::put(&mut bytes, 0, &[0; layout::BATCH_LEN]);
+        layout::put(&mut bytes, layout::GROUP, &[0; 4]);
+        layout::put(&mut bytes, layout::TOPIC_HASH, &topic_hash.to_le_bytes());
+        if !is_spool {
+            layout::put(&mut bytes, layout::PRODUCER_ID, &[0; 8]);
+            layout::put(&mut bytes, layout::PRODUCER_EPOCH, &[0; 4]);
+            layout::put(&mut bytes, layout::BASE_SEQUENCE, &[0; 8]);
+        }
+        let checksum = layout::body_checksum(&bytes);
+        layout::put(&mut bytes, layout::BODY_CRC, &checksum.to_le_bytes());
+        DraftBatch::built(bytes)
+    }
+}
+
 fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }

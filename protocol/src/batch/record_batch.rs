@@ -59,14 +59,14 @@ impl RecordBatch {
         Offset::new(layout::u64_at(&self.0, layout::BASE_OFFSET))
     }
 
-    /// Offset after the last record. A control batch has no offsets.
+    /// Offset after the last record. A control batch takes no offsets, unless it skips some.
     pub fn next_offset(&self) -> Offset {
         let records = if self.attributes().control {
-            0
+            self.base_sequence().get()
         } else {
-            self.record_count()
+            u64::from(self.record_count())
         };
-        let next = self.base_offset().checked_add(u64::from(records));
+        let next = self.base_offset().checked_add(records);
         next.unwrap_or(Offset::new(u64::MAX))
     }
 

@@ -3,7 +3,9 @@
 use bytes::BytesMut;
 
 use crate::batch::layout;
-use crate::batch::layout::{BATCH_HEADER_LEN, BROKER_HEADER_LEN, Codec, MESSAGE_ID_LEN};
+use crate::batch::layout::{
+    BATCH_HEADER_LEN, BROKER_HEADER_LEN, BatchError, Codec, MESSAGE_ID_LEN,
+};
 use crate::batch::record_batch::RecordBatch;
 use crate::batch::run::skip;
 use crate::ids::Offset;
@@ -15,6 +17,27 @@ impl RecordBatch {
     #[must_use]
     pub fn slice(&self, from: Offset, to: Offset) -> Option<Self> {
         self.slices(&[(from, to)]).pop()
+    }
+
+    /// As [`Self::slice`], but also of compressed records, which are compressed again. The whole batch is returned as it is.
+    ///
+    /// # Errors
+    /// The records are damaged.
+    pub fn cut(&self, from: Offset, to: Offset) -> Result<Option<Self>, BatchError> {
+        let (base, end) = (self.base_offset(), self.next_offset());
+        if from.max(base) >= to.min(end) {
+            return Ok(None);
+        }
+        if from <= base && to >= end {
+            return Ok(Some(self.clone()));
+        }
+        let why = "it is longer than the batch";
+        let part = self.decompressed()?.slice(from, to);
+        let part = part.ok_or(BatchError::Record { index: 0, why })?;
+        Ok(Some(match self.attributes().codec {
+            Codec::NONE => part,
+            _ => part.compressed(),
+        }))
     }
 
     /// The records in each of these ranges as a batch of its own. The ranges are ascending; those without

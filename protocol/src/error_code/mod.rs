@@ -144,6 +144,8 @@ codes! {
     WRONG_CLUSTER = 0x040F "WrongCluster",
     /// There is no consumer group of this name.
     UNKNOWN_GROUP = 0x0410 "UnknownGroup",
+    /// The topic is a copy that was not promoted.
+    READ_ONLY_TOPIC = 0x0411 "ReadOnlyTopic",
     /// The principal is not allowed to do this.
     AUTHORIZATION_FAILED = 0x0501 "AuthorizationFailed",
     /// The certificate has expired or is not valid yet.

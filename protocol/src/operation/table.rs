@@ -5,8 +5,8 @@ use crate::bounded::Text;
 use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
-    access, admin, certificate, cluster, debug, gateway, group_admin, history, join, leases, quota,
-    revocation, session, spool, stream,
+    access, admin, certificate, cluster, copy, debug, gateway, group_admin, history, join, leases,
+    quota, revocation, session, spool, stream,
 };
 
 operations! {
@@ -161,6 +161,24 @@ operations! {
         /// How far a spool of this principal has come in a partition that the broker leads.
         FIND_SPOOL = 94: FindSpool(spool::FindSpool) -> spool::SpoolFound,
             Read, Publish, "publish", |r| Resource::NONE.in_topic_with_id(r.topic);
+        /// Create a read-only topic that is filled through COPY streams.
+        CREATE_COPY = 95: CreateCopy(copy::CreateCopy) -> admin::TopicCreated,
+            Change, ManageCluster, "topic.create_copy", |r| Resource::topic(&r.topic.name);
+        /// End the read-only state of a copy.
+        PROMOTE_COPY = 96: PromoteCopy(copy::PromoteCopy) -> copy::CopyPromoted,
+            Change, ManageCluster, "topic.promote", |r| Resource::topic(&r.name);
+        /// The topics that were created as copies.
+        LIST_COPIES = 97: ListCopies(copy::ListCopies) -> copy::CopyList,
+            Read, Connect, "list_topics", |_r| Resource::NONE;
+        /// The consumer groups with their settings, authors and times of creation.
+        LIST_DEFINED_GROUPS = 110: ListDefinedGroups(copy::ListDefinedGroups) -> copy::DefinedGroups,
+            Read, ManageCluster, "list_groups", |_r| Resource::NONE;
+        /// Create a consumer group as another cluster has it.
+        RESTORE_GROUP = 111: RestoreGroup(copy::RestoreGroup) -> group_admin::GroupSet,
+            Change, ManageCluster, "group.restore", |r| Resource::group(&r.group.name);
+        /// Store a revocation of another cluster, with its time.
+        RESTORE_REVOCATION = 112: RestoreRevocation(revocation::RevocationText) -> revocation::RevocationText,
+            Change, ManageCluster, "certificate.revoke", |_r| Resource::NONE;
     }
     others {
         /// From the gateway in a broker: a request that is authorized and audited for one of its callers.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use quorate_protocol::{ErrorClass, ErrorCode, Kind, Limits, Op, Outcome, rpc};
 
 /// The source files of messages, in the order of the document.
-const MESSAGES: [&str; 24] = [
+const MESSAGES: [&str; 25] = [
     "hello",
     "control",
     "session",
@@ -23,6 +23,7 @@ const MESSAGES: [&str; 24] = [
     "group_admin",
     "leases",
     "admin",
+    "copy",
     "cluster",
     "access",
     "revocation",

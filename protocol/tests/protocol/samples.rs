@@ -216,6 +216,21 @@ structs! {
     DeleteRecords { name partition before dry_run }
     FindNewest { topic partition key }
     NewestFound { batch is_long }
+    CreateCopy { topic source }
+    PromoteCopy { name id }
+    CopyPromoted { partitions }
+    ListCopies { after }
+    CopyList { copies more }
+    ListedCopy { name id source read_only }
+    ListDefinedGroups { after }
+    DefinedGroups { groups more }
+    DefinedGroup { name created_us settings creator release_author dead_letter_author }
+    RestoreGroup { group overwrite }
+    CopyStateParams { positions promoted }
+    CopyState { log_start end term read_only }
+    CopyStep { expected to deletes }
+    PositionPiece { group expected bytes last }
+    Copied { items }
     FindSpool { topic partition spool }
     SpoolFound { producer position maybe_evicted }
     SpoolPosition { epoch next messages }
@@ -471,6 +486,10 @@ wire_types! {
         Missed: "missed",
         AssignTerm: "assign_term",
         Inherited: "inherited",
+        CopyState: "copy_state",
+        CopyStep: "copy_step",
+        PositionPiece: "position_piece",
+        Copied: "copied",
         AssignDetails: "assign_details",
         Suspects: "suspects",
         Announce: "announce",
@@ -503,6 +522,15 @@ wire_types! {
         DeleteRecords: "delete_records",
         FindNewest: "find_newest",
         NewestFound: "newest_found",
+        CreateCopy: "create_copy",
+        PromoteCopy: "promote_copy",
+        CopyPromoted: "copy_promoted",
+        ListCopies: "list_copies",
+        CopyList: "copy_list",
+        ListDefinedGroups: "list_defined_groups",
+        DefinedGroups: "defined_groups",
+        RestoreGroup: "restore_group",
+        CopyStateParams: "copy_state_params",
         FindSpool: "find_spool",
         SpoolFound: "spool_found",
         RecordsDeleted: "records_deleted",

@@ -71,7 +71,7 @@ const CHANGE_LIMIT: Duration = Duration::from_millis(3500);
 
 /// Whether a request may be sent again if a broker may have carried it out already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Repeat {
+pub(crate) enum Repeat {
     /// A second request has the same effect as one.
     Allowed,
     /// A second request would be another change.
@@ -87,11 +87,11 @@ struct SendState {
 
 /// What an error says about a change whose answer was lost.
 #[derive(Debug)]
-struct LostAnswer {
+pub(crate) struct LostAnswer {
     /// What may have happened.
-    maybe_done: String,
+    pub(crate) maybe_done: String,
     /// How to find out.
-    check_with: String,
+    pub(crate) check_with: String,
 }
 
 /// Manages topics and the cluster.
@@ -195,7 +195,7 @@ impl Admin {
     }
 
     /// Sends a request that changes nothing, and repeats it with another broker if it fails.
-    async fn ask<Question: Body, Answer: Body>(
+    pub(crate) async fn ask<Question: Body, Answer: Body>(
         &self,
         op: Rpc<Question, Answer>,
         question: &Question,
@@ -208,7 +208,7 @@ impl Admin {
     }
 
     /// Sends a change. If no answer comes, the error says what may have happened.
-    async fn change<Question: Body, Answer: Body>(
+    pub(crate) async fn change<Question: Body, Answer: Body>(
         &self,
         op: Rpc<Question, Answer>,
         question: &Question,
@@ -378,7 +378,7 @@ const fn answer_limit(op: OpSpec) -> Duration {
 }
 
 /// Says that a broker is too old for a feature of version 0.3, if it has refused the request as unknown.
-fn if_unknown(error: Error, feature: &str) -> Error {
+pub(crate) fn if_unknown(error: Error, feature: &str) -> Error {
     if error.code() != ErrorCode::INVALID_ARGUMENT || !error.to_string().contains("unknown request")
     {
         return error;
@@ -387,6 +387,6 @@ fn if_unknown(error: Error, feature: &str) -> Error {
     Error::new(ErrorCode::UNSUPPORTED_VERSION, message)
 }
 
-fn valid(name: &str) -> Result<TopicName> {
+pub(crate) fn valid(name: &str) -> Result<TopicName> {
     TopicName::try_from(name).map_err(|error| Error::invalid(error.to_string()))
 }

@@ -263,4 +263,7 @@ const KNOWN: &[Kind] = &[
     Kind::ASSIGN_DETAILS,
     Kind::SUSPECTS,
     Kind::INHERITED,
+    Kind::COPIED,
+    Kind::POSITION_PIECE,
+    Kind::COPY_STATE,
 ];

@@ -91,8 +91,8 @@ impl<'a> SpoolForwarder<'a> {
         let (shared, core) = (self.shared, &self.shared.core);
         shared.ledger.send_modify(|ledger| ledger.attempts += 1);
         let link = self.connect().await?;
-        self.check_cluster(&link)?;
-        let is_new = shared.ledger.borrow().state.binding.is_none();
+        let moves = self.check_cluster(&link)?;
+        let is_new = moves || shared.ledger.borrow().state.binding.is_none();
         let topic = core.topic_now(&shared.topic, is_new).await?;
         self.topic = Some(topic.id);
         self.check_partitions(&topic)?;
@@ -104,6 +104,9 @@ impl<'a> SpoolForwarder<'a> {
             topic: topic.id,
             found: asked.buffered(REQUESTS_MAX).try_collect().await?,
         };
+        if moves && !shared.ledger.borrow().state.continues_in(&survey) {
+            shared.ledger.send_modify(|ledger| ledger.state.unbind());
+        }
         let plan = self.reconcile(survey);
         // The epoch and the spread are saved before a batch depends on them.
         shared.with_store(SpoolStore::save).await?;
@@ -145,7 +148,8 @@ impl<'a> SpoolForwarder<'a> {
         }
     }
 
-    fn check_cluster(&self, link: &Link) -> Result<()> {
+    /// Returns whether the spool moves to another cluster.
+    fn check_cluster(&self, link: &Link) -> Result<bool> {
         let id = self.shared.core.pool.cluster_id();
         let checked = self
             .shared
@@ -153,13 +157,10 @@ impl<'a> SpoolForwarder<'a> {
             .borrow()
             .state
             .check_cluster(&link.cluster, id);
-        if checked.is_err() && self.to_this_cluster {
-            self.shared
-                .ledger
-                .send_modify(|ledger| ledger.state.unbind());
-            return Ok(());
+        match checked {
+            Err(_) if self.to_this_cluster => Ok(true),
+            checked => checked.map(|()| false),
         }
-        checked
     }
 
     fn check_partitions(&mut self, topic: &TopicInfo) -> Result<()> {

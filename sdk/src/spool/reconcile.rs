@@ -65,6 +65,15 @@ impl SpoolState {
         self.sending = false;
     }
 
+    /// Whether a topic has batches of this directory and no others under its id, as a restored or mirrored topic has.
+    pub(super) fn continues_in(&self, survey: &PositionSurvey) -> bool {
+        let positions = survey.found.iter().map(|found| found.position);
+        positions.clone().any(|at| at != SpoolPosition::default())
+            && positions
+                .enumerate()
+                .all(|(partition, at)| self.is_own(partition, at))
+    }
+
     /// Takes the answers. `None`: the spool has a new id, and has to ask again. `inherited`: the messages below this number were in
     /// the directory when it was opened. `random` is not 0.
     pub(super) fn reconcile(
@@ -75,7 +84,7 @@ impl SpoolState {
     ) -> Option<ForwardPlan> {
         let producer = survey.found.first()?.producer;
         match &self.binding {
-            Some(known) if known.topic != survey.topic => {
+            Some(known) if known.topic != survey.topic && !self.continues_in(&survey) => {
                 let forwarded: u64 = known.positions.iter().map(|at| at.messages).sum();
                 self.exceptions.lost_by_cluster += forwarded;
                 self.rebind();
@@ -165,7 +174,9 @@ impl SpoolState {
         for (partition, saved) in saved.enumerate() {
             let found = found.get(partition);
             let now = found.map(|found| found.position).unwrap_or_default();
-            if now.next.get() < self.from && !found.is_some_and(|found| found.maybe_evicted) {
+            // A copy counts only the messages that it has got, so its count can be lower at the same position.
+            let is_behind = now.next < saved.next && now.next.get() < self.from;
+            if is_behind && !found.is_some_and(|found| found.maybe_evicted) {
                 self.exceptions.lost_by_cluster += saved.messages.saturating_sub(now.messages);
             }
         }

@@ -30,7 +30,8 @@ impl From<LogCursor> for LogPosition {
 impl LogPosition {
     fn check(&self, entry: &Entry) -> Result<Self, &'static str> {
         let batch = &entry.batch;
-        if entry.kind == EntryKind::Data && batch.base_offset() != self.next_offset {
+        let takes_offsets = batch.next_offset() > batch.base_offset();
+        if takes_offsets && batch.base_offset() != self.next_offset {
             return Err("its offset does not follow the previous entry");
         }
         if batch.term() < self.term {

@@ -146,7 +146,7 @@ pub(crate) struct FoundFrame {
 
 impl FoundFrame {
     pub(crate) fn next_offset(&self) -> Offset {
-        let count = u64::from(self.summary.record_count);
+        let count = self.summary.offsets(self.frame.kind);
         Offset::new(self.summary.base_offset.get().saturating_add(count))
     }
 

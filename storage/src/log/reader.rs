@@ -185,27 +185,35 @@ impl LogReader {
 
     fn read_segments(
         &self,
-        from: Offset,
+        mut from: Offset,
         until: Offset,
         bytes_max: usize,
         mode: ReadMode,
     ) -> Result<ReadOutcome, ReadError> {
-        {
-            let state = self.shared.state.read();
-            let start = state.log_start();
-            let end = state.log_end();
-            if from < start || from > end {
-                return Err(ReadError::OutOfRange { start, end });
+        loop {
+            {
+                let state = self.shared.state.read();
+                let start = state.log_start();
+                let end = state.log_end();
+                if from < start || from > end {
+                    return Err(ReadError::OutOfRange { start, end });
+                }
+                if from >= until.min(end) {
+                    return Ok(ReadOutcome::Batches(Vec::new()));
+                }
             }
-            if from >= until.min(end) {
-                return Ok(ReadOutcome::Batches(Vec::new()));
+            let wanted = ReadTarget::Offsets(from, until);
+            let found = self.visit(&wanted, bytes_max, mode, |_, frames| {
+                collect_batches(frames, from, until, bytes_max)
+            })?;
+            match found {
+                None => return Ok(ReadOutcome::WouldBlock),
+                Some((batches, skipped_to)) if batches.is_empty() && skipped_to > from => {
+                    from = skipped_to
+                }
+                Some((batches, _)) => return Ok(ReadOutcome::Batches(batches)),
             }
         }
-        let wanted = ReadTarget::Offsets(from, until);
-        let batches = self.visit(&wanted, bytes_max, mode, |_, frames| {
-            collect_batches(frames, from, until, bytes_max)
-        })?;
-        Ok(batches.map_or(ReadOutcome::WouldBlock, ReadOutcome::Batches))
     }
 
     /// Reads entries of all kinds in `[from, to)`: at least one, then as many as fit `bytes_max`. May wait
@@ -367,16 +375,20 @@ fn locate<'a>(state: &'a SegmentMap, wanted: &ReadTarget) -> Result<&'a Segment,
     }
 }
 
+/// The batches in `from..until`, and the end of the last offsets that the frames skip.
 fn collect_batches(
     frames: Frames,
     from: Offset,
     until: Offset,
     bytes_max: usize,
-) -> Result<Vec<RecordBatch>, (u64, &'static str)> {
-    let mut batches = Vec::new();
+) -> Result<(Vec<RecordBatch>, Offset), (u64, &'static str)> {
+    let (mut batches, mut skipped_to) = (Vec::new(), from);
     let mut bytes = 0_usize;
     for found in frames {
         let found = found?;
+        if !found.is_data() && found.next_offset() > found.summary.base_offset {
+            skipped_to = found.next_offset();
+        }
         if !found.is_data() || found.next_offset() <= from {
             continue;
         }
@@ -387,7 +399,7 @@ fn collect_batches(
         }
         batches.push(found.batch()?);
     }
-    Ok(batches)
+    Ok((batches, skipped_to))
 }
 
 fn collect_entries(

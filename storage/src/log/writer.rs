@@ -355,6 +355,7 @@ pub(super) fn framed(entry: &Entry, at: &LogCursor) -> (Frame, BatchSummary) {
         header_crc: entry.batch.header_crc(),
         body_crc: entry.batch.body_crc(),
         record_count: entry.batch.record_count(),
+        base_sequence: entry.batch.base_sequence().get(),
     };
     let bare = Frame {
         index: entry.index,

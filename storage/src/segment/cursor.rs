@@ -3,7 +3,6 @@
 use quorate_protocol::{HybridTime, LogIndex, Offset, Term};
 
 use super::{BatchSummary, FRAME_LEN, Frame, PAGE, SegmentHeader};
-use crate::entry::EntryKind;
 
 /// The state of the log at a position in a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,7 +51,7 @@ impl LogCursor {
         if frame.chain != frame.chain_after(self.chain, batch.header_crc, batch.body_crc) {
             return Err("a frame does not continue the chain");
         }
-        if frame.kind == EntryKind::Data && batch.base_offset != self.next_offset {
+        if batch.offsets(frame.kind) > 0 && batch.base_offset != self.next_offset {
             return Err("a batch has the wrong offset");
         }
         if batch.term < self.term {
@@ -65,8 +64,8 @@ impl LogCursor {
     pub(crate) fn pass(&mut self, frame: &Frame, batch: &BatchSummary) {
         self.position = self.position.saturating_add(frame.total_len());
         self.next_index = frame.index.next();
-        if frame.kind == EntryKind::Data {
-            let count = u64::from(batch.record_count);
+        let count = batch.offsets(frame.kind);
+        if count > 0 {
             self.next_offset = Offset::new(batch.base_offset.get().saturating_add(count));
         }
         self.chain = frame.chain;

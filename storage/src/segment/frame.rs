@@ -107,6 +107,8 @@ pub(crate) struct BatchSummary {
     pub(crate) header_crc: u32,
     pub(crate) body_crc: u32,
     pub(crate) record_count: u32,
+    /// Of a control batch, the number of offsets that it skips.
+    pub(crate) base_sequence: u64,
 }
 
 impl BatchSummary {
@@ -123,6 +125,7 @@ impl BatchSummary {
         let body_crc = fields.u32()?;
         fields.bytes(16)?;
         let record_count = fields.u32()?;
+        let base_sequence = fields.u64()?;
         let mut stamped = FieldReader::new(stamped);
         Some(Self {
             base_offset: Offset::new(stamped.u64()?),
@@ -131,7 +134,16 @@ impl BatchSummary {
             header_crc,
             body_crc,
             record_count,
+            base_sequence,
         })
+    }
+
+    /// The number of offsets that an entry of this kind takes.
+    pub(crate) fn offsets(&self, kind: EntryKind) -> u64 {
+        match kind {
+            EntryKind::Data => u64::from(self.record_count),
+            _ => self.base_sequence,
+        }
     }
 }
 

@@ -20,7 +20,7 @@ const PART: u64 = 1_500;
 
 type Values = BTreeMap<String, (u64, String)>;
 
-/// Batches with random keys. One record in eight is a tombstone.
+/// Batches with random keys. One record in eight is a tombstone. With an odd seed, offsets are skipped as in a copy.
 fn history(seed: u64, batches: usize, keys: u64) -> Vec<Entry> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut random = move |below: u64| {
@@ -33,6 +33,9 @@ fn history(seed: u64, batches: usize, keys: u64) -> Vec<Entry> {
     let batch = |number: usize| {
         if number % 11 == 10 {
             return place.blank();
+        }
+        if seed % 2 == 1 && number % 5 == 0 {
+            return place.skip(if number % 4 == 3 { 1 << 33 } else { 3 });
         }
         let records: Vec<_> = (0..=random(4))
             .map(|record| {

@@ -192,6 +192,13 @@ impl Place {
         self.entry(EntryKind::Control, batch)
     }
 
+    /// Creates an entry that takes so many offsets without records, and moves past it.
+    pub fn skip(&mut self, offsets: u64) -> Entry {
+        let to = Offset::new(self.offset + offsets);
+        let batch = control_batch(&ControlRecord::Skip { to }, self.stamp()).unwrap();
+        self.entry(EntryKind::Control, batch)
+    }
+
     fn entry(&mut self, kind: EntryKind, batch: RecordBatch) -> Entry {
         let entry = Entry {
             index: LogIndex::new(self.index),
@@ -210,6 +217,17 @@ impl Place {
 pub fn entries(count: usize, len: usize) -> Vec<Entry> {
     let mut place = Place::start();
     (0..count).map(|_| place.data(1, len)).collect()
+}
+
+/// As [`entries`], but every third one skips offsets: a few, or more than 32 bits can count.
+pub fn skipping(count: usize, len: usize) -> Vec<Entry> {
+    let mut place = Place::start();
+    let entry = |number| match number % 6 {
+        0 => place.skip(1 << 33),
+        3 => place.skip(2),
+        _ => place.data(1, len),
+    };
+    (0..count).map(entry).collect()
 }
 
 pub fn all_entries(reader: &LogReader) -> Vec<Entry> {

@@ -165,6 +165,21 @@ fn crash_at_any_file_operation_keeps_acknowledged_entries() {
     }
 }
 
+#[test]
+fn journal_restores_entries_that_skip_offsets() {
+    let (memory, storage) = memory();
+    let mut shard = Shard::create(&storage);
+    let all = skipping(7, 200);
+    all.chunks(2).for_each(|two| shard.write(two).unwrap());
+    memory.crash(Crash::Synced);
+    let reopened = Shard::open(&storage, LOGS).unwrap();
+    reopened.assert_has(&shard.acked, "after a power cut");
+    assert_eq!(
+        reopened.logs[0].reader.log_end(),
+        all[6].batch.next_offset()
+    );
+}
+
 /// A power cut has taken three acknowledged entries from each log.
 fn after_power_cut() -> (Arc<SimulatedStorage>, Arc<dyn Storage>, Vec<Vec<Entry>>) {
     let (memory, storage) = memory();

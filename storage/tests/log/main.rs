@@ -21,5 +21,6 @@ mod journal;
 mod model;
 mod reading;
 mod reuse;
+mod skips;
 mod tear;
 mod transfer;

@@ -17,6 +17,11 @@ enum Step {
         blank: bool,
         sync: bool,
     },
+    /// More than 26 such entries fill the distance between two entries of the index.
+    Skip {
+        entries: u8,
+        offsets: u64,
+    },
     Replace {
         back: u8,
         sizes: Vec<u16>,
@@ -55,6 +60,8 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(sizes, blank, sync)| Step::Append { sizes, blank, sync }),
         3 => (0_u8..30, sizes(), any::<bool>())
             .prop_map(|(back, sizes, sync)| Step::Replace { back, sizes, sync }),
+        3 => (prop_oneof![3 => 1_u8..3, 1 => 30_u8..120], prop_oneof![4 => 1_u64..9, 1 => Just(1 << 33)])
+            .prop_map(|(entries, offsets)| Step::Skip { entries, offsets }),
         1 => (0_u8..4).prop_map(|keep| Step::Trim { keep }),
         3 => (any::<u16>(), any::<u16>()).prop_map(|(at, bytes)| Step::ReadOffset { at, bytes }),
         1 => any::<u16>().prop_map(|micros| Step::ReadTime { micros }),
@@ -129,6 +136,10 @@ impl Pair {
                 self.write(entries, sync);
             }
             Step::Replace { back, sizes, sync } => self.replace(u64::from(back), &sizes, sync),
+            Step::Skip { entries, offsets } => {
+                let entries = (0..entries).map(|_| self.place.skip(offsets)).collect();
+                self.write(entries, false);
+            }
             Step::Trim { keep } => self.trim(usize::from(keep)),
             Step::ReadOffset { at, bytes } => self.read_offset(at, usize::from(bytes)),
             Step::ReadTime { micros } => self.read_time(1_000 + u64::from(micros) % 6_000),
@@ -202,8 +213,9 @@ impl Pair {
             .model
             .values()
             .filter(|entry| entry.kind == EntryKind::Data)
-            .filter(|entry| entry.batch.next_offset().get() > from);
-        assert!(!found.is_empty());
+            .filter(|entry| entry.batch.next_offset().get() > from)
+            .peekable();
+        assert_eq!(found.is_empty(), expected.peek().is_none());
         for batch in &found {
             assert_eq!(batch.bytes(), expected.next().unwrap().batch.bytes());
         }
@@ -264,6 +276,9 @@ impl Pair {
         let expected: Vec<Entry> = self.model.values().cloned().collect();
         assert!(same(&found, &expected));
         assert_eq!(reader.first_index().get(), self.first);
+        if let Some(last) = expected.last() {
+            assert_eq!(reader.log_end(), last.batch.next_offset());
+        }
         let segments = reader.segments();
         let follow = segments.windows(2).all(|pair| {
             pair[0].last_index.next() == pair[1].base_index

@@ -39,8 +39,11 @@ impl Source {
     }
 
     fn trimmed(count: usize, segments: usize) -> Self {
+        Self::of(entries(count, 900), segments)
+    }
+
+    fn of(all: Vec<Entry>, segments: usize) -> Self {
         let (memory, storage) = memory();
-        let all = entries(count, 900);
         let mut opened = create(&storage, SEGMENT);
         for part in all.chunks(3) {
             opened.writer.write(part, true).unwrap();
@@ -175,6 +178,23 @@ fn snapshot_replaces_the_message_ids_at_any_crash() {
             break;
         }
     }
+}
+
+#[test]
+fn snapshot_keeps_the_offsets_behind_skips() {
+    let source = Source::of(skipping(60, 900), 2);
+    let (_, storage, old) = receiver(&source.all[..3]);
+    let mut export = source.export_snapshot();
+    let snapshot = receive(&storage, &mut export);
+    drop(old.writer);
+    drop(installed(&storage, &snapshot, &old.reader));
+    let (reader, expected) = (open(&storage, SEGMENT).reader, source.entries_of(&export));
+    assert!(expected.len() > 12 && same(&all_entries(&reader), expected));
+    assert_eq!(reader.log_start(), expected[0].batch.base_offset());
+    assert_eq!(
+        reader.log_end(),
+        expected.last().unwrap().batch.next_offset()
+    );
 }
 
 #[test]

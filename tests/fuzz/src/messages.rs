@@ -66,6 +66,7 @@ pub fn run(input: &[u8]) {
         Audience, MarkTimes, TimeMark, GroupJoin, GroupJoined, Assign, Recall, Unassign, Settle,
         Settled, Capacity, Claim, Lend, LoansAnswered, Missed, AssignTerm, Inherited,
         AssignDetails, Suspects, Announce, Demand, Throttled, ClusterIdentity,
+        CopyState, CopyStep, PositionPiece, Copied,
     } bodies {
         0x80: ProduceParams,
         0x81: SubscribeParams,
@@ -180,6 +181,15 @@ pub fn run(input: &[u8]) {
         0xE0: ParkedList,
         0xE1: DropParked,
         0xE2: ForCaller,
+        0xF5: CreateCopy,
+        0xF6: PromoteCopy,
+        0xF7: CopyPromoted,
+        0xF8: ListCopies,
+        0xF9: CopyList,
+        0xFA: ListDefinedGroups,
+        0xFB: DefinedGroups,
+        0xFC: RestoreGroup,
+        0xFD: CopyStateParams,
         0xD5: FindSpool,
         0xD6: SpoolFound,
     });

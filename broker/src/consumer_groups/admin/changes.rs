@@ -77,6 +77,7 @@ impl ConsumerGroups {
         let mut starts = Vec::new();
         for (_, partition) in &led {
             let spec = partition.spec();
+            check_writable(partition)?;
             let to = partition.resolve_start(start).await;
             let to = to.map_err(|error| {
                 GroupError::new(error.code(), format!("{}: {error}", spec.label()))
@@ -117,6 +118,7 @@ impl ConsumerGroups {
         change: CursorChange,
     ) -> Result<(), GroupError> {
         let spec = partition.spec();
+        check_writable(partition)?;
         let (answer, done) = oneshot::channel();
         let input = |answer| Input::Move {
             partition: (spec.topic, spec.partition),
@@ -133,4 +135,12 @@ impl ConsumerGroups {
         let detail = format!("{label}: the position was not changed: {name}");
         Err(GroupError::new(code, detail))
     }
+}
+
+/// The positions in a read-only copy are those of its source.
+fn check_writable(partition: &Partition) -> Result<(), GroupError> {
+    partition.copy_status().check_writable().map_err(|refusal| {
+        let detail = format!("{}: {}", partition.spec().label(), refusal.detail);
+        GroupError::new(refusal.code, detail)
+    })
 }

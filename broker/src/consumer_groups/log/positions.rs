@@ -92,7 +92,8 @@ async fn first_offset(partition: &Partition, group: &ConsumerGroup) -> Result<Of
         .is_some_and(|first| partition.spec().group >= first);
     let starts_later =
         matches!(group.settings.from, GroupStart::Time(micros) if micros > group.created_us);
-    if is_younger && !starts_later {
+    // A copy has records from before it was created.
+    if is_younger && !starts_later && !partition.copy_status().is_copy() {
         return Ok(Offset::ZERO);
     }
     let next = partition.resolve_start(first_record(group)).await;

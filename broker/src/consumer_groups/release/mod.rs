@@ -144,7 +144,10 @@ impl ReleaseRound<'_> {
     ) -> Option<(ConsumerGroupId, FirstNeeded)> {
         let cursors = partition.cursors().read();
         let mut known = cursors.groups().filter_map(|id| self.groups.get(&id));
-        if partition.is_compacted() || !known.any(|group| group.settings.release) {
+        if partition.is_compacted()
+            || partition.is_read_only()
+            || !known.any(|group| group.settings.release)
+        {
             return None;
         }
         let range = (status.log_start, status.high_watermark);

@@ -132,6 +132,7 @@ impl LocalReplicas {
     /// ones are opened.
     fn desired(&self) -> DesiredReplicas {
         let state = self.applied.state.read();
+        self.registry.set_copies(&state.topology.copies);
         let deleted = state.deleted.iter().filter_map(|(group, deleted)| {
             let replica = *deleted.holders.get(&self.broker)?;
             Some(DeletedReplica {

@@ -141,7 +141,7 @@ impl State {
     }
 
     /// `conditions`: those of the enclosing [`Command::Placed`].
-    fn apply_with(
+    pub(super) fn apply_with(
         &mut self,
         command: Command,
         conditions: Option<&BrokerConditions>,
@@ -175,6 +175,8 @@ impl State {
                 };
                 self.create_topic(topic, conditions)
             }
+            Command::CreateCopy { source, topic } => self.create_copy(source, *topic, conditions),
+            Command::PromoteCopy(id) => self.promote_copy(id),
             Command::DeleteTopic { name } => self.delete_topic(&name),
             Command::ReplicasCreated { broker, replicas } => {
                 Ok(self.mark_created(broker, &replicas))
@@ -457,6 +459,7 @@ impl State {
             topology.names.remove(name);
             topology.topics.remove(&topic.id);
             topology.default_replicas.remove(&topic.id);
+            Arc::make_mut(&mut topology.copies).remove(&topic.id);
         });
         Ok(Effect::TopicDeleted {
             id: topic.id,

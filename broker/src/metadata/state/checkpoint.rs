@@ -31,6 +31,7 @@ use crate::metadata::state::quotas::{decode_quotas, encode_quotas};
 use crate::metadata::state::revocations::{decode_revocations, encode_revocations};
 use crate::metadata::state::topology::{Assignment, PlannedMove, Topic, Topology};
 use crate::partition::codec::{CodecError, Reader, Writer};
+use crate::partition::{TopicCopies, TopicCopy};
 
 /// The format of feature level 1.
 const VERSION_1: u16 = 1;
@@ -54,6 +55,8 @@ const DEFAULT_REPLICAS: u8 = 10;
 const GATEWAY_TOKENS: u8 = 11;
 /// The ranges of producer ids. Feature level 3.
 const PRODUCER_RANGES: u8 = 12;
+/// The topics that are copies. Feature level 3.
+const COPIES: u8 = 13;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -150,7 +153,33 @@ fn encode_parts(writer: &mut Writer, state: &State) {
         writer.u8(PRODUCER_RANGES);
         state.producers.encode_ranges(writer);
     }
+    encode_copies(writer, &state.topology.copies);
     writer.u8(END_OF_PARTS);
+}
+
+fn encode_copies(writer: &mut Writer, copies: &TopicCopies) {
+    if copies.is_empty() {
+        return;
+    }
+    writer.u8(COPIES);
+    writer.count(copies.len());
+    for (id, copy) in copies {
+        writer.u128(id.get());
+        writer.u128(copy.source.get());
+        writer.u8(u8::from(copy.promoted));
+    }
+}
+
+fn decode_copies(reader: &mut Reader<'_>) -> Result<TopicCopies, CodecError> {
+    let mut copies = TopicCopies::new();
+    for _ in 0..reader.count("copies", TOPICS_MAX)? {
+        let (id, source) = (TopicId::new(reader.u128()?), TopicId::new(reader.u128()?));
+        let promoted = reader.flag()?;
+        if copies.insert(id, TopicCopy { source, promoted }).is_some() {
+            return Err(CodecError::Invalid("a copy appears twice"));
+        }
+    }
+    Ok(copies)
 }
 
 /// Decodes a state. Empty bytes represent the initial state.
@@ -257,6 +286,10 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     }
     if part == PRODUCER_RANGES {
         state.producers.decode_ranges(reader)?;
+        part = reader.u8()?;
+    }
+    if part == COPIES {
+        Arc::make_mut(&mut state.topology).copies = Arc::new(decode_copies(reader)?);
         part = reader.u8()?;
     }
     match part {

@@ -53,6 +53,8 @@ const QUOTA: u8 = 20;
 const SET_CLUSTER_ID: u8 = 21;
 const PLACED: u8 = 23;
 const GATEWAY: u8 = 27;
+const CREATE_COPY: u8 = 30;
+const PROMOTE_COPY: u8 = 31;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,6 +124,10 @@ pub(crate) enum Command {
         settings: TopicSettings,
         segment_bytes: ByteSize,
     },
+    /// Carries out a `CreateTopic`, whose topic is a read-only copy of `source`. Needs feature level 3.
+    CreateCopy { source: TopicId, topic: Box<Self> },
+    /// Ends the read-only state of a copy. Needs feature level 3.
+    PromoteCopy(TopicId),
     /// Deletes a topic.
     DeleteTopic { name: TopicName },
     /// A broker reports that it has created these replicas.
@@ -208,6 +214,8 @@ impl Command {
             Self::RegisterBroker { .. } => REGISTER_BROKER,
             Self::CreateTopic { .. } => CREATE_TOPIC,
             Self::DeleteTopic { .. } => DELETE_TOPIC,
+            Self::CreateCopy { .. } => CREATE_COPY,
+            Self::PromoteCopy(_) => PROMOTE_COPY,
             Self::ReplicasCreated { .. } => REPLICAS_CREATED,
             Self::ReplicasRemoved { .. } => REPLICAS_REMOVED,
             Self::AllocateProducerIds { .. } => ALLOCATE_PRODUCER_IDS,
@@ -256,6 +264,11 @@ impl Command {
                 encode_settings(writer, settings);
                 writer.u64(segment_bytes.get());
             }
+            Self::CreateCopy { source, topic } => {
+                writer.u128(source.get());
+                topic.encode_fields(writer);
+            }
+            Self::PromoteCopy(id) => writer.u128(id.get()),
             Self::DeleteTopic { name } => writer.text(name.as_str()),
             Self::ReplicasCreated { broker, replicas }
             | Self::ReplicasRemoved { broker, replicas } => {
@@ -343,6 +356,15 @@ impl Command {
         }
     }
 
+    fn decode_copy(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let source = TopicId::new(reader.u128()?);
+        let topic = match reader.u8()? {
+            CREATE_TOPIC => Box::new(Self::decode_tagged(CREATE_TOPIC, reader)?),
+            _ => return Err(CodecError::Invalid("a copy is not a new topic")),
+        };
+        Ok(Self::CreateCopy { source, topic })
+    }
+
     fn decode_tagged(tag: u8, reader: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(match tag {
             INIT_CLUSTER => Self::InitCluster {
@@ -362,6 +384,8 @@ impl Command {
                 settings: decode_settings(reader)?,
                 segment_bytes: ByteSize::new(reader.u64()?),
             },
+            CREATE_COPY => Self::decode_copy(reader)?,
+            PROMOTE_COPY => Self::PromoteCopy(TopicId::new(reader.u128()?)),
             DELETE_TOPIC => Self::DeleteTopic {
                 name: decode_name(reader)?,
             },

@@ -3,6 +3,7 @@
 pub(super) mod access_rules;
 pub(super) mod access_trial;
 pub(super) mod apply;
+pub(super) mod apply_copy;
 mod apply_group;
 mod apply_plan;
 mod apply_security;

@@ -15,7 +15,7 @@ use crate::auth::{AccessRules, Revocations};
 use crate::metadata::state::consumer_groups::ConsumerGroup;
 use crate::metadata::state::gateway_tokens::GatewayTokens;
 use crate::metadata::state::limits::{REPLICAS_DEFAULT, to_usize};
-use crate::partition::{Members, PartitionSpec};
+use crate::partition::{Members, PartitionSpec, TopicCopies};
 use crate::quotas::QuotaTable;
 
 /// All brokers and topics at one epoch.
@@ -29,6 +29,8 @@ pub struct Topology {
     /// The topics that should have the default number of replicas, because none was set explicitly.
     /// Feature level 3.
     pub(in crate::metadata) default_replicas: BTreeSet<TopicId>,
+    /// The topics that were created as copies. Feature level 3.
+    pub(in crate::metadata) copies: Arc<TopicCopies>,
     pub(in crate::metadata) consumer_groups: BTreeMap<String, Arc<ConsumerGroup>>,
     pub(in crate::metadata) access_rules: Arc<AccessRules>,
     pub(in crate::metadata) revocations: Arc<Revocations>,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_protocol::{ConsumerGroupId, Generation, MemberId, Offset};
+use quorate_protocol::{ConsumerGroupId, Generation, GroupPosition, MemberId, Offset};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 
@@ -18,6 +18,7 @@ const REOPEN: u8 = 8;
 const PARK: u8 = 9;
 const LEASE: u8 = 10;
 const DEFER: u8 = 11;
+const SET: u8 = 12;
 
 /// Changes and runs in one control record.
 const CHANGES_MAX: usize = 65_536;
@@ -107,6 +108,8 @@ pub(crate) enum CursorChange {
     /// All records of a block that are not settled are delayed until this Unix time in microseconds, or longer. From feature
     /// level 3 on.
     Defer { block: u64, due_us: u64 },
+    /// Creates or replaces the cursor of a read-only copy. From feature level 3 on.
+    Set(Box<GroupPosition>),
 }
 
 impl CursorChange {
@@ -124,7 +127,11 @@ impl CursorChange {
                 attempts,
                 reason,
             }),
-            Self::Park { .. } | Self::Lease { .. } | Self::Defer { .. } if level < 3 => None,
+            Self::Park { .. } | Self::Lease { .. } | Self::Defer { .. } | Self::Set(_)
+                if level < 3 =>
+            {
+                None
+            }
             change => Some(change),
         }
     }
@@ -142,6 +149,7 @@ impl CursorChange {
             Self::Park { .. } => PARK,
             Self::Lease { .. } => LEASE,
             Self::Defer { .. } => DEFER,
+            Self::Set(_) => SET,
         }
     }
 
@@ -206,6 +214,7 @@ fn encode_change(change: &CursorChange, writer: &mut Writer) {
             writer.varint(u64::from(generation.get()));
         }
         CursorChange::Reopen | CursorChange::End => {}
+        CursorChange::Set(position) => writer.bytes(&position.to_bytes()),
         CursorChange::Park {
             offset,
             attempts,
@@ -286,6 +295,13 @@ fn decode_change(tag: u8, reader: &mut Reader<'_>) -> Result<CursorChange, Codec
             generation: Generation::new(reader.varint_u32()?),
         },
         END => CursorChange::End,
+        SET => {
+            let bytes = reader.bytes("bytes of a position", GroupPosition::BYTES_MAX)?;
+            let position = GroupPosition::from_bytes(bytes);
+            CursorChange::Set(Box::new(
+                position.map_err(|_| CodecError::Invalid("a position is malformed"))?,
+            ))
+        }
         HOLD => CursorChange::Hold {
             member: MemberId::new(reader.u128()?),
             session_ms: reader.varint_u32()?,

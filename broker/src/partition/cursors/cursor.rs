@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::{Generation, MemberId, Offset, offset_ranges};
+use quorate_protocol::{
+    FailedPosition, Generation, GroupPosition, MemberId, Offset, ParkedReason, offset_ranges,
+};
 
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::cursors::change::{CursorChange, RetryDelay};
@@ -49,6 +51,64 @@ impl GroupCursor {
             reach: next,
             ..Self::default()
         }
+    }
+
+    /// The cursor of a position. It has no owner.
+    pub(super) fn at(position: &GroupPosition) -> Self {
+        let mut cursor = Self::new(position.reach());
+        for (from, to) in position.parked() {
+            cursor.parked.insert(*from, *to);
+        }
+        for (from, to) in position.open() {
+            cursor.open.insert(*from, *to);
+        }
+        for (
+            offset,
+            &FailedPosition {
+                attempts,
+                since_us,
+                delay_ms,
+            },
+        ) in position.failed()
+        {
+            let delay = RetryDelay { since_us, delay_ms };
+            cursor.fail(*offset, FailedAttempts { attempts, delay }, None);
+        }
+        for (offset, ParkedReason { attempts, reason }) in position.reasons() {
+            let (attempts, reason) = (*attempts, reason.clone());
+            cursor
+                .details
+                .park(*offset, ParkReason { attempts, reason });
+        }
+        cursor
+    }
+
+    /// What a copy needs of the cursor. A leased record counts as failed until its lease would have expired.
+    pub(crate) fn position(&self) -> GroupPosition {
+        let failed = self
+            .failed()
+            .map(|(offset, FailedAttempts { attempts, delay })| {
+                let RetryDelay { since_us, delay_ms } = delay;
+                (
+                    offset,
+                    FailedPosition {
+                        attempts,
+                        since_us,
+                        delay_ms,
+                    },
+                )
+            });
+        let reasons = self.details.reasons.iter().map(|(offset, why)| {
+            let ParkReason { attempts, reason } = why.clone();
+            (*offset, ParkedReason { attempts, reason })
+        });
+        GroupPosition::new(
+            self.reach,
+            self.open(),
+            self.parked_ranges(),
+            failed,
+            reasons,
+        )
     }
 
     /// The consumer that owns the partition, and its session timeout in milliseconds.
@@ -208,7 +268,7 @@ impl GroupCursor {
                     };
                 }
             }
-            CursorChange::Begin { .. } | CursorChange::End => {}
+            CursorChange::Begin { .. } | CursorChange::Set(_) | CursorChange::End => {}
         }
     }
 

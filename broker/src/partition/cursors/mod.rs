@@ -46,6 +46,11 @@ impl Cursors {
                         .entry(group)
                         .or_insert_with(|| GroupCursor::new(next));
                 }
+                CursorChange::Set(position) => {
+                    if self.by_group.len() < CURSORS_MAX || self.by_group.contains_key(&group) {
+                        self.by_group.insert(group, GroupCursor::at(&position));
+                    }
+                }
                 CursorChange::End => {
                     self.by_group.remove(&group);
                 }

@@ -7,6 +7,7 @@ use quorate_protocol::{ErrorCode, Offset, Start, TopicSettings};
 
 use crate::partition::append::AppendError;
 use crate::partition::compaction::CompactableLog;
+use crate::partition::copy::{CopyEntry, CopyProposal};
 use crate::partition::handle::Partition;
 use crate::partition::machine::Proposal;
 use crate::partition::reads::PartitionReadError;
@@ -23,7 +24,7 @@ impl Partition {
     /// Not cancel safe: the records may be deleted nevertheless.
     ///
     /// # Errors
-    /// The topic is compacted, this broker does not lead the partition, or the position is past the
+    /// The topic is compacted or a read-only copy, this broker does not lead the partition, or the position is past the
     /// end.
     pub async fn delete_records(
         &self,
@@ -31,6 +32,9 @@ impl Partition {
         dry_run: bool,
     ) -> Result<(Offset, Offset), AppendError> {
         let refused = |code, detail: String| AppendError::of_refusal(Refusal::new(code, detail));
+        self.copy_status()
+            .check_writable()
+            .map_err(AppendError::of_refusal)?;
         if self.is_compacted() {
             let detail = format!(
                 "topic {} is compacted: delete its keys instead, with tombstones (messages without a value)",
@@ -68,16 +72,19 @@ impl Partition {
             *self.shared.segment_ages.lock() = SegmentAges::default();
             return Ok(None);
         }
-        if self.keeps_expired_ids(now_micros) {
+        if !self.is_read_only() && self.keeps_expired_ids(now_micros) {
             self.propose_step(RetentionStep::Roll).await?;
         }
         let settings = self.shared.settings.get();
         if settings.is_compacted() {
             return self.order_compaction(&settings, now_micros).await;
         }
-        let limits = retention::Limits::new(&settings)
-            .of_records(self.shared.reads.history)
-            .deleted_below(self.shared.progress.deleted_below(), reclaim);
+        let limits = retention::Limits::new(&settings).of_records(self.shared.reads.history);
+        let limits = match self.is_read_only() {
+            true => limits.unlimited(),
+            false => limits,
+        };
+        let limits = limits.deleted_below(self.shared.progress.deleted_below(), reclaim);
         let mut segments = self.shared.group.reader().segments();
         self.shared
             .segment_ages
@@ -139,6 +146,18 @@ impl Partition {
             compacted: log.compacted_bytes(),
         };
         match compaction::plan(&compactable, settings, now_micros) {
+            Some(step @ RetentionStep::Compact(order)) if self.is_read_only() => {
+                let entry = CopyProposal(CopyEntry::Compact {
+                    order,
+                    micros: now_micros,
+                });
+                self.shared
+                    .group
+                    .propose(Proposal::Copy(entry))
+                    .await?
+                    .await?;
+                Ok(Some(step))
+            }
             Some(step) => self.propose_step(step).await.map(Some),
             None => Ok(None),
         }
@@ -146,7 +165,7 @@ impl Partition {
 
     /// The bytes of this replica that retention would remove at once under other settings.
     pub(crate) fn expired_bytes(&self, settings: &TopicSettings, now_micros: u64) -> u64 {
-        if self.is_compacted() {
+        if self.is_compacted() || self.is_read_only() {
             return 0;
         }
         let segments = self.shared.group.reader().segments();

@@ -1,6 +1,7 @@
 //! [`Partition`]: the handle of one open partition, to append, read, watch and describe it.
 
 mod cleanup;
+mod copy;
 mod ids;
 
 use std::sync::Arc;
@@ -459,7 +460,8 @@ impl Partition {
     #[must_use]
     pub fn later_than(&self, now_micros: u64) -> Option<HybridTime> {
         let status = self.shared.group.status();
-        let settled = self.is_ready_leader() && status.last == status.commit;
+        let settled =
+            self.is_ready_leader() && status.last == status.commit && !self.is_read_only();
         settled.then(|| HybridTime::from_parts(now_micros.saturating_sub(DATING_MICROS_MAX), 0))
     }
 

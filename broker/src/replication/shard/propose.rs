@@ -4,13 +4,13 @@ use quorate_protocol::{ControlRecord, HybridTime, LogIndex, control_batch};
 use quorate_storage::{Entry, EntryKind};
 use raft::eraftpb;
 
+use crate::replication::engine;
 use crate::replication::machine::{Admission, EntrySlot, RaftRole, StateMachine};
 use crate::replication::membership::{Change, encode_changes};
 use crate::replication::shard::action::Action;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::replica::Replica;
 use crate::replication::ticket::{GroupError, Responder};
-use crate::replication::{engine, log_end};
 
 impl<M: StateMachine> Replica<M> {
     /// Queues a proposal, or refuses it if it cannot be appended here.
@@ -68,6 +68,14 @@ impl<M: StateMachine> Replica<M> {
         uncommitted == 0 || uncommitted.saturating_add(size) <= self.limits.uncommitted
     }
 
+    /// The time of an entry that follows one of the time `last`.
+    pub(super) fn append_time(&mut self, now: HybridTime, last: HybridTime) -> HybridTime {
+        match self.machine.clock_stands() {
+            true => last,
+            false => self.time.next(now, last),
+        }
+    }
+
     fn next_slot(&mut self, now: HybridTime) -> EntrySlot {
         let end = self.raw.store().tail().end();
         assert!(
@@ -79,7 +87,7 @@ impl<M: StateMachine> Replica<M> {
             index: end.index.next(),
             term: self.term(),
             next_offset: end.next_offset,
-            append_time: self.time.next(now, end.time),
+            append_time: self.append_time(now, end.time),
         }
     }
 
@@ -119,8 +127,8 @@ impl<M: StateMachine> Replica<M> {
                         Some(reply) if at_once => early.push((slot.index, reply, responder)),
                         reply => self.tickets.add(slot.index, reply, responder),
                     }
-                    (slot.index, slot.next_offset) =
-                        (slot.index.next(), log_end::end_offset(&entry));
+                    (slot.index, slot.next_offset) = (slot.index.next(), entry.batch.next_offset());
+                    slot.append_time = slot.append_time.max(entry.batch.append_time());
                     entries.push(self.stage(entry)?);
                 }
                 Admission::Join { index, reply } => self.tickets.add(index, Some(reply), responder),

@@ -183,7 +183,7 @@ impl<M: StateMachine> Replica<M> {
         let stamp = Stamp {
             base_offset: end.next_offset,
             term,
-            append_time: self.time.next(now, end.time),
+            append_time: self.append_time(now, end.time),
             group: self.group(),
         };
         let batch = control_batch(&ControlRecord::Blank, stamp)

@@ -122,6 +122,9 @@ fn describe_token(request: &ClientRequest, action: &mut AuditedAction) {
                 .collect();
         }
         ClientRequest::WithdrawGatewayToken(wanted, _) => *detail = wanted.id.to_string(),
+        ClientRequest::RestoreRevocation(wanted, _) => {
+            (*on, *detail) = (wanted.principal.to_string(), wanted.serial.to_string());
+        }
         _ => {}
     }
 }

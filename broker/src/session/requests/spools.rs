@@ -27,5 +27,8 @@ pub(super) async fn find(session: &Arc<Session>, wanted: FindSpool) -> Result<Sp
     let producer = ProducerId::of_spool(session.principal().get(), wanted.spool);
     session.check_producer(producer).await?;
     open::await_leader(session, &partition, opened.deadline_ms).await?;
+    // The positions of a copy are not complete before its promotion.
+    let writable = partition.copy_status().check_writable();
+    writable.map_err(|refusal| Refusal::new(refusal.code, refusal.detail))?;
     Ok(partition.find_spool(producer).await?)
 }

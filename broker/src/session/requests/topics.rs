@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use quorate_protocol::{
-    Access, AlterTopic, Bounded, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic,
-    DeletedRange, DescribeTopic, ErrorCode, MetadataReply, MetadataRequest, PartitionId,
-    Permission, RecordsDeleted, Start, Text, TopicAltered, TopicCreated, TopicDeleted,
+    Access, AlterTopic, Bounded, CopyList, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic,
+    DeletedRange, DescribeTopic, ErrorCode, ListCopies, MetadataReply, MetadataRequest,
+    PartitionId, Permission, RecordsDeleted, Start, Text, TopicAltered, TopicCreated, TopicDeleted,
     TopicDescription, TopicList, TopicName, TopicPatterns, is_pattern, similar_names,
 };
 
@@ -184,6 +184,15 @@ pub(super) async fn list(session: &Session) -> TopicList {
         .collect();
     refresh(session, seen.iter().copied()).await;
     metadata::describe::topic_list(seen.into_iter(), leaders)
+}
+
+pub(super) fn list_copies(session: &Session, wanted: &ListCopies) -> CopyList {
+    let service = session.service();
+    let topology = service.topology();
+    let is_shown = |topic: &Topic| session.may_see(&topology, topic);
+    service
+        .metadata()
+        .list_copies(wanted.after.as_str(), is_shown)
 }
 
 pub(super) async fn describe(

@@ -102,6 +102,8 @@ impl SessionMetrics {
                 "read"
             }
             StreamType::NEWEST => "newest",
+            StreamType::COPY => "copy",
+            StreamType::COPY_STATE => "copy_state",
             StreamType::ADMIN => "admin",
             // A number that a client chooses must not become a label.
             _ => "unknown",

@@ -271,7 +271,7 @@ impl Dispatcher {
                     continue;
                 };
                 let leadership = *partition.leadership().borrow();
-                if leadership.ready {
+                if leadership.ready && !partition.is_read_only() {
                     let term = leadership.term.get();
                     let since = self.groups.leading_since(partition.spec().group, term);
                     let cursors = partition.cursors().read();

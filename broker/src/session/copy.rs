@@ -1,0 +1,243 @@
+//! COPY streams write a partition of a read-only copy. COPY_STATE streams report the state of any partition. Both are for administrators.
+//!
+//! A COPY stream ends with the first item that fails. The client learns from the next stream where the log ends.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use quorate_protocol::{
+    Access, ConsumerGroupId, Copied, CopyState, CopyStateParams, CopyStep, Credit, ErrorCode, Kind,
+    Message, Permission, PositionPiece, PositionPieces, RecordBatch, StreamAccept, StreamOpen,
+    Text,
+};
+use tokio::time::timeout;
+
+use crate::partition::{AppendError, CopyEntry, Partition};
+use crate::session::connection::{Session, open};
+use crate::session::stream::{Refusal, Stream, StreamError};
+use crate::transport::ReceivedFrame;
+
+/// What an item counts against the credit besides its bytes.
+const ITEM_BYTES: u64 = 128;
+/// How long a stream waits for a change of the metadata that another broker has already applied.
+const METADATA_WAIT: Duration = Duration::from_secs(2);
+
+/// Serves one COPY_STATE stream.
+pub(super) async fn serve_state(
+    session: &Arc<Session>,
+    opened: &StreamOpen,
+    stream: &mut Stream,
+) -> Result<(), StreamError> {
+    let params: CopyStateParams = open::params(opened)?;
+    let partition = led_partition(session, opened).await?;
+    if params.promoted {
+        let mut changes = session.service().metadata().registry().leadership_changes();
+        let promoted = changes.wait_for(|_| !partition.is_read_only()).map(drop);
+        timeout(METADATA_WAIT, promoted).await.map_err(|_| {
+            Refusal::new(
+                ErrorCode::LEADER_NOT_READY,
+                "the partition has not recorded its promotion yet",
+            )
+        })?;
+    }
+    let (mut state, cursors) = partition
+        .copy_state(params.positions)
+        .await
+        .map_err(Refusal::from)?;
+    let promoted_at = partition.copy_status().promoted_at();
+    state.end = promoted_at.filter(|_| params.promoted).unwrap_or(state.end);
+    stream.send(&accept(&state, 0)).await?;
+    let topology = session.service().topology();
+    let groups = topology.consumer_groups().filter(|_| !cursors.is_empty());
+    let names: BTreeMap<_, _> = groups.map(|group| (group.id, &group.name)).collect();
+    for (group, cursor) in cursors {
+        // The cursor of a deleted group stays for a few seconds.
+        let Some(name) = names.get(&group).map(|name| Text::clipped(name)) else {
+            continue;
+        };
+        let bytes = cursor.position().clamp(state.end).to_bytes();
+        for piece in PositionPiece::all(&name, state.end, &bytes) {
+            stream.send(&piece).await?;
+        }
+    }
+    stream.send(&state).await?;
+    stream.finish().await
+}
+
+/// Serves one COPY stream until either side ends it.
+pub(super) async fn serve(
+    session: &Arc<Session>,
+    opened: &StreamOpen,
+    stream: &mut Stream,
+) -> Result<(), StreamError> {
+    let partition = led_partition(session, opened).await?;
+    session
+        .service()
+        .metadata()
+        .require_feature_level(3)
+        .await
+        .map_err(Refusal::from)?;
+    let (state, _) = partition.copy_state(false).await.map_err(Refusal::from)?;
+    let copying = partition.copy_status().check_copying();
+    copying.map_err(|refusal| Refusal::new(refusal.code, refusal.detail))?;
+    let share = session
+        .service()
+        .fairness()
+        .join(session.identity().key(), session.monotonic());
+    let lease = session.lease(share.credit()).ok_or_else(|| {
+        let detail = "the broker has no memory left for another stream that writes";
+        Refusal::new(ErrorCode::OVERLOADED, detail).retry_after_ms(1000)
+    })?;
+    stream.send(&accept(&state, lease.window())).await?;
+    let copying = CopyStream {
+        session,
+        partition,
+        pieces: PositionPieces::default(),
+        in_flight: VecDeque::new(),
+        bytes: 0,
+    };
+    copying.run(stream, lease.window()).await
+}
+
+async fn led_partition(session: &Arc<Session>, opened: &StreamOpen) -> Result<Partition, Refusal> {
+    session.check_stream(Access::to(Permission::ManageCluster))?;
+    let partition = open::target(session, opened, Permission::Read)?;
+    open::await_leader(session, &partition, opened.deadline_ms).await?;
+    Ok(partition)
+}
+
+const fn accept(state: &CopyState, credit: u64) -> StreamAccept {
+    StreamAccept {
+        start: state.end,
+        log_start: state.log_start,
+        high_watermark: state.end,
+        credit: Credit::new(credit),
+    }
+}
+
+/// One open COPY stream.
+struct CopyStream<'a> {
+    session: &'a Session,
+    partition: Partition,
+    pieces: PositionPieces,
+    /// The outcome of each item that was queued, and the credit that it uses.
+    in_flight: VecDeque<(BoxFuture<'static, Result<(), AppendError>>, u64)>,
+    bytes: u64,
+}
+
+impl CopyStream<'_> {
+    /// No frame is read while `credit` bytes are in flight, so a client that ignores the credit only waits.
+    async fn run(mut self, stream: &mut Stream, credit: u64) -> Result<(), StreamError> {
+        let mut is_open = true;
+        while is_open || !self.in_flight.is_empty() {
+            let can_read = is_open && self.bytes < credit.max(1);
+            let oldest = async {
+                match self.in_flight.front_mut() {
+                    Some((outcome, _)) => outcome.await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                outcome = oldest => self.answer(outcome, stream).await?,
+                () = self.session.ending() => return Err(self.session.expiry_reason().into()),
+                frame = stream.receiver.next(), if can_read => match frame? {
+                    Some(frame) => self.append(frame).await?,
+                    None => is_open = false,
+                },
+            }
+        }
+        stream.finish().await
+    }
+
+    /// Answers for the oldest item, and for those after it whose outcome is known too.
+    async fn answer(
+        &mut self,
+        oldest: Result<(), AppendError>,
+        stream: &mut Stream,
+    ) -> Result<(), StreamError> {
+        let (mut next, mut items) = (Some(oldest), 0);
+        while let Some(Ok(())) = next {
+            self.bytes -= self.in_flight.pop_front().map_or(0, |(_, bytes)| bytes);
+            items += 1;
+            next = self
+                .in_flight
+                .front_mut()
+                .and_then(|(outcome, _)| outcome.now_or_never());
+        }
+        if items > 0 {
+            stream.send(&Copied { items }).await?;
+        }
+        Ok(next.unwrap_or(Ok(())).map_err(refusal)?)
+    }
+
+    async fn append(&mut self, frame: ReceivedFrame) -> Result<(), StreamError> {
+        let entry = match frame.header.kind {
+            Kind::COPY_BATCH if self.session.service().refuses_publishing() => {
+                return Err(Refusal::new(ErrorCode::DISK_FULL, "the broker's disk is full").into());
+            }
+            Kind::COPY_BATCH => {
+                let batch = RecordBatch::parse(frame.body.freeze());
+                let batch = batch.map_err(|error| Refusal::new(error.code(), error.to_string()))?;
+                CopyEntry::of_batch(batch, self.partition.spec().topic)
+            }
+            Kind::COPY_STEP => {
+                let CopyStep {
+                    expected,
+                    to,
+                    deletes,
+                } = CopyStep::decode_frame(&frame.header, &frame.body)?;
+                CopyEntry::Step {
+                    expected,
+                    to,
+                    deletes,
+                }
+            }
+            Kind::POSITION_PIECE => {
+                let piece = PositionPiece::decode_frame(&frame.header, &frame.body)?;
+                let whole = self.pieces.add(&piece);
+                let whole = whole.map_err(|error| {
+                    Refusal::new(ErrorCode::INVALID_ARGUMENT, error.to_string())
+                })?;
+                let Some((name, position)) = whole else {
+                    return Ok(());
+                };
+                let group = group_named(self.session, &name).await?;
+                self.partition
+                    .position_entry(group, position, piece.expected)
+                    .map_err(refusal)?
+            }
+            kind => return Err(StreamError::unexpected(kind, "COPY")),
+        };
+        let bytes = u64::try_from(entry.size())
+            .unwrap_or(u64::MAX)
+            .saturating_add(ITEM_BYTES);
+        let outcome = self.partition.copy(entry).await.map_err(refusal)?;
+        self.in_flight.push_back((outcome.boxed(), bytes));
+        self.bytes += bytes;
+        Ok(())
+    }
+}
+
+async fn group_named(session: &Session, name: &str) -> Result<ConsumerGroupId, Refusal> {
+    let mut topology = session.service().metadata().watch();
+    let known = topology.wait_for(|topology| topology.consumer_group(name).is_some());
+    let found = timeout(METADATA_WAIT, known)
+        .await
+        .ok()
+        .and_then(Result::ok);
+    let id = found.and_then(|topology| Some(topology.consumer_group(name)?.id));
+    id.ok_or_else(|| {
+        Refusal::new(
+            ErrorCode::UNKNOWN_GROUP,
+            format!("there is no consumer group {name}"),
+        )
+    })
+}
+
+fn refusal(error: AppendError) -> Refusal {
+    Refusal::new(error.code, error.detail).led_by(error.leader)
+}

@@ -1,0 +1,132 @@
+//! Repeats work with the leader of a partition until it succeeds, fails for good, or its time is over.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_protocol::{BrokerId, ErrorCode};
+
+use crate::connection::Rejected;
+use crate::copy::partition::StoredPartition;
+use crate::error::{Error, Result};
+use crate::retry::Retry;
+use crate::throttling::{ThrottledTime, within_unthrottled};
+use crate::timers::Timers;
+use crate::topology::{TriedLeader, partition};
+
+/// The attempts of one call.
+pub(super) struct LeaderAttempts<'a> {
+    of: &'a StoredPartition,
+    retry: Retry,
+    tried: TriedLeader,
+    deadline: Duration,
+    failure: Option<Error>,
+}
+
+impl<'a> LeaderAttempts<'a> {
+    pub(super) fn new(of: &'a StoredPartition) -> Self {
+        let core = of.core();
+        let options = &core.options.client;
+        Self {
+            of,
+            retry: Retry::new(options.reconnect_max),
+            tried: TriedLeader::default(),
+            deadline: core
+                .clock
+                .monotonic()
+                .saturating_add(options.request_timeout),
+            failure: None,
+        }
+    }
+
+    fn left(&self) -> Duration {
+        self.deadline
+            .saturating_sub(self.of.core().clock.monotonic())
+    }
+
+    /// Waits until the partition has a leader.
+    pub(super) async fn leader(&mut self) -> Result<BrokerId> {
+        loop {
+            let (executor, left) = (&self.of.core().executor, self.left());
+            let found = executor.timeout(left, self.find_leader()).await;
+            match found {
+                Ok(Ok(leader)) => return Ok(leader),
+                Ok(Err(error)) => self.failed(error.into()).await?,
+                Err(_) => return Err(self.timeout()),
+            }
+        }
+    }
+
+    async fn find_leader(&mut self) -> Result<BrokerId> {
+        let (core, place) = (self.of.core(), self.of.place());
+        let mut topic = core
+            .topic_with_id(place.name, place.topic, "the copy")
+            .await?;
+        if partition(&topic, place.partition).is_none() {
+            topic = core.topic_now(place.name, false).await?;
+        }
+        self.tried = core.topology.attempt(place);
+        match (partition(&topic, place.partition), self.tried.leader) {
+            (Some(_), Some(leader)) => Ok(leader),
+            (Some(_), None) => Err(Error::new(
+                ErrorCode::LEADER_UNKNOWN,
+                "the partition has no leader now",
+            )),
+            (None, _) => Err(Error::new(
+                ErrorCode::UNKNOWN_PARTITION,
+                "the topic has no such partition",
+            )),
+        }
+    }
+
+    /// Makes one attempt. `None`: it has failed, and the next one may begin. `throttled` does not count against the time.
+    pub(super) async fn run<T>(
+        &mut self,
+        leader: BrokerId,
+        throttled: &Mutex<ThrottledTime>,
+        work: impl Future<Output = Result<T, Rejected>>,
+    ) -> Result<Option<T>> {
+        let core = self.of.core();
+        let _pending = core.pool.begin_request();
+        let work = core.while_leader_unchanged(self.of.place(), leader, work);
+        let time = (core.clock.monotonic(), self.left());
+        match within_unthrottled(&core.executor, time, throttled, work).await {
+            Some(Ok(done)) => Ok(Some(done)),
+            Some(Err(rejected)) => self
+                .failed(rejected.retry_if_topic_unknown())
+                .await
+                .map(|()| None),
+            None => Err(self.timeout()),
+        }
+    }
+
+    async fn failed(&mut self, Rejected { error, leader }: Rejected) -> Result<()> {
+        let error = self.of.locate(error);
+        let (core, left) = (self.of.core(), self.left());
+        if !error.is_retryable() || left.is_zero() {
+            return Err(error);
+        }
+        let wait = core.wait_before_retry(
+            self.of.place(),
+            &self.tried,
+            &error,
+            leader,
+            &mut self.retry,
+        );
+        if core.executor.timeout(left, wait).await.is_err() {
+            return Err(error);
+        }
+        self.failure = Some(error);
+        Ok(())
+    }
+
+    fn timeout(&mut self) -> Error {
+        self.failure.take().unwrap_or_else(|| {
+            let core = self.of.core();
+            let limit = core.options.client.request_timeout;
+            let error = Error::new(ErrorCode::TIMEOUT, format!("no answer within {limit:?}"));
+            self.of
+                .locate(error)
+                .because(core.obstacle(self.of.place(), None))
+        })
+    }
+}

@@ -1,0 +1,305 @@
+//! The metadata of a copy: topics, consumer groups and revocations.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate_protocol::{
+    Body, Bounded, CreateCopy, CreateTopic, DefinedGroup, ErrorCode, GroupSetting, ListCopies,
+    ListDefinedGroups, ListTopics, Offset, PromoteCopy, RestoreGroup, RevocationText, Rpc, Text,
+    TopicId, TopicSettings, rpc,
+};
+
+use crate::admin::{Admin, CreatedTopic, LostAnswer, Repeat, if_unknown, valid};
+use crate::client_handle::ClientHandle;
+use crate::copy::partition::StoredPartition;
+use crate::error::{Error, Result};
+use crate::group::group_name;
+
+/// Partitions whose promotion is awaited at the same time.
+const AWAITED_MAX: usize = 16;
+
+/// Reads and writes copies in one cluster. From [`Client::copies`](crate::Client::copies); clones are cheap.
+///
+/// Every call retries while that may help, for at most `client.request_timeout_ms`. Every change may be repeated.
+#[derive(Debug, Clone)]
+pub struct Copies {
+    handle: Arc<ClientHandle>,
+}
+
+/// What is needed to create a topic again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicDefinition {
+    /// The name.
+    pub name: String,
+    /// The id.
+    pub id: TopicId,
+    /// The number of partitions.
+    pub partitions: u32,
+    /// Replicas of each partition. For [`Copies::create`], 0 is the default of the cluster.
+    pub replicas: u32,
+    /// The settings. They implement `serde`'s traits, and convert to [`TopicSettings`](crate::TopicSettings) with `From`.
+    pub settings: TopicSettings,
+}
+
+/// A topic that was created as a copy.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopyOf {
+    /// The name of the copy.
+    pub name: String,
+    /// The id of the copy.
+    pub id: TopicId,
+    /// The id of the topic that it is a copy of.
+    pub source: TopicId,
+    /// It was not promoted yet.
+    pub read_only: bool,
+}
+
+/// What is needed to create a consumer group again.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct GroupDefinition {
+    /// The name.
+    pub name: String,
+    /// When it was created, in microseconds since the Unix epoch. A group with `from = latest` begins there.
+    pub created_us: u64,
+    /// The settings, by the name of their `group.*` option without the prefix. A missing one has its default.
+    pub settings: BTreeMap<String, String>,
+    /// The principals that have created the group, set `release`, and set `dead_letter`; empty if unknown. Their rights decide
+    /// whether these settings take effect.
+    pub authors: [String; 3],
+}
+
+impl Copies {
+    pub(crate) fn new(handle: &Arc<ClientHandle>) -> Self {
+        let handle = Arc::clone(handle);
+        Self { handle }
+    }
+
+    /// One partition of the topic with this name and id. If the name has another id, its calls fail with `TopicMismatch`.
+    #[must_use]
+    pub fn partition(&self, topic: &str, id: TopicId, partition: u32) -> StoredPartition {
+        StoredPartition::new(&self.handle, topic, id, partition)
+    }
+
+    /// All topics, ordered by name.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub async fn topics(&self) -> Result<Vec<TopicDefinition>> {
+        let question = ListTopics { internal: false };
+        let list = self.ask(rpc::LIST_TOPICS, &question).await?;
+        let topics = list.topics.iter().map(|topic| TopicDefinition {
+            name: topic.name.to_string(),
+            id: topic.id,
+            partitions: topic.partitions,
+            replicas: topic.replicas,
+            settings: topic.settings,
+        });
+        Ok(topics.collect())
+    }
+
+    /// The topics that were created as copies and that this client may see, ordered by name. Any client may ask.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// No broker answers, or it is older than 0.3 (`UnsupportedVersion`).
+    pub async fn list(&self) -> Result<Vec<CopyOf>> {
+        let mut copies: Vec<CopyOf> = Vec::new();
+        loop {
+            let after = Text::clipped(copies.last().map_or("", |last| &last.name));
+            let page = self.ask(rpc::LIST_COPIES, &ListCopies { after }).await?;
+            copies.extend(page.copies.iter().map(|copy| CopyOf {
+                name: copy.name.to_string(),
+                id: copy.id,
+                source: copy.source,
+                read_only: copy.read_only,
+            }));
+            if !page.more {
+                return Ok(copies);
+            }
+        }
+    }
+
+    /// Creates `name` as a read-only copy of `source`, with its partitions, replicas and settings. If `name` is already a read-only
+    /// copy of `source.id`, it is returned as it is, with `created` false. [`Admin::alter_topic`] changes a copy like any topic.
+    ///
+    /// If this future is dropped, the change may still be made.
+    ///
+    /// # Errors
+    /// Another topic or a promoted copy has the name (`AlreadyExists`), or as for [`Admin::create_topic`].
+    pub async fn create(&self, name: &str, source: &TopicDefinition) -> Result<CreatedTopic> {
+        let request = CreateCopy {
+            topic: CreateTopic {
+                name: valid(name)?.to_text(),
+                partitions: source.partitions,
+                replicas: source.replicas,
+                settings: source.settings,
+                if_not_exists: true,
+                dry_run: false,
+            },
+            source: source.id,
+        };
+        let maybe_done = format!("the copy `{name}` may have been created");
+        let created = self.change(rpc::CREATE_COPY, &request, maybe_done).await;
+        let created = created.map_err(|error| error.in_topic(name))?;
+        Ok(CreatedTopic {
+            topic: name.to_owned(),
+            id: created.id,
+            partitions: created.partitions,
+            replicas: created.replicas,
+            created: created.created,
+        })
+    }
+
+    /// Ends the read-only state of a copy for good, and waits until every partition accepts publishers. Returns the offset at which
+    /// each partition ended when it was promoted. From now on retention applies.
+    ///
+    /// If this future is dropped, the change may still be made.
+    ///
+    /// # Errors
+    /// The topic is no copy (`PreconditionFailed`), or a partition has no leader. That partition is promoted when it has one.
+    pub async fn promote(&self, name: &str, id: TopicId) -> Result<Vec<Offset>> {
+        let request = PromoteCopy {
+            name: valid(name)?.to_text(),
+            id,
+        };
+        let maybe_done = format!("the copy `{name}` may have been promoted");
+        let promoted = self.change(rpc::PROMOTE_COPY, &request, maybe_done).await;
+        let promoted = promoted.map_err(|error| error.in_topic(name))?;
+        let partitions = (0..promoted.partitions).map(|number| self.partition(name, id, number));
+        let waits: Vec<_> = partitions.map(StoredPartition::promoted).collect();
+        stream::iter(waits)
+            .buffered(AWAITED_MAX)
+            .try_collect()
+            .await
+    }
+
+    /// All consumer groups, ordered by name.
+    ///
+    /// If this future is dropped, the request is cancelled.
+    ///
+    /// # Errors
+    /// No broker answers, or this client is no administrator.
+    pub async fn groups(&self) -> Result<Vec<GroupDefinition>> {
+        let mut groups: Vec<GroupDefinition> = Vec::new();
+        loop {
+            let after = Text::clipped(groups.last().map_or("", |last| &last.name));
+            let question = ListDefinedGroups { after };
+            let page = self.ask(rpc::LIST_DEFINED_GROUPS, &question).await?;
+            groups.extend(page.groups.iter().map(GroupDefinition::from));
+            if !page.more {
+                return Ok(groups);
+            }
+        }
+    }
+
+    /// Creates a consumer group with its settings, authors and time of creation. If the name exists, the group keeps its time and its
+    /// `from`; it gets the other settings only with `overwrite`. Returns whether anything has changed.
+    ///
+    /// If this future is dropped, the change may still be made.
+    ///
+    /// # Errors
+    /// A setting is not valid, or the group exists with another `order` (`AlreadyExists`).
+    pub async fn restore_group(&self, group: &GroupDefinition, overwrite: bool) -> Result<bool> {
+        let settings = group.settings.iter().map(|(name, value)| {
+            Ok(GroupSetting {
+                name: text(name, "name of a setting")?,
+                value: text(value, "value of a setting")?,
+            })
+        });
+        let settings = Bounded::new(settings.collect::<Result<_>>()?);
+        let [creator, release, dead_letter] = &group.authors;
+        let request = RestoreGroup {
+            group: DefinedGroup {
+                name: group_name(&group.name)?,
+                created_us: group.created_us,
+                settings: settings
+                    .map_err(|_| Error::invalid("the group has too many settings"))?,
+                creator: text(creator, "principal")?,
+                release_author: text(release, "principal")?,
+                dead_letter_author: text(dead_letter, "principal")?,
+            },
+            overwrite,
+        };
+        let maybe_done = format!("the group {} may have been stored", group.name);
+        let set = self
+            .change(rpc::RESTORE_GROUP, &request, maybe_done)
+            .await?;
+        Ok(set.changed)
+    }
+
+    /// Stores a revocation of another cluster with its time, so that certificates which were issued after it stay valid.
+    /// [`Admin::revoke`] would refuse all that were issued until now. Never accepts what is refused already. The arguments are the
+    /// fields of a [`Revocation`](crate::Revocation).
+    ///
+    /// If this future is dropped, the change may still be made.
+    ///
+    /// # Errors
+    /// The principal is not valid, or this client is no administrator.
+    pub async fn restore_revocation(
+        &self,
+        principal: &str,
+        serial: Option<&str>,
+        issued_until: SystemTime,
+        banned: bool,
+    ) -> Result<()> {
+        let since = issued_until.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let request = RevocationText {
+            principal: text(principal, "principal")?,
+            serial: text(serial.unwrap_or_default(), "serial number")?,
+            issued_until_us: u64::try_from(since.as_micros()).unwrap_or(u64::MAX),
+            banned,
+        };
+        let maybe_done = format!("the certificates of {principal} may have been revoked");
+        let stored = self.change(rpc::RESTORE_REVOCATION, &request, maybe_done);
+        stored.await.map(drop)
+    }
+
+    async fn ask<Q: Body, A: Body>(&self, op: Rpc<Q, A>, question: &Q) -> Result<A> {
+        let answer = Admin::new(&self.handle).ask(op, question).await;
+        answer.map_err(|error| if_unknown(error, "copies of topics"))
+    }
+
+    async fn change<Q: Body, A: Body>(
+        &self,
+        op: Rpc<Q, A>,
+        request: &Q,
+        maybe_done: String,
+    ) -> Result<A> {
+        let lost = LostAnswer {
+            maybe_done,
+            check_with: "run the same command again".to_owned(),
+        };
+        let admin = Admin::new(&self.handle);
+        let answer = admin.change(op, request, Repeat::Allowed, &lost).await;
+        answer.map_err(|error| if_unknown(error, "copies of topics"))
+    }
+}
+
+impl From<&DefinedGroup> for GroupDefinition {
+    fn from(group: &DefinedGroup) -> Self {
+        let texts = |one: &GroupSetting| (one.name.to_string(), one.value.to_string());
+        let authors = [
+            &group.creator,
+            &group.release_author,
+            &group.dead_letter_author,
+        ];
+        Self {
+            name: group.name.to_string(),
+            created_us: group.created_us,
+            settings: group.settings.iter().map(texts).collect(),
+            authors: authors.map(ToString::to_string),
+        }
+    }
+}
+
+fn text<const N: usize>(text: &str, what: &str) -> Result<Text<N>> {
+    Text::try_from(text.to_owned()).map_err(|_| {
+        let message = format!("the {what} has more than {N} bytes");
+        Error::new(ErrorCode::INVALID_ARGUMENT, message)
+    })
+}

@@ -1,0 +1,331 @@
+//! Reads one partition as it is stored: its state, the positions of its groups, and its batches.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_protocol::{
+    Blob, Body, BrokerId, CopyState, CopyStateParams, ErrorCode, GroupPosition, Kind, Offset,
+    PartitionId, PositionPieces, ReadEnd, ReadParams, RecordBatch, Start, StreamOpen, StreamType,
+    Term, TopicId, Until,
+};
+
+use crate::client_handle::ClientHandle;
+use crate::connection::{Frame, PRIORITY_READ, Rejected, Stream, milliseconds};
+use crate::copy::attempts::LeaderAttempts;
+use crate::core::Core;
+use crate::error::{Error, Result};
+use crate::event::QuotaLimit;
+use crate::throttling::ThrottledTime;
+use crate::topology::PartitionRef;
+
+/// One partition of a topic. Clones are cheap.
+///
+/// Every call follows the leader, and retries for at most `client.request_timeout_ms`.
+#[derive(Debug, Clone)]
+pub struct StoredPartition {
+    handle: Arc<ClientHandle>,
+    name: Arc<str>,
+    topic: TopicId,
+    partition: PartitionId,
+}
+
+/// The state of a partition. It includes everything that was acknowledged before it was requested.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionState {
+    /// The first offset that was not deleted.
+    pub log_start: Offset,
+    /// The first offset that is not committed.
+    pub end: Offset,
+    /// The term of the leader.
+    pub term: Term,
+    /// The partition belongs to a copy that was not promoted.
+    pub read_only: bool,
+    /// By the name of the group. Empty unless requested. None reaches beyond `end`.
+    pub positions: BTreeMap<String, GroupPosition>,
+}
+
+/// Consecutive batches of a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredPage {
+    /// Where the page begins: the requested offset, or the log start if the records up to there were deleted.
+    pub from: Offset,
+    /// Batches with checked checksums, cut to `from..next`. [`RecordBatch::bytes`] and [`RecordBatch::split_first`] store and load
+    /// them. All records of a batch have its [`append_time`](RecordBatch::append_time), so a cut at a time falls between batches.
+    pub batches: Vec<RecordBatch>,
+    /// Where the next page begins.
+    pub next: Offset,
+    /// The first offset that was not deleted when the page ended. It may be above `from`.
+    pub log_start: Offset,
+}
+
+impl StoredPage {
+    /// The offsets in `from..next` that have no record. Only a compacted topic has any.
+    pub fn gaps(&self) -> impl Iterator<Item = Range<Offset>> + '_ {
+        let ends = self.batches.iter().map(RecordBatch::next_offset);
+        let starts = self.batches.iter().map(RecordBatch::base_offset);
+        let gaps = [self.from]
+            .into_iter()
+            .chain(ends)
+            .zip(starts.chain([self.next]));
+        gaps.filter(|(from, to)| from < to)
+            .map(|(from, to)| from..to)
+    }
+}
+
+impl StoredPartition {
+    pub(super) fn new(
+        handle: &Arc<ClientHandle>,
+        name: &str,
+        topic: TopicId,
+        partition: u32,
+    ) -> Self {
+        Self {
+            handle: Arc::clone(handle),
+            name: Arc::from(name),
+            topic,
+            partition: PartitionId::new(partition),
+        }
+    }
+
+    /// The state without positions, confirmed by a majority.
+    ///
+    /// The future may be dropped at any time.
+    ///
+    /// # Errors
+    /// The topic was deleted, the partition has no leader, this client is no administrator, or the broker is older than 0.3
+    /// (`UnsupportedVersion`).
+    pub async fn state(&self) -> Result<PartitionState> {
+        self.state_by(false, false).await
+    }
+
+    /// The state with the position of every group that has one here.
+    ///
+    /// The future may be dropped at any time.
+    ///
+    /// # Errors
+    /// As for [`Self::state`].
+    pub async fn state_with_positions(&self) -> Result<PartitionState> {
+        self.state_by(true, false).await
+    }
+
+    /// Waits until the partition is not read-only, and returns its end.
+    pub(super) async fn promoted(self) -> Result<Offset> {
+        Ok(self.state_by(false, true).await?.end)
+    }
+
+    async fn state_by(&self, positions: bool, promoted: bool) -> Result<PartitionState> {
+        let (mut attempts, throttled) = (LeaderAttempts::new(self), Mutex::default());
+        let params = CopyStateParams {
+            positions,
+            promoted,
+        };
+        loop {
+            let leader = attempts.leader().await?;
+            if let Some(state) = attempts
+                .run(leader, &throttled, self.ask_state(leader, params))
+                .await?
+            {
+                return Ok(state);
+            }
+        }
+    }
+
+    async fn ask_state(
+        &self,
+        leader: BrokerId,
+        params: CopyStateParams,
+    ) -> Result<PartitionState, Rejected> {
+        let params = params.to_blob().unwrap_or_default();
+        let mut stream = self
+            .open(leader, StreamType::COPY_STATE, params, PRIORITY_READ)
+            .await?;
+        stream.sender.finish();
+        let (mut pieces, mut positions) = (PositionPieces::default(), BTreeMap::new());
+        loop {
+            let frame = next_frame(&mut stream).await?;
+            if frame.header.kind == Kind::POSITION_PIECE {
+                let whole = pieces.add(&frame.decode()?);
+                let whole =
+                    whole.map_err(|error| Error::new(ErrorCode::MALFORMED, error.to_string()))?;
+                positions.extend(whole.and_then(|(group, position)| Some((group, position?))));
+                continue;
+            }
+            let CopyState {
+                log_start,
+                end,
+                term,
+                read_only,
+            } = frame.decode()?;
+            return Ok(PartitionState {
+                log_start,
+                end,
+                term,
+                read_only,
+                positions,
+            });
+        }
+    }
+
+    /// Reads the batches in `from..until`, about `bytes_max` bytes of them and at least one, without decoding records. `until` is an
+    /// end that [`Self::state`] has returned, or less. If `from` was deleted, the page begins at the log start, or is empty and begins
+    /// at `until`.
+    ///
+    /// The future may be dropped at any time.
+    ///
+    /// # Errors
+    /// The log ends before `until` (`OffsetOutOfRange`): it has lost records. Otherwise as for [`Client::read`](crate::Client::read).
+    pub async fn read(
+        &self,
+        mut from: Offset,
+        until: Offset,
+        bytes_max: u32,
+    ) -> Result<StoredPage> {
+        let (mut attempts, throttled) = (LeaderAttempts::new(self), Mutex::default());
+        let mut log_start = Offset::ZERO;
+        while from < until {
+            let leader = attempts.leader().await?;
+            let reading = self.read_from(leader, from..until, bytes_max, &throttled);
+            match attempts.run(leader, &throttled, reading).await {
+                Ok(Some(page)) => return Ok(page),
+                Ok(None) => {}
+                Err(error) => match error.offsets() {
+                    Some((start, _)) if start > from => {
+                        (from, log_start) = (start.min(until), start)
+                    }
+                    _ => return Err(error),
+                },
+            }
+        }
+        Ok(StoredPage {
+            from,
+            batches: Vec::new(),
+            next: from,
+            log_start,
+        })
+    }
+
+    async fn read_from(
+        &self,
+        leader: BrokerId,
+        range: Range<Offset>,
+        bytes_max: u32,
+        throttled: &Mutex<ThrottledTime>,
+    ) -> Result<StoredPage, Rejected> {
+        let params = ReadParams {
+            from: Start::Offset(range.start).into(),
+            until: Until::Offset(range.end).into(),
+            records_max: u32::MAX,
+            bytes_max: bytes_max.max(1),
+        };
+        let params = params.to_blob().unwrap_or_default();
+        let mut stream = self
+            .open(leader, StreamType::READ, params, PRIORITY_READ)
+            .await?;
+        stream.sender.finish();
+        let mut batches = Vec::new();
+        loop {
+            let frame = next_frame(&mut stream).await?;
+            match frame.header.kind {
+                Kind::RECORDS => take_batches(frame.body, &range, &mut batches)?,
+                Kind::THROTTLED => {
+                    let notice = frame.decode()?;
+                    throttled.lock().add(self.core().clock.monotonic(), &notice);
+                    self.core().report_quota(QuotaLimit::Deliver, &notice);
+                }
+                _ => {
+                    let ReadEnd {
+                        next,
+                        log_start,
+                        high_watermark,
+                    } = frame.decode()?;
+                    if next > range.start {
+                        return Ok(StoredPage {
+                            from: range.start,
+                            batches,
+                            next,
+                            log_start,
+                        });
+                    }
+                    let message = format!(
+                        "offset {next} is not in the log: its offsets are {log_start}..{high_watermark}"
+                    );
+                    let error = Error::new(ErrorCode::OFFSET_OUT_OF_RANGE, message);
+                    return Err(error.with_range(Some((log_start, high_watermark))).into());
+                }
+            }
+        }
+    }
+
+    pub(super) async fn open(
+        &self,
+        leader: BrokerId,
+        stream: StreamType,
+        params: Blob<1024>,
+        priority: i32,
+    ) -> Result<Stream, Rejected> {
+        let core = self.core();
+        let open = StreamOpen {
+            stream,
+            topic: self.topic,
+            partition: self.partition,
+            topology_epoch: core.topology.epoch(),
+            deadline_ms: milliseconds(core.options.client.request_timeout),
+            on_behalf_of: core.caller.as_deref().cloned(),
+            params,
+        };
+        let opened = core.pool.open(Some(leader), &open, priority).await;
+        opened.map_err(|rejected| {
+            match rejected.error.to_string().contains("unknown stream type") {
+                true => {
+                    let message = format!(
+                        "broker {leader} runs a version before 0.3, which has no copies of topics"
+                    );
+                    Error::new(ErrorCode::UNSUPPORTED_VERSION, message).into()
+                }
+                false => rejected,
+            }
+        })
+    }
+
+    pub(super) fn core(&self) -> &Arc<Core> {
+        &self.handle.core
+    }
+
+    pub(super) fn place(&self) -> PartitionRef<'_> {
+        PartitionRef {
+            name: &self.name,
+            topic: self.topic,
+            partition: self.partition,
+        }
+    }
+
+    /// Names the partition in an error.
+    pub(super) fn locate(&self, error: Error) -> Error {
+        error
+            .at(format_args!("{}/{}", self.name, self.partition))
+            .in_topic(&self.name)
+    }
+}
+
+pub(super) async fn next_frame(stream: &mut Stream) -> Result<Frame> {
+    let frame = stream.receiver.next().await?;
+    frame.ok_or_else(|| Error::new(ErrorCode::LEADER_UNKNOWN, "the broker ended the stream"))
+}
+
+fn take_batches(
+    mut body: Bytes,
+    range: &Range<Offset>,
+    batches: &mut Vec<RecordBatch>,
+) -> Result<()> {
+    while !body.is_empty() {
+        let batch =
+            RecordBatch::split_first(&mut body).and_then(|batch| batch.cut(range.start, range.end));
+        let damaged =
+            |error| Error::new(ErrorCode::CORRUPT_BATCH, format!("damaged batch: {error}"));
+        batches.extend(batch.map_err(damaged)?);
+    }
+    Ok(())
+}
