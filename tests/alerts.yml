@@ -23,3 +23,12 @@ tests:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 5m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 22m, exp_samples: [{labels: '{}', value: 4}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 33m, exp_samples: [{labels: '{}', value: 0}]}
+  - name: a violation of the zone rule raises an alert at once, and a missing zone after the time of a rolling restart
+    interval: 1m
+    input_series:
+      - {series: 'quorate_zone_violation{job="quorate",instance="a"}', values: 0x5 1x40}
+      - {series: 'quorate_zone_missing_brokers{job="quorate",instance="a"}', values: 0x5 2x40}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 4m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 20m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 40m, exp_samples: [{labels: '{}', value: 2}]}

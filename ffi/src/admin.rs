@@ -3,7 +3,9 @@
 use std::ffi::c_char;
 
 use quorate::Start;
-use quorate_json::{AlteredView, ClusterView, DeletedRecordsView, TopicDetailsView, TopicsView};
+use quorate_json::{
+    AlteredView, DeletedRecordsView, TopicDetailsView, TopicsView, ZonedClusterView,
+};
 
 use crate::abi::{quorate_client_t, quorate_config_t, quorate_status_t};
 use crate::admin_call::AdminCall;
@@ -252,7 +254,7 @@ pub unsafe extern "C" fn quorate_cluster_status(
         let report = call.query(async {
             let status = call.admin.cluster_status().await?;
             let partitions = call.admin.cluster_partitions().await?;
-            Ok(ClusterView::new(&status, &partitions))
+            Ok(ZonedClusterView::new(&status, &partitions))
         })?;
         write_json(out, &report)
     })

@@ -40,6 +40,7 @@ function Row({ broker, cluster, full }) {
   const clock = broker.clock_error_us > 0 ? offset(broker.clock_offset_us) : "reference";
   return html`<tr>
     <th scope="row">${broker.name}
+      ${broker.zone && html` <small title="The zone of this broker">zone ${broker.zone}</small>`}
       ${cluster.metadata.leader === broker.id && html` <small title="Leads the metadata group, which stores topics and replica assignments">metadata</small>`}</th>
     <td data-name="State"><span class="state ${broker.state}">${STATES[broker.state] ?? broker.state}</span></td>
     <td class="number" data-name="Leaders">${broker.leaders}</td>

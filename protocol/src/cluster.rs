@@ -60,6 +60,8 @@ wire_code! {
         RELOAD = 10,
         /// Let a broker check that it could start again. In the reply, `changed` says whether its version is able to check.
         CHECK_START = 11,
+        /// Move a partition, also if one zone then has too many of its replicas.
+        FORCED_MOVE = 12,
     }
 }
 

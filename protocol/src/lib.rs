@@ -51,6 +51,7 @@ mod topic_settings;
 mod topology;
 mod varint;
 mod wire_code;
+mod zones;
 
 pub use access::{
     AccessRuleList, AccessRuleText, AccessRulesChanged, AccessTested, AccessTrial,
@@ -162,3 +163,7 @@ pub use subscribe::{
 pub use topic_settings::{SettingKind, SettingUpdate, TopicSetting};
 pub use topology::{PartitionInfo, StorageMode, TopicInfo, TopicSettings};
 pub use varint::{put_varint, take_varint};
+pub use zones::{
+    FindReplica, FollowerParams, ListZones, ReadBarrier, ReplicaFound, ZONE_BYTES_MAX,
+    ZONE_NAME_FORM, ZoneInfo, ZoneList, is_zone_name,
+};

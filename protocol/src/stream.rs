@@ -25,6 +25,8 @@ wire_code! {
         NEWEST = 6,
         /// Writing one partition of a copy.
         COPY = 7,
+        /// A SUBSCRIBE or READ stream that a follower serves.
+        FOLLOWER = 8,
         /// The state of one partition, and the positions of its consumer groups.
         COPY_STATE = 10,
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_protocol::BrokerId;
 use quorate_protocol::{
     Body, Bounded, DescribeTopic, ErrorClass, ErrorCode, InitProducer, InstanceId, ListTopics,
     MetadataReply, MetadataRequest, Outcome, ProducerGranted, Rpc, Text, Throttled, TopicId,
@@ -61,6 +62,8 @@ pub(crate) struct Core {
     pub(crate) lookups: Arc<Semaphore>,
     /// Topics whose leader another broker is being asked for.
     pub(crate) probing: Arc<Mutex<BTreeSet<String>>>,
+    /// Brokers that have failed this client as followers, and until when it reads from leaders instead.
+    pub(crate) failed_followers: Arc<Mutex<BTreeMap<BrokerId, Duration>>>,
 }
 
 impl Core {
@@ -115,6 +118,7 @@ impl Core {
             asking: Arc::default(),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
             probing: Arc::default(),
+            failed_followers: Arc::default(),
         })
     }
 

@@ -28,6 +28,7 @@ mod json;
 mod leadership;
 mod level;
 mod message;
+mod nearest;
 mod parse;
 mod pool;
 mod position;
@@ -56,7 +57,7 @@ pub use admin::{
     JoinedCluster, MetadataStatus, MovedPosition, NewGatewayToken, NewJoinToken, Partial,
     PartitionCounts, PartitionDescription, PartitionHealth, Quota, QuotaReport, QuotaUse,
     RecordAddress, RedriveDeadLetters, ResetGroup, Revocation, RevocationReport, Revoke, SetQuota,
-    TopicDescription, TopicSummary, UsedAccess, UsedAccessReport,
+    TopicDescription, TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
 };
 pub use client::{Client, ClientBuilder};
 pub use config::{

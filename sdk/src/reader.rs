@@ -20,6 +20,7 @@ use crate::connection::{Frame, Link, PRIORITY_READ, Rejected, milliseconds};
 use crate::consumer::{BatchReader, RecordOrigin};
 use crate::error::{Error, Result, in_topic};
 use crate::event::QuotaLimit;
+use crate::nearest::Nearest;
 use crate::position::{End, Start};
 use crate::record::{Cursor, Page, Record};
 use crate::retry::Retry;
@@ -271,7 +272,20 @@ impl Read {
                 Error::new(ErrorCode::LEADER_UNKNOWN, "the partition has no leader now").into(),
             );
         };
-        let reading = self.read_from(topic.id, leader, throttled);
+        let open = self.stream_open(topic.id, id, self.stream_params()?);
+        if self.key.is_none()
+            && let Nearest::Follower(near) =
+                core.nearest(self.partition_ref(topic.id), leader).await
+            && let Some(page) = core
+                .try_follower(
+                    near,
+                    self.read_from(near.wrap(open.clone()), near.broker, throttled),
+                )
+                .await
+        {
+            return Ok(page);
+        }
+        let reading = self.read_from(open, leader, throttled);
         let read = core
             .while_leader_unchanged(self.partition_ref(topic.id), leader, reading)
             .await;
@@ -280,17 +294,14 @@ impl Read {
 
     async fn read_from(
         &self,
-        topic: TopicId,
-        leader: BrokerId,
+        open: StreamOpen,
+        broker: BrokerId,
         throttled: &Mutex<ThrottledTime>,
     ) -> Result<Page, Rejected> {
-        let (stream, params) = self.stream_params()?;
-        let id = PartitionId::new(self.options.partition);
-        let (link, _slot) = self.handle.core.pool.stream_slot(Some(leader)).await?;
-        let open = self.stream_open(topic, id, (stream, params));
+        let (link, _slot) = self.handle.core.pool.stream_slot(Some(broker)).await?;
         let (mut sender, mut receiver) = link.open_raw(&open, PRIORITY_READ).await?;
         sender.finish();
-        let mut pages = PageCollector::new(self, (topic, id), &link);
+        let mut pages = PageCollector::new(self, (open.topic, open.partition), &link);
         loop {
             let Some(frame) = receiver.next().await? else {
                 return Err(link.end_error().into());

@@ -35,3 +35,4 @@ mod snapshot;
 mod stale_leader;
 mod subscribe;
 mod topic;
+mod zones;

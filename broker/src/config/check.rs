@@ -3,6 +3,8 @@
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::Path;
 
+use quorate_protocol::{ZONE_NAME_FORM, is_zone_name};
+
 use crate::config::error::ConfigError;
 use crate::config::key::Form;
 use crate::config::raw::{RawSetting, RawValue};
@@ -64,6 +66,7 @@ fn check_text(raw: &RawSetting, form: Form) -> Result<Value, ConfigError> {
     let fits = match form {
         Form::Path => is_path(text),
         Form::Name => is_name(text),
+        Form::Zone => text.is_empty() || is_zone_name(text),
         Form::Socket => text.parse::<SocketAddr>().is_ok(),
         Form::HostPort => is_host_port(text),
         Form::Origins => text.len() <= PATH_BYTES_MAX && text.split(',').all(is_origin),
@@ -85,6 +88,7 @@ fn text_form(form: Form) -> String {
         Form::CountOrAuto(max) => format!("a number from 1 to {max}, or \"auto\""),
         Form::Path => "a path".to_owned(),
         Form::Name => "1 to 128 of a-z, 0-9, '.', '_' and '-', without '..'".to_owned(),
+        Form::Zone => ZONE_NAME_FORM.to_owned(),
         Form::Socket => "IP:PORT, for example \"0.0.0.0:4747\" or \"[::]:4747\"".to_owned(),
         Form::HostPort => "HOST:PORT with a port above 0".to_owned(),
         Form::Origins => "origins such as \"https://app.example.org\", with commas".to_owned(),

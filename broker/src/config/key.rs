@@ -11,6 +11,8 @@ pub(crate) enum Form {
     CountOrAuto(u64),
     /// 1 to 128 of `[a-z0-9._-]`, as in the names of certificates.
     Name,
+    /// The name of a zone, or an empty text.
+    Zone,
     /// A file or directory.
     Path,
     /// `IP:PORT`.
@@ -105,7 +107,7 @@ const fn key(
 }
 
 /// Every key, grouped by section.
-pub(crate) static KEYS: [Key; 65] = [
+pub(crate) static KEYS: [Key; 66] = [
     key(
         ("node", "id"),
         number(Unit::One, 1, 65_535),
@@ -123,6 +125,13 @@ pub(crate) static KEYS: [Key; 65] = [
         Form::Name,
         KeyDefault::Required("example"),
         "The cluster's name, the same as in all of its certificates.",
+    ),
+    key(
+        ("node", "zone"),
+        Form::Zone,
+        KeyDefault::Value(""),
+        "The zone of this broker, such as \"eu-west-1a\": a name for the brokers that can fail together. The replicas of each partition \
+         are spread over the zones. Set it on all brokers or on none.",
     ),
     key(
         ("node", "data_dir"),

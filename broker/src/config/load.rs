@@ -157,6 +157,12 @@ impl Config {
         }
     }
 
+    /// The zone of this broker; empty if it has none.
+    #[must_use]
+    pub fn zone(&self) -> &str {
+        self.settings.text("node.zone")
+    }
+
     /// The message ids that a partition collects in memory for one table.
     pub(crate) fn dedup_table_ids(&self) -> usize {
         self.settings.narrow("storage.dedup_table_ids")

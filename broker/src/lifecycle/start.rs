@@ -503,7 +503,7 @@ impl Startup {
             tracker: self.tracker.clone(),
             stop: self.stop.clone(),
         };
-        Ok(Metadata::start(config, environment).await?)
+        Ok(Metadata::start_in_zone(config, self.config.zone(), environment).await?)
     }
 
     fn session_parts(&self, metadata: Metadata, partitions: Registry) -> session::ServiceParts {

@@ -22,8 +22,10 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reports::cluster_status::StatusBuilder;
+use crate::metadata::reports::follower_reads::FollowerReads;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::peer_requests::PeerRequestHandler;
+use crate::metadata::reports::zones::ZoneWatch;
 use crate::metadata::settings::{Config, Entropy, LocalStatus};
 use crate::metadata::state::command::Command;
 use crate::metadata::state::effect::Effect;
@@ -75,6 +77,8 @@ pub(super) struct MetadataInner {
     pub(super) id_blocks: Mutex<BTreeMap<PrincipalKey, ProducerIdBlock>>,
     pub(super) reconciled_epoch: watch::Receiver<u64>,
     pub(super) context: ReconcilerContext,
+    pub(super) zones: Arc<ZoneWatch>,
+    pub(super) follower_reads: Arc<FollowerReads>,
     /// Answers requests of other brokers for as long as this handle lives.
     pub(super) _peer_requests: Arc<PeerRequestHandler>,
 }
@@ -151,6 +155,7 @@ impl Metadata {
             leaders: &shared.leaders,
             topology: self.topology(),
             local_status: *shared.local_status.borrow(),
+            zones: &shared.zones,
             clock: shared.clock.as_ref(),
         };
         builder.status(request)

@@ -31,6 +31,7 @@ mod revocations;
 mod settings;
 mod start;
 mod state;
+mod zones;
 
 pub use error::MetadataError;
 pub use handle::{Metadata, MetadataHealth};

@@ -17,6 +17,7 @@ use crate::metadata::quorum::directory::BrokerDirectory;
 use crate::metadata::quorum::discovery::publish_members;
 use crate::metadata::quorum::first_start::join_or_bootstrap;
 use crate::metadata::quorum::level::{publish_level, raise_at_start, raise_without_topics};
+use crate::metadata::quorum::own_zone::{record_zone, record_zone_early, record_zone_later};
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::quorum::voters::{maintain_voters, wait_for_voters};
 use crate::metadata::reconciler::context::ReconcilerContext;
@@ -25,9 +26,11 @@ use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::reconciler::local_replicas::LocalReplicas;
 use crate::metadata::reconciler::removal::{removed_before_start, watch_removal};
 use crate::metadata::reload_slot::ReloadSlot;
+use crate::metadata::reports::follower_reads::FollowerReads;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::peer_requests::{PeerRequestHandler, WeakPeerRequestHandler};
 use crate::metadata::reports::send::{ReportHistory, StatusReporter};
+use crate::metadata::reports::zones::ZoneWatch;
 use crate::metadata::settings::{Config, Environment, FirstStart, MetadataStartError};
 use crate::metadata::state::machine::{AppliedMetadata, MetadataMachine};
 use crate::metadata::state::origin::ClusterOrigin;
@@ -44,13 +47,23 @@ impl Metadata {
         config: Config,
         environment: Environment,
     ) -> Result<Self, MetadataStartError> {
+        Self::start_in_zone(config, "", environment).await
+    }
+
+    /// The same for a broker with a zone.
+    pub(crate) async fn start_in_zone(
+        config: Config,
+        zone: &str,
+        environment: Environment,
+    ) -> Result<Self, MetadataStartError> {
         let stop = environment.stop.clone();
-        let started = stop.run_until_cancelled(Self::start_now(config, environment));
+        let started = stop.run_until_cancelled(Self::start_now(config, zone, environment));
         started.await.unwrap_or(Err(MetadataStartError::Stopped))
     }
 
     async fn start_now(
         config: Config,
+        zone: &str,
         environment: Environment,
     ) -> Result<Self, MetadataStartError> {
         let origin = load_origin(&config, &environment).await?;
@@ -66,8 +79,9 @@ impl Metadata {
             directory: proposer.directory().clone(),
             leaders: leaders.clone(),
         };
-        register(&config, &environment, &proposer, &liveness).await?;
+        register(&config, zone, &environment, &proposer, &liveness).await?;
         current.store(true, Ordering::Relaxed);
+        let zones = ZoneWatch::start(&proposer, &environment);
         let Environment {
             local_status,
             clock,
@@ -113,6 +127,8 @@ impl Metadata {
             id_blocks: Mutex::default(),
             reconciled_epoch,
             context,
+            zones,
+            follower_reads: Arc::clone(&handler.follower_reads),
             _peer_requests: handler,
         });
         let epoch = metadata.topology().epoch();
@@ -128,7 +144,7 @@ fn start_group_tasks(
     clock: &Arc<dyn Clock>,
     (tracker, stop): (&TaskTracker, &CancellationToken),
 ) {
-    let voters = maintain_voters(Arc::clone(proposer), stop.clone());
+    let voters = maintain_voters(Arc::clone(proposer), Arc::clone(clock), stop.clone());
     tracker.spawn(voters);
     let raising = raise_without_topics(Arc::clone(proposer), newest_level, stop.clone());
     tracker.spawn(raising);
@@ -146,14 +162,17 @@ fn start_group_tasks(
 /// level and its id.
 async fn register(
     config: &Config,
+    zone: &str,
     environment: &Environment,
     proposer: &Arc<Proposer>,
     liveness: &Liveness,
 ) -> Result<(), MetadataStartError> {
     let candidate = ClusterId::new((environment.entropy)());
     let registering = async {
+        record_zone_early(proposer, zone).await;
         register_and_catch_up(config, proposer).await?;
         raise_at_start(proposer, *config.feature_levels.end()).await;
+        record_zone(proposer, zone).await;
         assign_cluster_id(proposer, candidate).await;
         if config.fresh {
             wait_for_voters(proposer).await;
@@ -166,7 +185,9 @@ async fn register(
         () = removed_before_start(liveness), if !config.fresh => return Err(MetadataStartError::Removed),
         registered = registering => registered?,
     }
-    let later = assign_cluster_id_later(Arc::clone(proposer), candidate);
+    let id = assign_cluster_id_later(Arc::clone(proposer), candidate);
+    let zone = record_zone_later(Arc::clone(proposer), zone.to_owned());
+    let later = async { tokio::join!(id, zone) };
     let stop = environment.stop.clone();
     environment
         .tracker
@@ -267,7 +288,13 @@ fn handle_peer_requests(
         restart: Arc::default(),
         delayed: Arc::default(),
         reload: ReloadSlot::default(),
+        follower_reads: FollowerReads::new(leaders.clone(), Arc::clone(&environment.clock)),
     });
+    let checks = Arc::clone(&handler.follower_reads).run();
+    let stop = environment.stop.clone();
+    environment
+        .tracker
+        .spawn(stop.run_until_cancelled_owned(checks));
     if let Some(peers) = &proposer.directory().peers {
         peers.set_request_handler(Arc::new(WeakPeerRequestHandler(Arc::downgrade(&handler))));
     }

@@ -102,6 +102,8 @@ catalogue! {
     end_to_end_latency_seconds: Histogram = Histogram::of_times(),
     /// Requests for a range of stored records.
     history_reads: Counter = Counter::default(),
+    /// Bytes of records that this broker has sent as a follower to clients in its zone. `quorate_deliver_bytes_total` includes them.
+    follower_deliver_bytes: Counter = Counter::default(),
     /// Actions against subscriptions that were too slow, by `policy`: skip_to_latest, disconnect.
     slow_consumer_events: Labelled<Counter> = Labelled::default(),
     /// Live subscriptions to partitions that this broker leads, by `topic`.
@@ -142,6 +144,10 @@ catalogue! {
     raft_heartbeat_rtt_seconds: Labelled<Gauge> = Labelled::default(),
     /// Partitions of the cluster with fewer replicas in sync than configured, as seen by this broker.
     under_replicated_partitions: Gauge = Gauge::default(),
+    /// 1 if one zone has had too many replicas of a partition or of the metadata for ten minutes: the alarm `zone_violation`.
+    zone_violation: Gauge = Gauge::default(),
+    /// Brokers that have no zone although others have one: the alarm `zone_missing`.
+    zone_missing_brokers: Gauge = Gauge::default(),
     /// Partitions of the cluster without a leader, as seen by this broker.
     offline_partitions: Gauge = Gauge::default(),
     /// Index of the last entry of the metadata log that this broker has applied.

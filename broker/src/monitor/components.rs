@@ -87,6 +87,15 @@ impl Components {
             &metrics.under_replicated_partitions,
             status.under_replicated,
         );
+        let raised = |code: &str| {
+            let alarms = status
+                .alarms
+                .iter()
+                .filter(|alarm| alarm.code.as_str() == code);
+            u32::try_from(alarms.count()).unwrap_or(u32::MAX)
+        };
+        set(&metrics.zone_violation, raised("zone_violation"));
+        set(&metrics.zone_missing_brokers, raised("zone_missing"));
         set(&metrics.feature_level, status.feature_level.into());
         let applied = status.metadata_applied.get();
         metrics.metadata_applied_index.set(float(applied));

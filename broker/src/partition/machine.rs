@@ -346,6 +346,10 @@ impl StateMachine for PartitionMachine {
     /// Only leaders answer clients.
     const FOLLOWERS_APPLY_AT_ONCE: bool = false;
 
+    fn followers_have_readers(&self) -> bool {
+        self.progress.followers_have_readers.load(Ordering::Relaxed)
+    }
+
     fn size(proposal: &Proposal) -> usize {
         match proposal {
             Proposal::Publish { draft, .. } => draft.len(),

@@ -2,7 +2,7 @@
 //!
 //! The partition's state machine writes these values; any number of sessions read them.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
@@ -87,6 +87,8 @@ pub(crate) struct Progress {
     /// Why the stored records are damaged, once they are.
     damage: OnceLock<String>,
     pub(crate) ids: Arc<SharedIds>,
+    /// Whether other replicas serve subscribers.
+    pub(crate) followers_have_readers: AtomicBool,
     high_watermark: watch::Sender<Offset>,
     log_start: watch::Sender<Offset>,
     leadership: watch::Sender<Leadership>,
@@ -112,6 +114,7 @@ impl Progress {
             last_leader: AtomicU64::new(0),
             damage: OnceLock::new(),
             ids: Arc::default(),
+            followers_have_readers: AtomicBool::new(false),
             high_watermark: watch::Sender::new(Offset::ZERO),
             log_start: watch::Sender::new(Offset::ZERO),
             leadership: watch::Sender::new(leadership),

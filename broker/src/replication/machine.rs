@@ -24,6 +24,11 @@ pub trait StateMachine: Send + 'static {
     /// heartbeat, which saves each of them a message and its answer per entry.
     const FOLLOWERS_APPLY_AT_ONCE: bool;
 
+    /// Whether followers should learn of commits at once for now, because they serve readers.
+    fn followers_have_readers(&self) -> bool {
+        false
+    }
+
     /// Bytes of memory that a proposal holds until its outcome is known.
     fn size(proposal: &Self::Proposal) -> usize;
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use quorate_protocol::{ErrorCode, Message, StreamOpen, StreamType};
 
 use crate::session::connection::{Session, SessionEnd, printable};
+use crate::session::consume::replica::ServedAs;
 use crate::session::consume::{group, newest, read, subscribe};
 use crate::session::control::{Control, admin};
 use crate::session::service::Service;
@@ -105,6 +106,12 @@ impl Session {
         stream: &mut Stream,
     ) -> Result<(), StreamError> {
         // With the boxes, a stream takes the memory of its own type and not that of the largest one.
+        let follower = (open.stream == StreamType::FOLLOWER)
+            .then(|| ServedAs::unwrap_follower(open).map(Box::new));
+        let follower = follower.transpose()?;
+        let (open, role) = follower
+            .as_deref()
+            .map_or((open, ServedAs::Leader), |(inner, role)| (inner, *role));
         match open.stream {
             StreamType::PRODUCE => {
                 stream.sender.set_priority(PRODUCE_PRIORITY);
@@ -112,11 +119,11 @@ impl Session {
             }
             StreamType::SUBSCRIBE => {
                 stream.sender.set_priority(SUBSCRIBE_PRIORITY);
-                Box::pin(subscribe::serve(self, open, stream)).await
+                Box::pin(subscribe::serve(self, open, role, stream)).await
             }
             StreamType::READ => {
                 stream.sender.set_priority(READ_PRIORITY);
-                Box::pin(read::serve(self, open, stream)).await
+                Box::pin(read::serve(self, open, role, stream)).await
             }
             StreamType::NEWEST => {
                 stream.sender.set_priority(READ_PRIORITY);

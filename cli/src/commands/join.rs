@@ -99,6 +99,12 @@ fn join_as_program(
     arguments: &Arguments,
     invocation: &Invocation,
 ) -> Result<Exit, Failure> {
+    if arguments.machine.zone.is_some() {
+        return Err(
+            Failure::usage("--zone is for brokers, and this token is for a program")
+                .with_help("leave it out; a program names its zone with the option client.zone"),
+        );
+    }
     let mut contexts = Contexts::load()?;
     let dir = match &arguments.out {
         Some(dir) => absolute(dir).map_err(|error| Failure::file("find", dir, &error))?,

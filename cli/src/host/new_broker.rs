@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::host::service::InstalledService;
+use crate::input::values;
 use crate::server::first_start;
 
 /// Directory of the configuration without `--dir`.
@@ -43,6 +44,9 @@ pub(crate) struct Machine {
     /// Directory for the broker's data [default: /var/lib/quorate, or `data` in the directory of the configuration]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
+    /// Zone of the broker, such as eu-west-1a; the replicas of each partition are spread over the zones
+    #[arg(long, value_name = "NAME", value_parser = values::zone)]
+    pub(crate) zone: Option<String>,
 }
 
 /// A broker of the cluster: id, name and peer address.
@@ -82,6 +86,8 @@ struct Node<'a> {
     id: u16,
     name: &'a str,
     cluster: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<&'a str>,
     data_dir: PathBuf,
     #[serde(skip_serializing_if = "Option::is_none")]
     initial_access: Option<&'static str>,
@@ -298,6 +304,7 @@ impl Machine {
                 id: broker.id,
                 name: broker.name,
                 cluster: broker.cluster,
+                zone: self.zone.as_deref(),
                 data_dir: directories.data.clone(),
                 initial_access: broker.bootstraps_closed.then_some("closed"),
                 // The service may lose its data and its membership file with one disk, and the
@@ -346,6 +353,7 @@ mod tests {
                 gateway_port: None,
                 no_gateway: false,
                 data: None,
+                zone: None,
             };
             machine.peer_address().ok()
         };
@@ -366,6 +374,7 @@ mod tests {
                 gateway_port,
                 no_gateway,
                 data: None,
+                zone: None,
             };
             machine.gateway_url().ok()
         };

@@ -116,6 +116,14 @@ impl FromStr for Rate {
     }
 }
 
+/// The name of a zone.
+pub(crate) fn zone(text: &str) -> Result<String, String> {
+    match quorate_protocol::is_zone_name(text) {
+        true => Ok(text.to_owned()),
+        false => Err(format!("use {}", quorate_protocol::ZONE_NAME_FORM)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

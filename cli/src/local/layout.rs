@@ -229,12 +229,17 @@ impl Layout {
         let address = |address: String| Value::String(address);
         let leaf = self.identity(id);
         let file = |name: &str| text(&leaf.join(name));
-        let node = table([
+        let mut node = entries([
             ("id", Value::Integer(id.into())),
             ("name", Value::String(name(id))),
             ("cluster", Value::String(CLUSTER.to_owned())),
             ("data_dir", text(&self.data_dir(id))),
         ]);
+        node.extend(
+            self.ports
+                .zone(id)
+                .map(|zone| ("zone".to_owned(), Value::String(zone))),
+        );
         let listeners = table([
             ("client", address(self.ports.client_address(id))),
             ("peer", address(self.ports.peer_address(id))),
@@ -246,7 +251,7 @@ impl Layout {
             ("key_file", file("key.pem")),
         ]);
         let mut config = entries([
-            ("node", node),
+            ("node", Value::Table(node)),
             ("listeners", listeners),
             ("tls", tls),
             (
@@ -454,6 +459,7 @@ mod tests {
 
     const ANY: ClusterOptions = ClusterOptions {
         nodes: Some(3),
+        zones: None,
         base_port: Some(0),
         gateways: false,
     };

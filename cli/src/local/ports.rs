@@ -1,6 +1,6 @@
-//! The number of brokers of a local cluster, and their ports.
+//! The number of brokers of a local cluster, their zones and their ports.
 //!
-//! Both are stored with the data, because brokers look for each other at their original addresses.
+//! These are stored with the data, because brokers look for each other at their original addresses.
 
 use std::path::Path;
 use std::{fs, io};
@@ -14,7 +14,7 @@ use crate::output::encoding::counted;
 /// The file beside the data.
 pub(super) const FILE: &str = "dev.toml";
 
-const COUNTS: [u16; 3] = [1, 3, 5];
+const COUNT_MAX: u16 = 9;
 const COUNT_DEFAULT: u16 = 3;
 const BASE_PORT_DEFAULT: u16 = 4747;
 /// Distance between the ports of two brokers.
@@ -27,6 +27,8 @@ const GATEWAY_PORT: u16 = 3;
 pub(crate) struct ClusterOptions {
     /// Number of brokers.
     pub(crate) nodes: Option<u16>,
+    /// Number of zones; `None`: as many as the cluster had.
+    pub(crate) zones: Option<u16>,
     /// Client port of the first broker; 0 = free ports.
     pub(crate) base_port: Option<u16>,
     /// Whether each broker has an HTTP gateway.
@@ -40,6 +42,9 @@ pub(crate) struct ClusterPorts {
     /// Empty without gateways.
     #[serde(default)]
     gateways: Vec<u16>,
+    /// The number of zones; 0: the brokers have none.
+    #[serde(default)]
+    zones: u16,
     /// Reserves the ports that were chosen because they are free.
     #[serde(skip)]
     free: FreePorts,
@@ -49,9 +54,10 @@ impl ClusterPorts {
     /// Chooses the ports of a new cluster.
     pub(crate) fn new(options: ClusterOptions) -> Result<Self, Failure> {
         let nodes = options.nodes.unwrap_or(COUNT_DEFAULT);
-        if !COUNTS.contains(&nodes) {
-            return Err(Failure::usage(format!("--nodes {nodes} is not 1, 3 or 5"))
-                .with_help("an even number of brokers tolerates no more failures than the odd number below it"));
+        if !(1..=COUNT_MAX).contains(&nodes) {
+            return Err(Failure::usage(format!(
+                "--nodes {nodes} is not a number from 1 to {COUNT_MAX}"
+            )));
         }
         let mut free = FreePorts::default();
         let pair = |_| Ok([free.take(PortUse::Udp)?, free.take(PortUse::Udp)?]);
@@ -63,9 +69,30 @@ impl ClusterPorts {
         Self {
             ports,
             gateways,
+            zones: 0,
             free,
         }
+        .with_zones(options)?
         .with_gateways(options)
+    }
+
+    fn with_zones(mut self, options: ClusterOptions) -> Result<Self, Failure> {
+        self.zones = options.zones.unwrap_or(self.zones);
+        if self.zones > self.nodes() {
+            let message = format!(
+                "{} cannot be in {} zones",
+                counted(self.nodes(), "broker"),
+                self.zones
+            );
+            return Err(Failure::usage(message).with_help("lower --zones, or raise --nodes"));
+        }
+        Ok(self)
+    }
+
+    /// The zone of a broker. The brokers are in the zones a, b, c and so on by turns.
+    pub(crate) fn zone(&self, id: u16) -> Option<String> {
+        let index = id.saturating_sub(1).checked_rem(self.zones)?;
+        ('a'..='z').nth(usize::from(index)).map(String::from)
     }
 
     /// Adds gateway ports: 3 above the client port, or free ports if the client ports are free ones.
@@ -107,6 +134,7 @@ impl ClusterPorts {
             let requested = Self {
                 ports: vec![[0, 0]; usize::from(nodes)],
                 gateways: Vec::new(),
+                zones: 0,
                 free: FreePorts::default(),
             };
             return requested.require_brokers(ports.nodes(), root);
@@ -118,7 +146,7 @@ impl ClusterPorts {
                 Err(Failure::usage(message)
                     .with_help("omit --base-port: the brokers of a cluster keep their ports"))
             }
-            _ => ports.with_gateways(options),
+            _ => ports.with_zones(options)?.with_gateways(options),
         }
     }
 
@@ -197,6 +225,7 @@ mod tests {
     fn options(nodes: u16, base_port: u16) -> ClusterOptions {
         ClusterOptions {
             nodes: Some(nodes),
+            zones: None,
             base_port: Some(base_port),
             gateways: true,
         }
@@ -217,11 +246,28 @@ mod tests {
     }
 
     #[test]
-    fn even_broker_counts_are_refused() {
-        for nodes in [0, 2, 4, 6, 7] {
+    fn cluster_has_one_to_nine_brokers() {
+        for nodes in [0, 10] {
             let refused = ClusterPorts::new(options(nodes, 0)).unwrap_err();
-            assert!(refused.message().contains("1, 3 or 5"), "{refused}");
+            assert!(refused.message().contains("from 1 to 9"), "{refused}");
         }
+        assert_eq!(ClusterPorts::new(options(9, 4747)).unwrap().zone(9), None);
+    }
+
+    #[test]
+    fn brokers_take_the_zones_by_turns_and_keep_them() {
+        let zoned = |zones| {
+            ClusterPorts::new(ClusterOptions {
+                zones: Some(zones),
+                ..options(4, 4747)
+            })
+        };
+        let dir = tempfile::tempdir().unwrap();
+        zoned(3).unwrap().save(dir.path()).unwrap();
+        let ports = ClusterPorts::resume(dir.path(), ClusterOptions::default()).unwrap();
+        let zones: String = ports.ids().filter_map(|id| ports.zone(id)).collect();
+        assert_eq!(zones, "abca");
+        assert!(zoned(4).is_ok() && zoned(5).is_err());
     }
 
     #[test]

@@ -156,6 +156,7 @@ fn body(way: Way, [walk, keys]: [TopicId; 2]) -> (Op, Bytes) {
         }
         ClientRequest::FindNewest(r, _) => FindNewest { topic: keys, ..r }.to_bytes(),
         ClientRequest::FindSpool(r, _) => FindSpool { topic: walk, ..r }.to_bytes(),
+        ClientRequest::FindReplica(r, _) => FindReplica { topic: walk, ..r }.to_bytes(),
         request => group_body(way, request, walk).unwrap_or(zeros),
     };
     (op, body)

@@ -33,7 +33,7 @@ fn usage_error_exits_with_2_as_text_or_json() {
         &["pub", "orders", "x", "--file", "f"],
         &["sub", "orders", "--timeout", "soon"],
         &["cert", "issue", "king", "arthur", "--ca", "x"],
-        &["dev", "--nodes", "4"],
+        &["dev", "--nodes", "10"],
         &["explain", "QRT-FFFF"],
         &["frobnicate"],
     ] {

@@ -81,6 +81,8 @@ fn status_has_brokers_partitions_and_all_members() {
             "partitions",
             "alarms",
             "partition_list",
+            "zones",
+            "survives_zone_loss",
         ],
     );
     assert_keys(
@@ -99,6 +101,7 @@ fn status_has_brokers_partitions_and_all_members() {
             "disk_free_bytes",
             "cert_not_after",
             "uptime_s",
+            "zone",
         ],
     );
     assert_keys(

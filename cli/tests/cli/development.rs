@@ -35,7 +35,9 @@ fn ready_event_is_complete_and_no_files_remain() {
     let broker = &ready["brokers"][0];
     assert_keys(
         broker,
-        &["id", "name", "pid", "client", "peer", "gateway", "data_dir"],
+        &[
+            "id", "name", "zone", "pid", "client", "peer", "gateway", "data_dir",
+        ],
     );
     assert_eq!(home.json(&["ctx", "list"])["current"], "dev");
     assert_eq!(home.temporary_files(), 1);
@@ -244,7 +246,7 @@ fn invalid_options_are_refused_before_the_start() {
     std::fs::create_dir(home.path("full")).unwrap();
     std::fs::write(home.path("full/thesis.txt"), "mine").unwrap();
     for arguments in [
-        &["--nodes", "2"][..],
+        &["--nodes", "10"][..],
         &["--data", "full"],
         &["--base-port", "65535"],
         &["--nodes", "5", "--base-port", "65500"],

@@ -46,3 +46,4 @@ mod topics;
 mod torture;
 mod traces;
 mod work;
+mod zones;

@@ -26,6 +26,19 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have fewer complete copies than they should"
           description: "Nothing is lost, but one more broker may be needed than is there. Look for one that is down or behind."
+      - alert: QuorateZoneViolation
+        expr: max by (job) (quorate_zone_violation) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "One zone has too many replicas of a partition or of the metadata"
+          description: "The loss of that zone may stop them. quorate cluster status names the zone and the next step."
+      - alert: QuorateZoneMissing
+        expr: max by (job) (quorate_zone_missing_brokers) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} brokers have no zone, but others have one"
+          description: "They count as one zone, wherever they run. quorate cluster status names them: set node.zone and restart them."
       - alert: QuorateDiskLow
         expr: quorate_disk_free_bytes / quorate_disk_total_bytes < 0.15
         for: 5m

@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodFilter;
 use quorate::Error;
-use quorate_json::{ClusterView, TopicView};
+use quorate_json::{TopicView, ZonedClusterView};
 use quorate_protocol::Permission;
 use serde::Serialize;
 
@@ -28,7 +28,7 @@ const LISTED_MAX: u32 = 512;
 struct PulseResponse<'a> {
     caller: CallerPermissions<'a>,
     /// `None` without the right `monitor`.
-    cluster: Option<&'a ClusterView>,
+    cluster: Option<&'a ZonedClusterView>,
     topics: Vec<&'a TopicView>,
     /// Empty without the right `monitor`.
     #[serde(rename = "figures")]
@@ -58,7 +58,7 @@ const OFFERED: [(&str, Permission); 7] = [
 
 #[derive(Debug)]
 struct ClusterSnapshot {
-    cluster: ClusterView,
+    cluster: ZonedClusterView,
     counters: Vec<BrokerCounters>,
 }
 
@@ -113,7 +113,7 @@ async fn query_cluster(app: &App) -> Result<ClusterSnapshot, Error> {
         _ => Vec::new(),
     };
     Ok(ClusterSnapshot {
-        cluster: ClusterView::new(&status, &partitions),
+        cluster: ZonedClusterView::new(&status, &partitions),
         counters: app.host().counters().await,
     })
 }

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use quorate_json::ClusterView;
+use quorate_json::ZonedClusterView;
 use quorate_protocol::rpc;
 
 use crate::app::App;
@@ -17,9 +17,12 @@ pub(super) fn routes() -> Routes {
 /// Returns the state of brokers and partitions, and alarms.
 ///
 /// * status 200: The cluster as this broker sees it.
-async fn cluster(State(app): State<App>, caller: Caller) -> Result<Json<ClusterView>, Problem> {
+async fn cluster(
+    State(app): State<App>,
+    caller: Caller,
+) -> Result<Json<ZonedClusterView>, Problem> {
     let admin = app.admin_for(&caller);
     let status = admin.cluster_status().await?;
     let partitions = admin.cluster_partitions().await?;
-    Ok(Json(ClusterView::new(&status, &partitions)))
+    Ok(Json(ZonedClusterView::new(&status, &partitions)))
 }

@@ -9,10 +9,10 @@ use serde::Serialize;
 
 use crate::time::seconds;
 
-/// The output of `quorate cluster status --json`.
+/// The status of a cluster, without its zones.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct ClusterView {
+pub struct ClusterView<Broker = BrokerView> {
     /// Its name.
     pub cluster: String,
     /// The feature level in use.
@@ -21,7 +21,7 @@ pub struct ClusterView {
     #[cfg_attr(feature = "schema", schemars(extend("enum" = ["ok", "degraded", "down"])))]
     pub health: &'static str,
     /// The brokers.
-    pub brokers: Vec<BrokerView>,
+    pub brokers: Vec<Broker>,
     /// The Raft group of the metadata.
     pub metadata: MetadataView,
     /// Partition counts.
@@ -137,6 +137,12 @@ impl ClusterView {
     /// Combines the status of the cluster with that of its partitions.
     #[must_use]
     pub fn new(status: &ClusterStatus, partitions: &[PartitionHealth]) -> Self {
+        Self::of(status, partitions)
+    }
+}
+
+impl<Broker: for<'a> From<&'a BrokerStatus>> ClusterView<Broker> {
+    pub(crate) fn of(status: &ClusterStatus, partitions: &[PartitionHealth]) -> Self {
         Self {
             cluster: status.cluster.clone(),
             feature_level: status.feature_level,
@@ -145,7 +151,7 @@ impl ClusterView {
                 ClusterHealth::Down => "down",
                 _ => "degraded",
             },
-            brokers: status.brokers.iter().map(BrokerView::from).collect(),
+            brokers: status.brokers.iter().map(Broker::from).collect(),
             metadata: MetadataView {
                 leader: status.metadata.leader.map(BrokerId::get),
                 term: status.metadata.term.get(),

@@ -16,6 +16,7 @@ mod record;
 mod spool;
 mod time;
 mod topic;
+mod zones;
 
 pub use access::{ChangeView, HistoryView, RuleView};
 pub use cluster::{
@@ -38,3 +39,4 @@ pub use topic::{
     AlteredView, CreatedView, DeletedRangeView, DeletedRecordsView, DescriptionView, PartitionView,
     TopicDetailsView, TopicView, TopicsView,
 };
+pub use zones::{ZoneView, ZonedBrokerView, ZonedClusterView};

@@ -6,7 +6,7 @@ use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
     access, admin, certificate, cluster, copy, debug, gateway, group_admin, history, join, leases,
-    quota, revocation, session, spool, stream,
+    quota, revocation, session, spool, stream, zones,
 };
 
 operations! {
@@ -170,6 +170,12 @@ operations! {
         /// The topics that were created as copies.
         LIST_COPIES = 97: ListCopies(copy::ListCopies) -> copy::CopyList,
             Read, Connect, "list_topics", |_r| Resource::NONE;
+        /// The zones, and what would stop without each.
+        LIST_ZONES = 98: ListZones(zones::ListZones) -> zones::ZoneList,
+            Read, DescribeCluster, "list_zones", |_r| Resource::NONE;
+        /// A replica in the client's zone, from the leader of the partition.
+        FIND_REPLICA = 99: FindReplica(zones::FindReplica) -> zones::ReplicaFound,
+            Read, Describe, "describe_topic", |r| Resource::NONE.in_topic_with_id(r.topic);
         /// The consumer groups with their settings, authors and times of creation.
         LIST_DEFINED_GROUPS = 110: ListDefinedGroups(copy::ListDefinedGroups) -> copy::DefinedGroups,
             Read, ManageCluster, "list_groups", |_r| Resource::NONE;
@@ -211,6 +217,8 @@ operations! {
         PEER_DELAYED = 77;
         /// Between brokers: the receiver checks that it could start again.
         PEER_CHECK_START = 78;
+        /// Between brokers: as `PEER_RANGES`, for partitions that the sender serves to subscribers as a follower.
+        PEER_FOLLOWED = 79;
         /// Between brokers: the sender has an empty data directory, and asks whether the receiver is in a cluster.
         PEER_BOOTSTRAP = 92;
     }

@@ -289,6 +289,13 @@ structs! {
     WithdrawGatewayToken { id }
     FindGateway { epoch }
     GatewayFound { port }
+    ListZones { partitions }
+    ZoneList { zones }
+    ZoneInfo { name brokers metadata_voters metadata_majority partition_majorities }
+    FindReplica { topic partition zone }
+    ReplicaFound { broker barrier }
+    ReadBarrier { applied high_watermark }
+    FollowerParams { barrier stream params }
     ClusterIdentity { id }
     GetDebugReport { part }
     DebugText { text left_out }
@@ -574,6 +581,11 @@ wire_types! {
         WithdrawGatewayToken: "withdraw_gateway_token",
         FindGateway: "find_gateway",
         GatewayFound: "gateway_found",
+        ListZones: "list_zones",
+        ZoneList: "zone_list",
+        FindReplica: "find_replica",
+        ReplicaFound: "replica_found",
+        FollowerParams: "follower_params",
         GetDebugReport: "get_debug_report",
         DebugText: "debug_text",
         ListHistory: "list_history",

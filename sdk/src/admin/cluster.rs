@@ -8,10 +8,11 @@ use quorate_protocol::{
     Bounded, BrokerId, BrokerState as StateCode, BrokerStatus as BrokerBody,
     ClusterChange as ChangeBody, ClusterChangeKind, ClusterChanged as ChangedBody,
     ClusterHealth as HealthCode, ClusterStatus as StatusBody, ClusterStatusRequest, ErrorCode,
-    LogIndex, Offset, PartitionCursor, PartitionHealth as PartitionBody, PartitionId, Term, Text,
-    rpc,
+    ListZones, LogIndex, Offset, PartitionCursor, PartitionHealth as PartitionBody, PartitionId,
+    Term, Text, ZoneList, rpc,
 };
 
+use crate::admin::zones::{ZONES_LEVEL, ZoneStatus};
 use crate::admin::{Admin, LostAnswer, Repeat, valid};
 use crate::error::{Error, Result};
 
@@ -33,6 +34,34 @@ pub struct ClusterStatus {
     pub partitions: PartitionCounts,
     /// Conditions that need the attention of an operator.
     pub alarms: Vec<Alarm>,
+    /// The zones by name; empty if no broker has one.
+    pub zones: Vec<ZoneStatus>,
+}
+
+impl ClusterStatus {
+    /// Whether the metadata and all partitions keep a majority after the loss of any one zone. `None` if no broker has a zone.
+    #[must_use]
+    pub fn survives_zone_loss(&self) -> Option<bool> {
+        (!self.zones.is_empty()).then(|| self.zones.iter().all(ZoneStatus::loss_is_survived))
+    }
+
+    /// Converts the answer of a broker. `ask` gets the zones, if its feature level has them.
+    pub(super) async fn with_zones(
+        status: &StatusBody,
+        ask: impl Future<Output = Result<ZoneList>>,
+    ) -> Result<Self> {
+        let mut status = Self::from(status);
+        if status.feature_level >= ZONES_LEVEL {
+            status.zones = ZoneStatus::all_of(&ask.await?);
+        }
+        for broker in &mut status.brokers {
+            let mut zones = status.zones.iter();
+            broker.zone = zones
+                .find(|zone| zone.brokers.contains(&broker.id))
+                .and_then(|zone| zone.name.clone());
+        }
+        Ok(status)
+    }
 }
 
 /// The overall health of a cluster.
@@ -71,6 +100,8 @@ pub struct BrokerStatus {
     pub id: BrokerId,
     /// The name.
     pub name: String,
+    /// Its `node.zone`, if it has one.
+    pub zone: Option<String>,
     /// The state.
     pub state: BrokerState,
     /// The address for clients.
@@ -176,7 +207,8 @@ impl Admin {
             after: None,
         };
         let status: StatusBody = self.ask(rpc::CLUSTER_STATUS, &request).await?;
-        Ok(ClusterStatus::from(&status))
+        let zones = self.ask(rpc::LIST_ZONES, &ListZones { partitions: true });
+        ClusterStatus::with_zones(&status, zones).await
     }
 
     /// Returns the state of every partition, ordered by topic and number. Asks for several pages if there
@@ -242,7 +274,8 @@ impl Admin {
         change.of_partition(topic, partition)
     }
 
-    /// Moves a partition to these brokers, the preferred leader first.
+    /// Moves a partition to these brokers, the preferred leader first. A move that puts too many replicas into one zone needs
+    /// [`ChangeCluster::force`].
     pub fn move_partition(
         &self,
         topic: &str,
@@ -351,6 +384,14 @@ impl ChangeCluster {
         self
     }
 
+    /// Moves the partition even if one zone then has too many of its replicas. Has no effect on other changes.
+    pub fn force(mut self) -> Self {
+        if self.body.kind == ClusterChangeKind::MOVE {
+            self.body.kind = ClusterChangeKind::FORCED_MOVE;
+        }
+        self
+    }
+
     async fn change(self) -> Result<ClusterChanged> {
         if let Some(error) = self.error {
             return Err(error);
@@ -397,7 +438,9 @@ fn lost_answer(change: &ChangeBody) -> LostAnswer {
         ClusterChangeKind::RELOAD => format!("broker {broker} may have reloaded its settings"),
         ClusterChangeKind::RESTART => format!("broker {broker} may restart"),
         ClusterChangeKind::TRANSFER => format!("broker {broker} may lead {place} now"),
-        ClusterChangeKind::MOVE => format!("the replicas of {place} may be moving"),
+        ClusterChangeKind::MOVE | ClusterChangeKind::FORCED_MOVE => {
+            format!("the replicas of {place} may be moving")
+        }
         _ => "the change may have been made".to_owned(),
     };
     let check_with = match topic.is_empty() {
@@ -452,6 +495,7 @@ impl From<&StatusBody> for ClusterStatus {
                     text: alarm.text.as_str().to_owned(),
                 })
                 .collect(),
+            zones: Vec::new(),
         }
     }
 }
@@ -461,6 +505,7 @@ impl From<&BrokerBody> for BrokerStatus {
         Self {
             id: status.id,
             name: status.name.as_str().to_owned(),
+            zone: None,
             state: match status.state {
                 StateCode::UP => BrokerState::Up,
                 StateCode::DOWN => BrokerState::Down,

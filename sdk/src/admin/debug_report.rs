@@ -1,6 +1,6 @@
 //! What one broker reports about itself, for a debug bundle.
 
-use quorate_protocol::{BrokerId, ClusterStatusRequest, DebugPart, GetDebugReport, rpc};
+use quorate_protocol::{BrokerId, ClusterStatusRequest, DebugPart, GetDebugReport, ListZones, rpc};
 
 use crate::admin::cluster::ClusterStatus;
 use crate::admin::{Admin, if_unknown};
@@ -50,6 +50,12 @@ impl Admin {
             after: None,
         };
         let status = self.ask_broker_within(limit, broker, rpc::CLUSTER_STATUS, &request);
-        Ok(ClusterStatus::from(&status.await?))
+        let zones = self.ask_broker_within(
+            limit,
+            broker,
+            rpc::LIST_ZONES,
+            &ListZones { partitions: true },
+        );
+        ClusterStatus::with_zones(&status.await?, zones).await
     }
 }

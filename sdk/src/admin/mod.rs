@@ -20,6 +20,7 @@ mod quotas;
 mod revocations;
 mod survey;
 mod topics;
+mod zones;
 
 pub use access::{AccessRule, AccessRules, AccessTest, ChangeAccess, UsedAccess, UsedAccessReport};
 pub use alter_topic::{AlterTopic, AlteredTopic};
@@ -46,6 +47,7 @@ pub use quotas::{Quota, QuotaReport, QuotaUse, SetQuota};
 pub use revocations::{Revocation, RevocationReport, Revoke};
 pub use survey::Partial;
 pub use topics::{CreateTopic, DeleteTopic};
+pub use zones::ZoneStatus;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_net::Congestion;
 use quorate_net::without_secrets;
 use quorate_protocol::ClusterId;
+use quorate_protocol::{ZONE_NAME_FORM, is_zone_name};
 
 use crate::config::identity_text::{IdentityText, IdentityTexts};
 use crate::config::option_key::OptionKey;
@@ -32,6 +33,8 @@ pub(crate) struct ClientOptions {
     /// The id that the context of the three files has learned.
     pub(crate) known_cluster_id: Option<ClusterId>,
     pub(crate) client_id: String,
+    /// Empty: the client reads from leaders.
+    pub(crate) zone: String,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) reconnect_min: Duration,
@@ -54,6 +57,7 @@ impl Default for ClientOptions {
             cluster_id: None,
             known_cluster_id: None,
             client_id: String::new(),
+            zone: String::new(),
             connect_timeout: Duration::from_millis(5000),
             request_timeout: Duration::from_millis(5000),
             reconnect_min: Duration::from_millis(200),
@@ -88,6 +92,11 @@ impl ClientOptions {
             "client_id",
             "",
             "a name that brokers show in logs and lists of connections",
+        ),
+        OptionKey::new(
+            "zone",
+            "",
+            "the zone of this program, as in `node.zone` of the brokers: subscriptions and reads use a replica there if one is in sync",
         ),
         OptionKey::new(
             "connect_timeout_ms",
@@ -138,6 +147,8 @@ impl ClientOptions {
                     .map_err(|_| "it takes the UUID that `quorate doctor` shows".to_owned())?;
             }
             "client_id" => self.client_id = text.to_owned(),
+            "zone" if text.is_empty() || is_zone_name(text) => self.zone = text.to_owned(),
+            "zone" => return Err(format!("the name of a zone is {ZONE_NAME_FORM}")),
             "connect_timeout_ms" => self.connect_timeout = wait(1)?,
             "request_timeout_ms" => self.request_timeout = wait(1)?,
             "reconnect_ms_min" => self.reconnect_min = wait(1)?,

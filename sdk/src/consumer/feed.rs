@@ -3,7 +3,11 @@
 //!
 //! Invariant: offsets in the queue strictly increase. Missing records are queued as a gap in their place.
 
+mod source;
+mod stream_end;
+
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{OnTruncated, WhenSlow};
 use crate::connection::{Frame, PRIORITY_SUBSCRIBE, Rejected, Stream, milliseconds};
+use crate::consumer::feed::source::{FeedSource, open_follower};
+use crate::consumer::feed::stream_end::StreamEnd;
 use crate::consumer::feed_progress::{FeedProgress, NEVER};
 use crate::consumer::filter::{ReceivedRecords, push_matching};
 use crate::consumer::queue::{PartitionQueue, QueueItem};
@@ -47,28 +53,6 @@ pub(super) struct Feed {
     /// How long records wait for this partition if the subscription is ordered by time; zero: it is not.
     pub(super) marks_within: Duration,
     pub(super) progress: FeedProgress,
-}
-
-/// Why a SUBSCRIBE stream ended.
-enum StreamEnd {
-    /// The requested end, or an error that cannot be retried.
-    Final(QueueItem),
-    /// Interrupted. The feed resumes.
-    Interrupted(Rejected),
-    /// The requested end is a time, and that has come. The leader knows the last offset before it.
-    TimeReached,
-}
-
-impl From<Rejected> for StreamEnd {
-    fn from(rejected: Rejected) -> Self {
-        Self::Interrupted(rejected)
-    }
-}
-
-impl From<Error> for StreamEnd {
-    fn from(error: Error) -> Self {
-        Self::Interrupted(error.into())
-    }
 }
 
 impl Feed {
@@ -101,17 +85,27 @@ impl Feed {
         }
         loop {
             let ended = match self.open().await {
-                Ok(stream) => {
+                Ok((stream, source)) => {
                     *self.queue.last_failure.lock() = None;
                     if let Some(started) = started.take() {
                         let _left = started.send(Ok(())).is_err();
                     }
                     let clock = self.core.clock;
                     let since = clock.monotonic();
-                    let ended = self.run_stream(stream).await;
+                    let broker = stream.broker;
+                    let ended = self.run_stream(stream, source).await;
                     let lasted = clock.monotonic().saturating_sub(since);
                     retry.ended(self.progress.received > 0, lasted);
-                    ended
+                    match ended {
+                        StreamEnd::Interrupted(Rejected { error, .. })
+                            if source == FeedSource::Follower
+                                && error.code() != ErrorCode::SLOW_CONSUMER =>
+                        {
+                            self.core.note_follower_error(broker, &error);
+                            StreamEnd::Reopen
+                        }
+                        ended => ended,
+                    }
                 }
                 Err(rejected) => {
                     self.report_unreachable(&rejected.error);
@@ -120,7 +114,7 @@ impl Feed {
             };
             let rejected = match ended {
                 StreamEnd::Final(item) => return item,
-                StreamEnd::TimeReached => continue,
+                StreamEnd::Reopen => continue,
                 StreamEnd::Interrupted(rejected) => rejected,
             };
             *self.queue.last_failure.lock() = rejected.failure();
@@ -213,7 +207,7 @@ impl Feed {
         }
     }
 
-    async fn open(&mut self) -> Result<Stream, Rejected> {
+    async fn open(&mut self) -> Result<(Stream, FeedSource), Rejected> {
         self.progress.tried = TriedLeader::default();
         let topic = self.core.topic(&self.topic, false).await?;
         if topic.id != self.topic_id {
@@ -251,9 +245,25 @@ impl Feed {
             None => self.queue.free_bytes().max(1),
         };
         let credit = u64::try_from(credit).unwrap_or(u64::MAX);
-        let stream = self.open_with(leader, start, credit).await?;
+        // Only a leader sends the time marks that an ordered subscription needs.
+        let near = match self.marks_within.is_zero() && !self.core.options.client.zone.is_empty() {
+            true => {
+                Box::pin(open_follower(
+                    &self.core,
+                    self.partition_ref(),
+                    leader,
+                    self.stream_open(start, credit),
+                ))
+                .await
+            }
+            false => Err(FeedSource::Leader),
+        };
+        let (stream, source) = match near {
+            Ok(stream) => (stream, FeedSource::Follower),
+            Err(source) => (self.open_with(leader, start, credit).await?, source),
+        };
         self.accepted(&stream.accept, credit);
-        Ok(stream)
+        Ok((stream, source))
     }
 
     /// Whether the end is the latest offset, and accepting the stream may not confirm it: brokers of the first version confirm it
@@ -316,7 +326,7 @@ impl Feed {
         self.queue.accepted(accept.start, accept.high_watermark);
     }
 
-    async fn run_stream(&mut self, mut stream: Stream) -> StreamEnd {
+    async fn run_stream(&mut self, mut stream: Stream, source: FeedSource) -> StreamEnd {
         let (core, queue) = (Arc::clone(&self.core), Arc::clone(&self.queue));
         let name = Arc::clone(&self.topic);
         let partition_ref = PartitionRef {
@@ -324,9 +334,8 @@ impl Feed {
             topic: self.topic_id,
             partition: queue.id,
         };
-        let moved = core
-            .topology
-            .other_leader(partition_ref, Some(stream.broker));
+        let heard = AtomicBool::new(true);
+        let moved = source.change(&core, partition_ref, stream.broker, &heard);
         let time_reached = core.clock.wall_reaches(self.progress.until_us);
         tokio::pin!(moved, time_reached);
         let mut audience = queue.signals.audience.subscribe();
@@ -344,6 +353,7 @@ impl Feed {
             }
             tokio::select! {
                 frame = stream.receiver.next() => {
+                    heard.store(true, Ordering::Relaxed);
                     let taken = match frame {
                         Ok(Some(frame)) => self.take(frame, &stream.name),
                         Ok(None) => {
@@ -370,13 +380,13 @@ impl Feed {
                         return error.into();
                     }
                 }
-                leader = &mut moved => {
+                change = &mut moved => {
                     stream.receiver.stop();
-                    return Rejected::moved(leader).into();
+                    return change.into();
                 }
                 () = &mut time_reached, if self.progress.ends_at_a_time() => {
                     stream.receiver.stop();
-                    return StreamEnd::TimeReached;
+                    return StreamEnd::Reopen;
                 }
             }
         }

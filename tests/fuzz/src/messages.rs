@@ -1,6 +1,6 @@
 //! Fuzzes frames: a header, followed by a message of its kind.
 //!
-//! Kinds from 0x80 on, which no message has, select the bodies inside messages.
+//! Kinds from 0x70 on, which no message has, select the bodies inside messages.
 
 use std::fmt::Debug;
 
@@ -138,6 +138,11 @@ pub fn run(input: &[u8]) {
         0xE9: WithdrawGatewayToken,
         0xEA: FindGateway,
         0xEB: GatewayFound,
+        0x7B: ListZones,
+        0x7C: ZoneList,
+        0x7D: FindReplica,
+        0x7E: ReplicaFound,
+        0x7F: FollowerParams,
         0xEC: GetDebugReport,
         0xED: DebugText,
         0xB6: ListHistory,

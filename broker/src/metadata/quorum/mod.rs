@@ -7,5 +7,7 @@ pub(super) mod directory;
 pub(super) mod discovery;
 pub(super) mod first_start;
 pub(super) mod level;
+pub(super) mod own_zone;
 pub(super) mod propose;
+mod voter_choice;
 pub(super) mod voters;

@@ -3,7 +3,7 @@
 //!
 //! [`next_step`] decides; [`maintain_voters`] carries the steps out on the leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +11,10 @@ use quorate_protocol::ReplicaId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::Clock;
 use crate::metadata::quorum::propose::Proposer;
-use crate::metadata::state::origin::voters_wanted;
+use crate::metadata::quorum::voter_choice::{Absences, VoterChoice};
+use crate::metadata::state::zones::ZONES_LEVEL;
 use crate::replication::{Change, Inspection, Membership, RaftRole};
 
 /// Interval between checks.
@@ -44,10 +46,11 @@ pub(crate) enum VoterStep {
 }
 
 /// The next step, if one is needed. `wanted`: the replicas that belong in group 0.
-pub(crate) fn next_step(
+fn next_step(
     now: &Membership,
     leader: ReplicaId,
     wanted: &BTreeMap<ReplicaId, SyncState>,
+    choice: &VoterChoice,
 ) -> Option<VoterStep> {
     if now.joint() || wanted.is_empty() {
         return None;
@@ -60,10 +63,16 @@ pub(crate) fn next_step(
         return Some(change(vec![Change::Remove(*gone)]));
     }
     let remaining = now.voters.iter().filter(stays).count();
-    let target = voters_wanted(wanted.len());
+    let target = choice.count(wanted.len());
     let gone = now.voters.iter().find(|replica| !stays(replica));
     let current = |replica: &&ReplicaId| wanted.get(*replica) == Some(&SyncState::Current);
-    let next = now.learners.iter().find(current).copied();
+    let beside = |replica: &&ReplicaId| choice.voters_beside(**replica, now);
+    let next = now
+        .learners
+        .iter()
+        .filter(current)
+        .min_by_key(beside)
+        .copied();
     if gone == Some(&leader) {
         let successor = now.voters.iter().find(current).copied();
         let voter = || next.map(|next| change(vec![Change::Voter(next)]));
@@ -79,10 +88,13 @@ pub(crate) fn next_step(
         return Some(change(vec![Change::Remove(*gone)]));
     }
     if remaining > target {
-        let spare = now.voters.iter().rev().find(|voter| **voter != leader)?;
+        let spare = now.voters.iter().filter(|voter| **voter != leader);
+        let spare = spare.max_by_key(|voter| (choice.lost.contains(voter), beside(voter)))?;
         return Some(change(vec![Change::Learner(*spare)]));
     }
-    None
+    choice
+        .exchange(now, leader, |replica| current(&&replica))
+        .map(change)
 }
 
 fn change(changes: Vec<Change>) -> VoterStep {
@@ -91,10 +103,15 @@ fn change(changes: Vec<Change>) -> VoterStep {
 
 /// Checks the members of group 0 until the broker stops: often after the brokers have changed,
 /// because a new member takes several steps to become a voter.
-pub(crate) async fn maintain_voters(proposer: Arc<Proposer>, stop: CancellationToken) {
+pub(crate) async fn maintain_voters(
+    proposer: Arc<Proposer>,
+    clock: Arc<dyn Clock>,
+    stop: CancellationToken,
+) {
     let mut topology = proposer.directory().applied.topology.subscribe();
     let checks = async {
-        let (mut known, mut quick_checks) = (topology.borrow().brokers().clone(), 0u32);
+        let (mut known, mut quick_checks) = (Arc::clone(&topology.borrow()), 0u32);
+        let mut absences = Absences::default();
         loop {
             let pause = if quick_checks > 0 {
                 QUICK_INTERVAL
@@ -102,11 +119,13 @@ pub(crate) async fn maintain_voters(proposer: Arc<Proposer>, stop: CancellationT
                 INTERVAL
             };
             quick_checks = quick_checks.saturating_sub(1);
-            let changed = topology.wait_for(|topology| *topology.brokers() != known);
+            let changed = topology.wait_for(|topology| {
+                topology.brokers != known.brokers || topology.zones != known.zones
+            });
             if let Ok(Ok(topology)) = timeout(pause, changed).await {
-                (known, quick_checks) = (topology.brokers().clone(), QUICK_CHECKS);
+                (known, quick_checks) = (Arc::clone(&topology), QUICK_CHECKS);
             }
-            check_membership(&proposer).await;
+            check_membership(&proposer, &mut absences, clock.monotonic()).await;
         }
     };
     stop.run_until_cancelled(checks).await;
@@ -123,8 +142,12 @@ pub(crate) async fn wait_for_voters(proposer: &Proposer) {
                 .brokers()
                 .values()
                 .filter(|broker| broker.has_registered());
+            let choice = VoterChoice {
+                zones: topology.zone_layout(),
+                ..VoterChoice::default()
+            };
             if !now.membership.joint()
-                && now.membership.voters.len() >= voters_wanted(started.count())
+                && now.membership.voters.len() >= choice.count(started.count())
             {
                 return;
             }
@@ -134,9 +157,10 @@ pub(crate) async fn wait_for_voters(proposer: &Proposer) {
     drop(timeout(VOTERS_TIME_MAX, complete).await);
 }
 
-async fn check_membership(proposer: &Proposer) {
+async fn check_membership(proposer: &Proposer, absences: &mut Absences, time: Duration) {
     let group = proposer.group();
     if group.status().role != RaftRole::Leader {
+        *absences = Absences::default();
         return;
     }
     let Some(now) = group.inspect().await.filter(|now| now.ready) else {
@@ -144,7 +168,13 @@ async fn check_membership(proposer: &Proposer) {
     };
     let wanted = wanted(proposer, &now);
     let leader = group.status().leader;
-    let Some(step) = leader.and_then(|leader| next_step(&now.membership, leader, &wanted)) else {
+    let behind = wanted
+        .iter()
+        .filter(|(id, state)| **state == SyncState::Behind && Some(**id) != leader);
+    let lost = absences.update(behind.map(|(id, _)| *id), time);
+    let choice = choice(proposer, &wanted, lost);
+    let Some(step) = leader.and_then(|leader| next_step(&now.membership, leader, &wanted, &choice))
+    else {
         return;
     };
     tracing::info!(?step, "changing the members of the metadata group");
@@ -171,6 +201,24 @@ fn wanted(proposer: &Proposer, now: &Inspection) -> BTreeMap<ReplicaId, SyncStat
         .collect()
 }
 
+/// Below the feature level of zones, the first brokers vote whatever their state.
+fn choice(
+    proposer: &Proposer,
+    wanted: &BTreeMap<ReplicaId, SyncState>,
+    lost: BTreeSet<ReplicaId>,
+) -> VoterChoice {
+    let directory = proposer.directory();
+    if directory.applied.feature_level() < ZONES_LEVEL {
+        return VoterChoice::default();
+    }
+    let holders = directory.holders().into_iter();
+    VoterChoice {
+        zones: directory.applied.topology.borrow().zone_layout(),
+        brokers: holders.filter(|(id, _)| wanted.contains_key(id)).collect(),
+        lost,
+    }
+}
+
 fn sync_state(replica: ReplicaId, now: &Inspection) -> SyncState {
     let mut progress = now.progress.iter();
     let known = progress.find(|progress| progress.replica == replica);
@@ -187,8 +235,11 @@ fn sync_state(replica: ReplicaId, now: &Inspection) -> SyncState {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use quorate_protocol::BrokerId;
 
     use super::*;
+    use crate::metadata::state::origin::voters_wanted;
+    use crate::metadata::tests::zones::layout;
 
     fn ids(raw: &[u64]) -> Vec<ReplicaId> {
         raw.iter().copied().map(ReplicaId::new).collect()
@@ -209,7 +260,7 @@ mod tests {
     }
 
     fn step(now: &Membership, wanted: &BTreeMap<ReplicaId, SyncState>) -> Option<VoterStep> {
-        next_step(now, ReplicaId::new(1), wanted)
+        next_step(now, ReplicaId::new(1), wanted, &VoterChoice::default())
     }
 
     fn changes(changes: &[Change]) -> Option<VoterStep> {
@@ -270,6 +321,27 @@ mod tests {
 
     proptest! {
         #[test]
+        fn voters_end_spread_over_the_zones(zones in "[abcd]{3,10}", first in 1usize..6) {
+            let brokers = (1u16..).take(zones.len()).map(|id| (ReplicaId::new(id.into()), BrokerId::new(id)));
+            let choice = VoterChoice { zones: layout(&zones), brokers: brokers.collect(), lost: BTreeSet::new() };
+            let all: Vec<_> = (1u64..).take(zones.len()).collect();
+            let (voters, learners) = all.split_at(first.min(all.len()));
+            let (mut now, wanted) = (members(voters, learners), wanted(&all, &[]));
+            let mut steps = 0;
+            while let Some(step) = next_step(&now, ReplicaId::new(1), &wanted, &choice) {
+                let VoterStep::Change(changes) = step else { panic!("{step:?}") };
+                apply(&mut now, &changes);
+                steps += 1;
+                prop_assert!(steps < 12, "no end: {now:?}");
+            }
+            let brokers: Vec<_> = now.voters.iter().map(|id| choice.brokers[id]).collect();
+            prop_assert!(!choice.zones.violates(&brokers), "{now:?}");
+            if zones.chars().collect::<BTreeSet<_>>().len() > 2 {
+                prop_assert!(2 * choice.zones.largest_share(&brokers) < brokers.len(), "{now:?}");
+            }
+        }
+
+        #[test]
         fn metadata_group_always_ends_with_the_wanted_voters(
             voters in proptest::collection::btree_set(1u64..9, 1..6),
             learners in proptest::collection::btree_set(9u64..14, 0..4),
@@ -282,7 +354,7 @@ mod tests {
             let wanted = wanted(&brokers, &[]);
             let mut leader = now.voters[0];
             let mut steps = 0;
-            while let Some(step) = next_step(&now, leader, &wanted) {
+            while let Some(step) = next_step(&now, leader, &wanted, &VoterChoice::default()) {
                 match step {
                     VoterStep::Change(changes) => {
                         apply(&mut now, &changes);

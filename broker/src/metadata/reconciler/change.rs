@@ -42,6 +42,11 @@ impl ReconcilerContext {
         let command = command_of(change, &before)?;
         let up = self.liveness.up();
         safety::check(&before, &command, &up)?;
+        if let (PlanCommand::MovePartition { partition, to }, ClusterChangeKind::MOVE) =
+            (&command, change.kind)
+        {
+            before.check_zones_of_move(*partition, to)?;
+        }
         let mut plan = Command::Plan(command.clone());
         match command {
             PlanCommand::ReplaceBroker { id } => self.check_leaders(id).await?,
@@ -132,7 +137,7 @@ fn command_of(change: &ClusterChange, topology: &Topology) -> Result<PlanCommand
             partition: partition_named(change, topology)?,
             broker: id,
         },
-        ClusterChangeKind::MOVE => PlanCommand::MovePartition {
+        ClusterChangeKind::MOVE | ClusterChangeKind::FORCED_MOVE => PlanCommand::MovePartition {
             partition: partition_named(change, topology)?,
             to: change.replicas.iter().copied().collect(),
         },

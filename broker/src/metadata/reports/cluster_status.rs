@@ -15,6 +15,7 @@ use crate::metadata::reports::alarms::{
 };
 use crate::metadata::reports::describe::{holders, partition_reports};
 use crate::metadata::reports::leaders::{BrokerReport, Leaders, PartitionReport};
+use crate::metadata::reports::zones::ZoneWatch;
 use crate::metadata::settings::{CertificateState, LocalStatus};
 use crate::metadata::state::topology::{Assignment, BrokerRecord, Topic, Topology};
 use crate::peers::{PeerState, PeerStates, Reach};
@@ -36,6 +37,7 @@ pub(crate) struct StatusBuilder<'a> {
     pub(crate) leaders: &'a Leaders,
     pub(crate) topology: Arc<Topology>,
     pub(crate) local_status: LocalStatus,
+    pub(crate) zones: &'a ZoneWatch,
     pub(crate) clock: &'a dyn Clock,
 }
 
@@ -180,6 +182,7 @@ impl StatusBuilder<'_> {
             certificate(broker, known.unwrap_or_default(), now_s)
         }));
         alarms.extend(few_replicas(&self.topology));
+        alarms.extend(self.zones.alarms(&self.topology));
         alarms
     }
 

@@ -18,6 +18,7 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::first_start::bootstrap_reply;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reload_slot::ReloadSlot;
+use crate::metadata::reports::follower_reads::FollowerReads;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::state::command::LoggedCommand;
 use crate::metadata::state::effect::Effect;
@@ -44,6 +45,7 @@ pub(crate) struct PeerRequestHandler {
     /// The principal that another broker has last reported as delayed.
     pub(crate) delayed: Arc<watch::Sender<Option<PrincipalKey>>>,
     pub(crate) reload: ReloadSlot,
+    pub(crate) follower_reads: Arc<FollowerReads>,
 }
 
 impl fmt::Debug for PeerRequestHandler {
@@ -82,6 +84,7 @@ impl RequestHandler for WeakPeerRequestHandler {
                 Op::PEER_TRANSFER => handler.handle_transfer(&body),
                 Op::PEER_EXPIRED => handler.handle_expired(&body),
                 Op::PEER_RANGES => handler.handle_ranges(&body),
+                Op::PEER_FOLLOWED => handler.handle_followed(&body),
                 Op::PEER_CONSUMERS => handler.handle_consumers(&body),
                 Op::PEER_DELAYED => handler.handle_delayed(&body),
                 Op::PEER_FIGURES => Ok(handler.metrics.figures().to_bytes()),
@@ -123,6 +126,12 @@ impl PeerRequestHandler {
 
     fn handle_ranges(&self, body: &[u8]) -> Result<Bytes, PeerError> {
         let request = PeerRanges::from_bytes(body).map_err(|error| malformed(&error))?;
+        Ok(self.leaders.ranges(&request).to_bytes())
+    }
+
+    fn handle_followed(&self, body: &[u8]) -> Result<Bytes, PeerError> {
+        let request = PeerRanges::from_bytes(body).map_err(|error| malformed(&error))?;
+        self.follower_reads.note_remote_readers(&request.groups);
         Ok(self.leaders.ranges(&request).to_bytes())
     }
 

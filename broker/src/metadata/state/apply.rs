@@ -27,6 +27,7 @@ use crate::metadata::state::limits::{
 };
 use crate::metadata::state::placement::Placement;
 use crate::metadata::state::producers::{IdsExhausted, NamedProducer, ProducerIds, RANGES_LEVEL};
+use crate::metadata::state::replica_counts::ReplicaCounts;
 use crate::metadata::state::topology::{
     AssignedReplica, Assignment, BrokerRecord, Registration, Topic, Topology,
 };
@@ -73,6 +74,7 @@ pub(crate) struct State {
     pub(crate) deleted: BTreeMap<GroupId, DeletedGroup>,
     pub(crate) producers: ProducerIds,
     pub(crate) proposers: BTreeMap<BrokerId, LastCommand>,
+    pub(crate) replica_counts: ReplicaCounts,
 }
 
 impl Default for State {
@@ -91,6 +93,7 @@ impl Default for State {
             deleted: BTreeMap::new(),
             producers: ProducerIds::default(),
             proposers: BTreeMap::new(),
+            replica_counts: ReplicaCounts::default(),
         }
     }
 }
@@ -373,8 +376,7 @@ impl State {
             let detail = "no numbers are left for new groups or topics".to_owned();
             return Err(MetadataError::new(ErrorCode::INTERNAL, detail));
         }
-        let mut placement =
-            Placement::new(&self.topology, self.brokers_for_new_replicas(), conditions);
+        let mut placement = self.placement(self.brokers_for_new_replicas(), conditions);
         let partitions = self.new_assignments(id, to_usize(partitions), replicas, &mut placement);
         let epoch = self.topology.epoch + 1;
         let topic = Arc::new(Topic {
@@ -391,6 +393,16 @@ impl State {
             topology.default_replicas.extend(has_default.then_some(id));
         });
         Ok(Effect::TopicCreated { id, epoch })
+    }
+
+    /// A placement on `brokers`. Without `conditions`, the rule of feature levels 1 and 2 applies.
+    pub(super) fn placement(
+        &mut self,
+        brokers: BTreeSet<BrokerId>,
+        conditions: Option<&BrokerConditions>,
+    ) -> Placement {
+        self.replica_counts.update(&self.topology);
+        Placement::new(&self.topology, &self.replica_counts, brokers, conditions)
     }
 
     /// Places new partitions. The caller has checked that there are enough brokers.

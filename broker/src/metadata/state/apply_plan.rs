@@ -57,6 +57,7 @@ impl State {
             }
             PlanCommand::CompleteMove { partition, to } => self.complete_move(partition, &to),
             PlanCommand::ForgetBroker { id } => self.forget_broker(id),
+            PlanCommand::SetZone { id, zone } => self.set_zone(id, zone),
         }
     }
 
@@ -114,7 +115,7 @@ impl State {
                 "broker {id} cannot be removed: no other broker can take its partitions"
             )));
         }
-        let mut placement = Placement::new(&self.topology, others, conditions);
+        let mut placement = self.placement(others, conditions);
         let planned = self.each_assignment(|state, partition, assignment| {
             if let (0, Some(topic)) = (partition.id.get(), state.topology.topic(partition.topic)) {
                 placement.begin_topic(&topic.partitions);
@@ -367,6 +368,7 @@ impl State {
         self.forget_deletions_of(id);
         let epoch = self.update_topology(|topology| {
             topology.brokers.remove(&id);
+            topology.zones.remove(&id);
         });
         Ok(Effect::Applied { epoch })
     }

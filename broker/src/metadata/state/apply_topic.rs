@@ -84,8 +84,7 @@ impl State {
     ) -> Result<NewPlacement, MetadataError> {
         let mut placed = NewPlacement::default();
         if let Some(count) = change.replicas.map(to_usize) {
-            let mut placement =
-                Placement::new(&self.topology, self.brokers_for_moves(), conditions);
+            let mut placement = self.placement(self.brokers_for_moves(), conditions);
             placement.begin_topic(&topic.partitions);
             for (partition, assignment) in topic.assignments() {
                 if assignment.planned().len() != count {
@@ -199,8 +198,7 @@ impl State {
             .first()
             .map_or(1, |first| first.planned().len());
         let replicas = replicas.map_or(planned, to_usize);
-        let mut placement =
-            Placement::new(&self.topology, self.brokers_for_new_replicas(), conditions);
+        let mut placement = self.placement(self.brokers_for_new_replicas(), conditions);
         if added > 0 && placement.brokers() < replicas {
             return Err(refused(format!(
                 "a partition of topic {name} needs {replicas} brokers, but the cluster has {}",

@@ -30,6 +30,7 @@ use crate::metadata::state::producers::ProducerIds;
 use crate::metadata::state::quotas::{decode_quotas, encode_quotas};
 use crate::metadata::state::revocations::{decode_revocations, encode_revocations};
 use crate::metadata::state::topology::{Assignment, PlannedMove, Topic, Topology};
+use crate::metadata::state::zones::{decode_zones, encode_zones};
 use crate::partition::codec::{CodecError, Reader, Writer};
 use crate::partition::{TopicCopies, TopicCopy};
 
@@ -57,6 +58,8 @@ const GATEWAY_TOKENS: u8 = 11;
 const PRODUCER_RANGES: u8 = 12;
 /// The topics that are copies. Feature level 3.
 const COPIES: u8 = 13;
+/// The zones of brokers. Feature level 3.
+const ZONES: u8 = 14;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -154,6 +157,10 @@ fn encode_parts(writer: &mut Writer, state: &State) {
         state.producers.encode_ranges(writer);
     }
     encode_copies(writer, &state.topology.copies);
+    if !state.topology.zones.is_empty() {
+        writer.u8(ZONES);
+        encode_zones(writer, &state.topology.zones);
+    }
     writer.u8(END_OF_PARTS);
 }
 
@@ -290,6 +297,10 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     }
     if part == COPIES {
         Arc::make_mut(&mut state.topology).copies = Arc::new(decode_copies(reader)?);
+        part = reader.u8()?;
+    }
+    if part == ZONES {
+        Arc::make_mut(&mut state.topology).zones = decode_zones(reader)?;
         part = reader.u8()?;
     }
     match part {

@@ -9,7 +9,9 @@ use quorate_protocol::{BrokerId, GroupId};
 
 use crate::metadata::state::conditions::BrokerConditions;
 use crate::metadata::state::origin::mix;
+use crate::metadata::state::replica_counts::ReplicaCounts;
 use crate::metadata::state::topology::{AssignedReplica, Assignment, Topology};
+use crate::metadata::state::zones::ZoneLayout;
 
 /// The order in which brokers get replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +45,8 @@ pub(super) struct Placement {
     /// ids, and spreads preferred leaders over the partitions of one command only.
     spreads: bool,
     candidates: BTreeMap<BrokerId, BrokerLoad>,
+    /// `None` if no broker has a zone.
+    zones: Option<ZoneLayout>,
     /// The number of partitions by their first and their last replica. The last one is elected when the first one fails.
     successions: BTreeMap<(BrokerId, BrokerId), usize>,
 }
@@ -51,11 +55,14 @@ impl Placement {
     /// A placement on `brokers`. Without `conditions`, the earlier rule applies.
     pub(super) fn new(
         topology: &Topology,
-        brokers: impl IntoIterator<Item = BrokerId>,
+        counts: &ReplicaCounts,
+        brokers: BTreeSet<BrokerId>,
         conditions: Option<&BrokerConditions>,
     ) -> Self {
         let none = BrokerConditions::default();
         let known = conditions.unwrap_or(&none);
+        let zones = (!topology.zones.is_empty())
+            .then(|| topology.zone_layout_of(|id| brokers.contains(&id)));
         let candidates = brokers.into_iter().filter_map(|id| {
             let broker = topology.brokers.get(&id)?;
             let fitness = match (known.down.contains(&id), known.low_disk.contains(&id)) {
@@ -63,24 +70,24 @@ impl Placement {
                 (false, true) => Fitness::LowDisk,
                 (false, false) => Fitness::Fit,
             };
+            let share = |counts: &BTreeMap<BrokerId, usize>| Share {
+                topic: 0,
+                cluster: counts.get(&id).copied().unwrap_or(0),
+            };
             let candidate = BrokerLoad {
                 fitness,
                 may_lead: !broker.draining && !known.unfit_to_lead.contains(&id),
-                replicas: Share::default(),
-                leads: Share::default(),
+                replicas: share(&counts.replicas),
+                leads: share(&counts.leads),
             };
             Some((id, candidate))
         });
-        let mut placement = Self {
+        Self {
             spreads: conditions.is_some(),
             candidates: candidates.collect(),
-            successions: BTreeMap::new(),
-        };
-        for (_, assignment) in topology.assignments() {
-            placement.count(&brokers_in(assignment.planned()), 1);
+            zones,
+            successions: counts.successions.clone(),
         }
-        placement.begin_topic(&[]);
-        placement
     }
 
     /// Whether the rule of feature level 3 applies.
@@ -121,7 +128,7 @@ impl Placement {
     ) -> Option<Vec<BrokerId>> {
         let now = brokers_in(now);
         self.count(&now, -1);
-        let mut placed = self.fill(group, slots, excluded);
+        let mut placed = self.fill(group, slots, excluded, slots.len() < now.len());
         if let (Some(brokers), Some(None)) = (&mut placed, slots.first()) {
             self.order(group, brokers, now.is_empty());
         }
@@ -129,12 +136,17 @@ impl Placement {
         placed
     }
 
+    /// The zone rule goes before all else, unless the partition `shrinks`: then replicas that are up go first, because the
+    /// remaining ones must form a majority.
     fn fill(
         &self,
         group: GroupId,
         slots: &[Option<BrokerId>],
         excluded: &BTreeSet<BrokerId>,
+        shrinks: bool,
     ) -> Option<Vec<BrokerId>> {
+        let zones = self.zones.as_ref();
+        let zones = zones.map(|zones| (zones, zones.allowed(slots.len())));
         let mut taken: Vec<_> = slots.iter().flatten().copied().collect();
         let can_lead = |id: &BrokerId| {
             let candidate = self.candidates.get(id);
@@ -155,7 +167,12 @@ impl Placement {
                     let cannot_lead = needs_leader && !one.may_lead;
                     let leads = needs_leader.then_some(one.leads);
                     let tie_breaker = tie_breaker(group, **id, 0);
+                    let above_limit = zones.map_or(0, |(zones, allowed)| {
+                        (zones.share(**id, &taken) + 1).saturating_sub(allowed)
+                    });
                     (
+                        down && shrinks,
+                        above_limit,
                         down,
                         cannot_lead,
                         one.fitness,

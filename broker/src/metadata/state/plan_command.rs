@@ -5,6 +5,7 @@ use quorate_protocol::{BrokerId, GroupId, PartitionId, ReplicaId, TopicId};
 use crate::metadata::state::encoding::{ADDRESS_BYTES_MAX, decode_flag, decode_ids, encode_ids};
 use crate::metadata::state::limits::{REPLICAS_MAX, to_usize};
 use crate::metadata::state::topology::PartitionRef;
+use crate::metadata::state::zones::decode_zone;
 use crate::partition::codec::{CodecError, Reader, Writer};
 
 const ADD_BROKER: u8 = 1;
@@ -16,6 +17,7 @@ const PREFER_LEADER: u8 = 6;
 const REBUILD_REPLICA: u8 = 7;
 const COMPLETE_MOVE: u8 = 8;
 const FORGET_BROKER: u8 = 9;
+const SET_ZONE: u8 = 10;
 
 /// One change of the cluster's brokers or of a replica assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +56,8 @@ pub(crate) enum PlanCommand {
     },
     /// Removes a broker that has no replicas left.
     ForgetBroker { id: BrokerId },
+    /// Records the zone of a broker; empty: it has none. Needs feature level 3.
+    SetZone { id: BrokerId, zone: String },
 }
 
 impl PlanCommand {
@@ -90,6 +94,10 @@ impl PlanCommand {
                 encode_ids(writer, to);
             }
             Self::ForgetBroker { id } => put_broker(writer, FORGET_BROKER, *id),
+            Self::SetZone { id, zone } => {
+                put_broker(writer, SET_ZONE, *id);
+                writer.text(zone);
+            }
         }
     }
 
@@ -129,6 +137,10 @@ impl PlanCommand {
             },
             FORGET_BROKER => Self::ForgetBroker {
                 id: broker(reader)?,
+            },
+            SET_ZONE => Self::SetZone {
+                id: broker(reader)?,
+                zone: decode_zone(reader)?,
             },
             _ => {
                 return Err(CodecError::Invalid("unknown plan command type"));
@@ -206,6 +218,10 @@ mod tests {
                 to: vec![replica],
             },
             PlanCommand::ForgetBroker { id },
+            PlanCommand::SetZone {
+                id,
+                zone: "eu-west-1a".into(),
+            },
         ]
     }
 

@@ -24,6 +24,8 @@ pub struct Topology {
     pub(in crate::metadata) epoch: u64,
     pub(in crate::metadata) cluster_id: Option<ClusterId>,
     pub(in crate::metadata) brokers: BTreeMap<BrokerId, BrokerRecord>,
+    /// The brokers that have a zone. Feature level 3.
+    pub(in crate::metadata) zones: BTreeMap<BrokerId, String>,
     pub(in crate::metadata) topics: BTreeMap<TopicId, Arc<Topic>>,
     pub(in crate::metadata) names: BTreeMap<TopicName, TopicId>,
     /// The topics that should have the default number of replicas, because none was set explicitly.

@@ -414,6 +414,21 @@ fn placed_topics_have_stable_bytes_and_replicas() {
 }
 
 #[test]
+fn zones_have_stable_bytes() {
+    let (id, zone) = (BrokerId::new(2), "eu-west-1a".to_owned());
+    let logged = logged(62, Command::Plan(PlanCommand::SetZone { id, zone }));
+    let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+    assert_eq!(stored("command.set_zone", &bytes), bytes);
+    assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
+    let mut state = state_of_level_1();
+    state.apply(Command::RaiseLevel { level: 3 }).unwrap();
+    state.apply(logged.command).unwrap();
+    let bytes = checkpoint::encode(&state);
+    assert!(stored("checkpoint.v2.zones", &bytes) == bytes);
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+}
+
+#[test]
 fn unsupported_level_is_refused_with_advice() {
     let logged = logged(40, Command::RaiseLevel { level: 4 });
     let bytes = LoggedCommand::encode(logged.command_id, &logged.command);

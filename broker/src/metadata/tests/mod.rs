@@ -9,3 +9,4 @@ mod moves;
 mod placement;
 mod topic_changes;
 mod topics;
+pub(super) mod zones;

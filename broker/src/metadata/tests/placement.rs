@@ -14,18 +14,18 @@ use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::topic_change::TopicChange;
 use crate::metadata::state::topology::Registration;
 
-struct Placer {
-    state: State,
+pub(super) struct Placer {
+    pub(super) state: State,
     /// `None`: commands are those of feature level 2.
-    conditions: Option<BrokerConditions>,
+    pub(super) conditions: Option<BrokerConditions>,
 }
 
-fn ids(brokers: &[u16]) -> Vec<BrokerId> {
+pub(super) fn ids(brokers: &[u16]) -> Vec<BrokerId> {
     brokers.iter().copied().map(BrokerId::new).collect()
 }
 
 impl Placer {
-    fn of(brokers: u16) -> Self {
+    pub(super) fn of(brokers: u16) -> Self {
         let id = BrokerId::new(1);
         let name = "b1".to_owned();
         let address = String::new();
@@ -43,7 +43,7 @@ impl Placer {
         placer
     }
 
-    fn apply(&mut self, command: Command) {
+    pub(super) fn apply(&mut self, command: Command) {
         let command = match self.conditions.clone() {
             Some(conditions) => Command::Placed {
                 conditions,
@@ -59,7 +59,7 @@ impl Placer {
         self.apply(Command::Plan(PlanCommand::AddBroker { id, name, address }));
     }
 
-    fn start(&mut self, id: u16) {
+    pub(super) fn start(&mut self, id: u16) {
         self.add(id);
         let registration = Registration {
             name: format!("b{id}"),
@@ -71,7 +71,7 @@ impl Placer {
         self.apply(Command::RegisterBroker { id, registration });
     }
 
-    fn create(&mut self, topics: u32, partitions: u32, replicas: u32) {
+    pub(super) fn create(&mut self, topics: u32, partitions: u32, replicas: u32) {
         for _ in 0..topics {
             let number = u128::try_from(self.state.topology.topics.len()).unwrap();
             self.apply(Command::CreateTopic {
@@ -85,7 +85,7 @@ impl Placer {
         }
     }
 
-    fn alter(&mut self, topic: u128, partitions: Option<u32>, replicas: Option<u32>) {
+    pub(super) fn alter(&mut self, topic: u128, partitions: Option<u32>, replicas: Option<u32>) {
         self.apply(Command::AlterTopic {
             id: TopicId::new(topic),
             change: TopicChange {
@@ -97,7 +97,7 @@ impl Placer {
         });
     }
 
-    fn complete_moves(&mut self) {
+    pub(super) fn complete_moves(&mut self) {
         let topology = self.state.topology.clone();
         for (partition, one) in topology
             .assignments()
@@ -109,7 +109,7 @@ impl Placer {
     }
 
     /// The planned brokers of each partition.
-    fn sets(&self) -> Vec<Vec<u16>> {
+    pub(super) fn sets(&self) -> Vec<Vec<u16>> {
         let planned = self
             .state
             .topology
@@ -130,11 +130,11 @@ impl Placer {
         counts.into_values().collect()
     }
 
-    fn leads(&self) -> Vec<usize> {
+    pub(super) fn leads(&self) -> Vec<usize> {
         self.count(|set| &set[..1])
     }
 
-    fn holds(&self) -> Vec<usize> {
+    pub(super) fn holds(&self) -> Vec<usize> {
         self.count(|set| set)
     }
 
@@ -144,7 +144,7 @@ impl Placer {
     }
 }
 
-fn gap(counts: &[usize]) -> usize {
+pub(super) fn gap(counts: &[usize]) -> usize {
     counts.iter().max().unwrap() - counts.iter().min().unwrap()
 }
 

@@ -2,6 +2,7 @@
 
 mod cleanup;
 mod copy;
+mod follower;
 mod ids;
 
 use std::sync::Arc;

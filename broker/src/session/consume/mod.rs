@@ -6,5 +6,6 @@ pub(super) mod group;
 pub(super) mod newest;
 mod page;
 pub(super) mod read;
+pub(super) mod replica;
 pub(super) mod subscribe;
 mod time_marks;

@@ -13,6 +13,7 @@ use crate::partition::{Partition, PartitionReadError, PartitionStatus};
 use crate::quotas::Direction;
 use crate::session::connection::{Session, open};
 use crate::session::consume::page;
+use crate::session::consume::replica::{ServedAs, resolve_after};
 use crate::session::stream::{Refusal, Stream, StreamError};
 
 /// The part of the range that was not sent.
@@ -60,12 +61,13 @@ impl Range {
 pub(crate) async fn serve(
     session: &Arc<Session>,
     opened: &StreamOpen,
+    role: ServedAs,
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let params: ReadParams = open::params(opened)?;
     let partition = open::target(session, opened, Permission::Read)?;
-    open::await_leader(session, &partition, opened.deadline_ms).await?;
-    let mut range = resolve(&partition, &params).await?;
+    role.admit(session, &partition, opened.deadline_ms).await?;
+    let mut range = resolve(&partition, role, &params).await?;
     let PartitionStatus {
         log_start,
         high_watermark,
@@ -106,6 +108,7 @@ pub(crate) async fn serve(
             return Err(session.expiry_reason().into());
         }
         partition.meter().delivered.add(page.records, page.bytes);
+        role.count_delivered(session, &partition, page.bytes);
         stream.sender.send_all(&mut chunks).await?;
         tokio::task::yield_now().await;
     }
@@ -127,11 +130,18 @@ pub(crate) async fn serve(
 }
 
 /// Resolves the positions and limits of a request to a range of committed offsets.
-async fn resolve(partition: &Partition, params: &ReadParams) -> Result<Range, Refusal> {
+async fn resolve(
+    partition: &Partition,
+    role: ServedAs,
+    params: &ReadParams,
+) -> Result<Range, Refusal> {
     let unknown = |kind: String| Refusal::new(ErrorCode::INVALID_ARGUMENT, kind);
     let from = Start::try_from(params.from).map_err(|error| unknown(error.to_string()))?;
     let until = Until::try_from(params.until).map_err(|error| unknown(error.to_string()))?;
-    let (next, end) = partition.resolve_range(from, until).await?;
+    let (next, end) = match role {
+        ServedAs::Leader => partition.resolve_range(from, until).await?,
+        ServedAs::Follower(barrier) => resolve_after(partition, barrier, from, until).await?,
+    };
     let high_watermark = partition.describe().high_watermark;
     let until = match end {
         partition::ReadEnd::Offset(offset) => offset.min(high_watermark),

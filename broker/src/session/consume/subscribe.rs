@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_protocol::{
     Audience, CreditGrant, End, ErrorCode, Gap, GapReason, Kind, MarkTimes, Message, Offset,
     Progress, RecordBatch, RecordFilter, SlowPolicy, Start, StreamAccept, StreamOpen,
-    SubscribeParams, Text, TimeMark,
+    SubscribeParams, Text, TimeMark, Until,
 };
 use tokio::sync::watch;
 
@@ -24,6 +24,7 @@ use crate::session::connection::{Session, open};
 use crate::session::consume::cursor::{NextStep, SubscriptionCursor};
 use crate::session::consume::filter::SubscriptionFilter;
 use crate::session::consume::page::PageSize;
+use crate::session::consume::replica::{ServedAs, not_current, resolve_after};
 use crate::session::consume::time_marks::TimeMarks;
 use crate::session::consume::{filter, page};
 use crate::session::stream::credit::{SlowAction, SubscriberCredit};
@@ -34,6 +35,7 @@ use crate::transport::ReceivedFrame;
 pub(crate) async fn serve(
     session: &Arc<Session>,
     opened: &StreamOpen,
+    role: ServedAs,
     stream: &mut Stream,
 ) -> Result<(), StreamError> {
     let params: SubscribeParams = open::params(opened)?;
@@ -41,14 +43,22 @@ pub(crate) async fn serve(
     let start = Start::try_from(params.start)
         .map_err(|error| Refusal::new(ErrorCode::INVALID_ARGUMENT, error.to_string()))?;
     let partition = open::target(session, opened, Permission::Subscribe)?;
-    open::await_leader(session, &partition, opened.deadline_ms).await?;
+    role.admit(session, &partition, opened.deadline_ms).await?;
     // Subscribed before the start is resolved, which needs a leader: a loss of leadership is not
     // missed.
     let leadership = partition.leadership();
-    let next = partition
-        .resolve_start(start)
-        .await
-        .map_err(Refusal::from)?;
+    let (next, serving) = match role {
+        ServedAs::Leader => {
+            let next = partition.resolve_start(start).await;
+            (next.map_err(Refusal::from)?, Serving::Leader(leadership))
+        }
+        ServedAs::Follower(barrier) => {
+            let (next, _) = resolve_after(&partition, barrier, start, Until::Never).await?;
+            let checks = session.service().metadata().watch_follower(&partition);
+            tracing::debug!(partition = partition.spec().label(), %next, "serving a subscription as a follower");
+            (next, Serving::Follower(checks))
+        }
+    };
     let guard = partition.subscriber_joined(next, session.now_micros());
     let PartitionStatus {
         log_start,
@@ -66,7 +76,8 @@ pub(crate) async fn serve(
         session: Arc::clone(session),
         stream,
         high_watermark: partition.high_watermark(),
-        leadership,
+        role,
+        serving,
         partition,
         cursor: SubscriptionCursor::new(next, slow, SubscriberCredit::new(params.credit)),
         filter: None,
@@ -96,7 +107,8 @@ struct SubscribeStream<'a> {
     stream: &'a mut Stream,
     partition: Partition,
     high_watermark: watch::Receiver<Offset>,
-    leadership: watch::Receiver<Leadership>,
+    role: ServedAs,
+    serving: Serving,
     cursor: SubscriptionCursor,
     /// Which records the subscriber wants, unless it wants all.
     filter: Option<SubscriptionFilter>,
@@ -107,6 +119,28 @@ struct SubscribeStream<'a> {
     guard: SubscriberGuard,
     /// Frames of the page being sent; empty between pages.
     chunks: Vec<Bytes>,
+}
+
+/// What ends a subscription because this replica should no longer serve it.
+enum Serving {
+    Leader(watch::Receiver<Leadership>),
+    /// Changes at each check that the follower passes, and closes at the first that it fails.
+    Follower(watch::Receiver<()>),
+}
+
+impl Serving {
+    /// Cancel safe.
+    async fn changed(&mut self) -> Option<SubscribeEvent> {
+        match self {
+            Self::Leader(leadership) => {
+                leadership.changed().await.ok()?;
+                Some(SubscribeEvent::Leadership(*leadership.borrow_and_update()))
+            }
+            Self::Follower(checks) => Some(SubscribeEvent::FollowerChecked {
+                passed: checks.changed().await.is_ok(),
+            }),
+        }
+    }
 }
 
 /// What to record of a page once it is sent.
@@ -121,7 +155,10 @@ struct SentPage {
 enum SubscribeEvent {
     Frame(Option<ReceivedFrame>),
     NewRecords,
-    Leadership,
+    Leadership(Leadership),
+    FollowerChecked {
+        passed: bool,
+    },
     /// The subscriber has been without credit for too long, or must learn of skipped records.
     Timeout,
     Ending,
@@ -163,6 +200,13 @@ impl SubscribeStream<'_> {
                     Some(self.wait_event(false, timeout).await?)
                 }
             };
+            // The client leaves a follower that is silent.
+            if matches!(
+                event,
+                Some(SubscribeEvent::FollowerChecked { passed: true })
+            ) {
+                self.send_progress().await?;
+            }
             if let Some(event) = event
                 && let Some(end) = self.handle(event)?
             {
@@ -182,7 +226,7 @@ impl SubscribeStream<'_> {
             session,
             stream,
             high_watermark,
-            leadership,
+            serving,
             ..
         } = self;
         let event = tokio::select! {
@@ -190,7 +234,7 @@ impl SubscribeStream<'_> {
             frame = stream.receiver.next() => SubscribeEvent::Frame(frame?),
             () = session.ending() => SubscribeEvent::Ending,
             Ok(()) = high_watermark.changed(), if caught_up => SubscribeEvent::NewRecords,
-            Ok(()) = leadership.changed() => SubscribeEvent::Leadership,
+            Some(event) = serving.changed() => event,
             () = tokio::time::sleep(timeout.unwrap_or_default()), if timeout.is_some() => {
                 SubscribeEvent::Timeout
             }
@@ -205,14 +249,14 @@ impl SubscribeStream<'_> {
         let Self {
             session,
             stream,
-            leadership,
+            serving,
             ..
         } = self;
         let event = tokio::select! {
             biased;
             frame = stream.receiver.next() => Some(SubscribeEvent::Frame(frame?)),
             () = session.ending() => Some(SubscribeEvent::Ending),
-            Ok(()) = leadership.changed() => Some(SubscribeEvent::Leadership),
+            Some(event) = serving.changed() => Some(event),
             () = tokio::task::yield_now() => None,
         };
         Ok(event)
@@ -260,8 +304,11 @@ impl SubscribeStream<'_> {
                 "closed by the subscriber",
             ))),
             SubscribeEvent::Ending => Ok(Some(self.session.expiry_reason())),
-            SubscribeEvent::Leadership => {
-                let now = *self.leadership.borrow_and_update();
+            SubscribeEvent::FollowerChecked { passed } => {
+                let serves = passed && self.partition.followers_may_serve();
+                Ok((!serves).then(|| not_current(&self.partition)))
+            }
+            SubscribeEvent::Leadership(now) => {
                 let lost = !now.ready;
                 Ok(lost.then(|| open::not_serving(&self.session, &self.partition, now)))
             }
@@ -414,6 +461,8 @@ impl SubscribeStream<'_> {
         let partition = &self.partition;
         let service = self.session.service();
         partition.meter().delivered.add(page.records, page.bytes);
+        self.role
+            .count_delivered(&self.session, partition, page.bytes);
         self.guard.handle_sent(sent.next, sent.appended_micros);
         if !self.cursor.had_caught_up() {
             return;

@@ -135,7 +135,7 @@ fn cluster_change(wanted: &ClusterChange) -> (String, String) {
     let to = match wanted.kind {
         ClusterChangeKind::FINALIZE => return (String::new(), String::new()),
         ClusterChangeKind::TRANSFER => broker,
-        ClusterChangeKind::MOVE => {
+        ClusterChangeKind::MOVE | ClusterChangeKind::FORCED_MOVE => {
             let brokers: Vec<_> = wanted.replicas.iter().map(ToString::to_string).collect();
             format!("brokers {}", brokers.join(","))
         }

@@ -10,6 +10,7 @@ mod quotas;
 mod running;
 mod spools;
 mod topics;
+mod zones;
 
 use std::sync::Arc;
 
@@ -173,6 +174,8 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::AnswerLeases(r, rpc) => rpc.reply(&groups::answer_leases(session, r).await?),
         R::InitProducer(r, rpc) => rpc.reply(&cluster::init_producer(session, r).await?),
         R::ClusterStatus(r, rpc) => rpc.reply(&cluster::status(session, r).await),
+        R::ListZones(r, rpc) => rpc.reply(&at.metadata.zones(*r).await?),
+        R::FindReplica(r, rpc) => rpc.reply(&zones::find_replica(session, r).await?),
         R::ClusterChange(r, rpc) => rpc.reply(&cluster::change(at, r).await?),
         R::DebugReport(r, rpc) => rpc.reply(&cluster::debug_report(session, *r).await?),
         R::ClusterHistory(r, rpc) => rpc.reply(&cluster::history(session, r)),

@@ -92,6 +92,11 @@ impl SessionMetrics {
             .increment();
     }
 
+    /// Counts bytes of records that were sent by a follower.
+    pub(crate) fn handle_follower_delivery(&self, bytes: u64) {
+        self.metrics.follower_deliver_bytes.add(bytes);
+    }
+
     /// Counts a stream that a client opened.
     pub(crate) fn handle_stream(&self, stream: StreamType) {
         let name = match stream {
@@ -104,6 +109,7 @@ impl SessionMetrics {
             StreamType::NEWEST => "newest",
             StreamType::COPY => "copy",
             StreamType::COPY_STATE => "copy_state",
+            StreamType::FOLLOWER => "follower",
             StreamType::ADMIN => "admin",
             // A number that a client chooses must not become a label.
             _ => "unknown",

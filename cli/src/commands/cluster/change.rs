@@ -4,7 +4,9 @@ use quorate::{BrokerId, ChangeCluster, Client, PartitionId};
 use serde::Serialize;
 
 use crate::client::settings::{PrivateKey, Settings, Target};
+use crate::commands::cluster::drain_zone;
 use crate::failure::{Exit, Failure};
+use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
 use crate::process::runtime;
@@ -29,6 +31,19 @@ pub(crate) struct Options {
 pub(crate) struct BrokerArguments {
     /// Id or name of the broker
     broker: String,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// A broker, or all brokers of a zone.
+#[derive(Debug, clap::Args)]
+pub(crate) struct BrokerOrZone {
+    /// Id or name of the broker
+    #[arg(required_unless_present = "zone")]
+    broker: Option<String>,
+    /// All brokers of this zone instead of one
+    #[arg(long, value_name = "NAME", value_parser = values::zone, conflicts_with = "broker")]
+    zone: Option<String>,
     #[command(flatten)]
     options: Options,
 }
@@ -71,6 +86,9 @@ pub(crate) struct Move {
     /// Ids or names of the brokers for the replicas, the preferred leader first
     #[arg(required = true, value_delimiter = ',', value_name = "BROKER,..")]
     brokers: Vec<String>,
+    /// Move it even if one zone then has too many of its replicas
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -85,8 +103,8 @@ pub(crate) struct Finalize {
 /// A change of the cluster.
 #[derive(Debug)]
 pub(super) enum Change {
-    Drain(BrokerArguments),
-    Undrain(BrokerArguments),
+    Drain(BrokerOrZone),
+    Undrain(BrokerOrZone),
     Add(Add),
     Remove(BrokerArguments),
     Replace(BrokerArguments),
@@ -119,27 +137,34 @@ pub(super) fn run(change: Change, invocation: &Invocation) -> Result<Exit, Failu
 async fn make(change: &Change, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
     let dry_run = change.options().dry_run;
     let work = async |client: &Client| {
+        if let Change::Drain(of) | Change::Undrain(of) = change
+            && let Some(zone) = &of.zone
+        {
+            let drains = matches!(change, Change::Drain(_));
+            return drain_zone::change(&client.admin(), zone, drains, dry_run).await;
+        }
         let mut request = change.request(client).await?;
         if dry_run {
             request = request.dry_run();
         }
-        Ok(request.await?)
+        let done = request.await?;
+        Ok((done.changed, done.detail))
     };
-    let done = settings.with_client(work).await?;
+    let (changed, detail) = settings.with_client(work).await?;
     if output.is_json() {
         output.object(&ChangeOutput {
             ok: true,
-            changed: done.changed && !dry_run,
-            detail: done.detail,
+            changed: changed && !dry_run,
+            detail,
         })?;
         return Ok(Exit::Done);
     }
-    let what = match (done.changed, dry_run) {
+    let what = match (changed, dry_run) {
         (true, false) => "done",
         (true, true) => "would be done",
         (false, _) => "nothing to change",
     };
-    match done.detail.as_str() {
+    match detail.as_str() {
         "" => output.line(what)?,
         detail => output.line(format_args!("{what}: {detail}"))?,
     }
@@ -149,9 +174,8 @@ async fn make(change: &Change, settings: &Settings, output: &Output) -> Result<E
 impl Change {
     fn options(&self) -> &Options {
         match self {
-            Self::Drain(of) | Self::Undrain(of) | Self::Remove(of) | Self::Replace(of) => {
-                &of.options
-            }
+            Self::Drain(of) | Self::Undrain(of) => &of.options,
+            Self::Remove(of) | Self::Replace(of) => &of.options,
             Self::Add(add) => &add.options,
             Self::Transfer(transfer) => &transfer.options,
             Self::Move(moving) => &moving.options,
@@ -178,8 +202,12 @@ impl Change {
         let admin = client.admin();
         let find = async |named: &str| find(client, named).await;
         Ok(match self {
-            Self::Drain(of) => admin.drain_broker(find(&of.broker).await?),
-            Self::Undrain(of) => admin.undrain_broker(find(&of.broker).await?),
+            Self::Drain(of) => {
+                admin.drain_broker(find(of.broker.as_deref().unwrap_or_default()).await?)
+            }
+            Self::Undrain(of) => {
+                admin.undrain_broker(find(of.broker.as_deref().unwrap_or_default()).await?)
+            }
             Self::Remove(of) => admin.remove_broker(find(&of.broker).await?),
             Self::Replace(of) => admin.replace_broker(find(&of.broker).await?),
             Self::Add(add) => {
@@ -200,7 +228,8 @@ impl Change {
                     brokers.push(find(named).await?);
                 }
                 let partition = PartitionId::new(moving.partition);
-                admin.move_partition(&moving.topic, partition, brokers)
+                let change = admin.move_partition(&moving.topic, partition, brokers);
+                if moving.force { change.force() } else { change }
             }
             Self::Finalize(_) => admin.finalize(),
         })

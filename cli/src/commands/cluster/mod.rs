@@ -2,6 +2,7 @@
 
 mod change;
 mod create;
+mod drain_zone;
 mod history;
 mod init;
 mod rejoin;
@@ -27,10 +28,10 @@ pub(crate) enum Command {
     Status(status::Arguments),
     /// Show recent changes to topics, brokers, access rules and certificates, with their authors
     History(history::Arguments),
-    /// Transfer all leaderships away from a broker until `undrain`
-    Drain(change::BrokerArguments),
-    /// Let a drained broker lead partitions again
-    Undrain(change::BrokerArguments),
+    /// Transfer all leaderships away from a broker or a zone until `undrain`
+    Drain(change::BrokerOrZone),
+    /// Let a drained broker or zone lead partitions again
+    Undrain(change::BrokerOrZone),
     /// Add a new broker to the cluster
     Add(change::Add),
     /// Move all replicas away from a broker and remove it from the cluster

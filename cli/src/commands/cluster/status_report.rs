@@ -1,6 +1,6 @@
 //! Prints the status of a cluster: tables, or one JSON object.
 
-use quorate_json::{ClusterView, LagView, MetadataView, PartitionCountsView};
+use quorate_json::{LagView, MetadataView, PartitionCountsView, ZoneView, ZonedClusterView};
 use quorate_protocol::quantity::rounded_size;
 
 use crate::commands::acl::OpenCluster;
@@ -10,7 +10,7 @@ use crate::output::{Output, encoding};
 /// The status of a cluster.
 #[derive(Debug)]
 pub(super) struct StatusReport {
-    pub(super) cluster: ClusterView,
+    pub(super) cluster: ZonedClusterView,
     /// All brokers run a new version, but the cluster still has the feature level of the earlier one.
     pub(super) upgraded: bool,
     pub(super) open: Option<OpenCluster>,
@@ -19,23 +19,29 @@ pub(super) struct StatusReport {
 impl StatusReport {
     /// Whether some partition has no leader.
     pub(super) fn is_down(&self) -> bool {
-        self.cluster.health == "down"
+        self.cluster.status.health == "down"
     }
 
     pub(super) fn show(&self, output: &Output) -> Result<(), Failure> {
         if output.is_json() {
             return output.object(&self.cluster);
         }
-        let MetadataView { leader, term, .. } = &self.cluster.metadata;
+        let MetadataView { leader, term, .. } = &self.cluster.status.metadata;
         output.line(format_args!(
             "cluster `{}`: {}, metadata led by {} in term {term}",
-            self.cluster.cluster,
-            self.cluster.health,
+            self.cluster.status.cluster,
+            self.cluster.status.health,
             one(*leader),
         ))?;
         self.show_brokers(output)?;
+        if self.cluster.survives_zone_loss == Some(true) {
+            output.line("survives the loss of any zone")?;
+        }
+        for line in self.cluster.zones.iter().filter_map(majorities) {
+            output.line(line)?;
+        }
         self.show_partitions(output)?;
-        for alarm in &self.cluster.alarms {
+        for alarm in &self.cluster.status.alarms {
             output.line(format_args!("alarm {}: {}", alarm.code, alarm.text))?;
         }
         if let Some(OpenCluster { message, help }) = &self.open {
@@ -50,11 +56,15 @@ impl StatusReport {
     }
 
     fn show_brokers(&self, output: &Output) -> Result<(), Failure> {
-        let head = [
+        let mut head = vec![
             "BROKER", "NAME", "STATE", "CLIENT", "PEER", "LEADS", "HOLDS", "CLOCK", "FREE", "UP",
         ];
-        let rows = self.cluster.brokers.iter().map(|broker| {
-            vec![
+        // The column comes last, so that the others have the same positions in every cluster.
+        let has_zones = !self.cluster.zones.is_empty();
+        head.extend(has_zones.then_some("ZONE"));
+        let rows = self.cluster.status.brokers.iter().map(|zoned| {
+            let broker = &zoned.status;
+            let mut row = vec![
                 broker.id.to_string(),
                 broker.name.clone(),
                 broker.state.to_owned(),
@@ -65,7 +75,9 @@ impl StatusReport {
                 format!("{:+}us ±{}", broker.clock_offset_us, broker.clock_error_us),
                 rounded_size(broker.disk_free_bytes),
                 time(broker.uptime_s),
-            ]
+            ];
+            row.extend(has_zones.then(|| zoned.zone.as_deref().unwrap_or("-").to_owned()));
+            row
         });
         output.table(&head, rows.collect())
     }
@@ -75,12 +87,12 @@ impl StatusReport {
             total,
             leaderless,
             under_replicated,
-        } = &self.cluster.partitions;
+        } = &self.cluster.status.partitions;
         output.line(format_args!(
             "{}, {leaderless} without a leader, {under_replicated} under-replicated",
             encoding::counted(*total, "partition"),
         ))?;
-        if self.cluster.partition_list.is_empty() {
+        if self.cluster.status.partition_list.is_empty() {
             return Ok(());
         }
         let head = [
@@ -92,7 +104,7 @@ impl StatusReport {
             "LAG",
             "HIGH WATERMARK",
         ];
-        let rows = self.cluster.partition_list.iter().map(|partition| {
+        let rows = self.cluster.status.partition_list.iter().map(|partition| {
             vec![
                 format!("{}/{}", partition.topic, partition.partition),
                 one(partition.leader),
@@ -105,6 +117,21 @@ impl StatusReport {
         });
         output.table(&head, rows.collect())
     }
+}
+
+/// What has no majority without a zone, if anything.
+fn majorities(zone: &ZoneView) -> Option<String> {
+    let partitions = encoding::counted(zone.partition_majorities, "partition");
+    let what = match (zone.partition_majorities, zone.metadata_majority) {
+        (0, false) => return None,
+        (0, true) => "the metadata".to_owned(),
+        (_, false) => partitions,
+        (_, true) => format!("{partitions} and of the metadata"),
+    };
+    Some(match &zone.name {
+        Some(name) => format!("zone {name} has a majority of {what}"),
+        None => format!("the brokers without a zone have a majority of {what}"),
+    })
 }
 
 fn one(broker: Option<u16>) -> String {

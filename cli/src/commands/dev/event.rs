@@ -77,6 +77,7 @@ pub(super) enum DevEvent<'a> {
 pub(super) struct BrokerLine {
     id: u16,
     name: String,
+    zone: Option<String>,
     pid: u32,
     client: String,
     peer: String,
@@ -231,7 +232,11 @@ impl<'a> EventPrinter<'a> {
             let name = broker.name();
             let address = broker.client_address();
             let pid = broker.pid().unwrap_or_default();
-            self.print(&format!("  {name}  {address}  process {pid}"))?;
+            let zone = layout.ports().zone(broker.id());
+            let zone = zone
+                .map(|zone| format!("  zone {zone}"))
+                .unwrap_or_default();
+            self.print(&format!("  {name}  {address}  process {pid}{zone}"))?;
         }
         self.print(&format!("  context   {context}, selected"))?;
         self.print(&format!("  data      {}, {kept}", layout.root().display()))?;
@@ -281,6 +286,7 @@ fn ready<'a>(
     let line = |broker: &BrokerProcess| BrokerLine {
         id: broker.id(),
         name: broker.name(),
+        zone: layout.ports().zone(broker.id()),
         pid: broker.pid().unwrap_or_default(),
         client: broker.client_address(),
         peer: broker.peer_address(),

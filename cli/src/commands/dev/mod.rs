@@ -34,9 +34,12 @@ pub(crate) struct Arguments {
     /// Create and select a context of this name [default: dev]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
-    /// Number of brokers: 1, 3 or 5 [default: 3, or as many as --data has]
+    /// Number of brokers, from 1 to 9 [default: 3, or as many as --data has]
     #[arg(long, value_name = "N")]
     nodes: Option<u16>,
+    /// Put the brokers into this many zones by turns: a, b, c and so on; 0 = no zones [default: 0, or as in --data]
+    #[arg(long, value_name = "N")]
+    zones: Option<u16>,
     /// Client port of the first broker. Its peer port is 1 higher; the ports of each further broker are 10 higher. 0 =
     /// free ports [default: 4747, or as in --data]
     #[arg(long, value_name = "PORT")]
@@ -77,6 +80,7 @@ async fn develop(
     let mut stop = Stop::listen()?;
     let options = ClusterOptions {
         nodes: arguments.nodes,
+        zones: arguments.zones,
         base_port: arguments.base_port,
         gateways: true,
     };

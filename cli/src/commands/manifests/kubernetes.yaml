@@ -80,7 +80,7 @@ spec:
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: @UNSATISFIABLE@
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: quorate
@@ -105,6 +105,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - name: QUORATE_NODE__NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+@ZONE_VARIABLE@
             - name: QUORATE_LISTENERS__ADVERTISE_CLIENT
               value: $(QUORATE_NODE__NAME).@NAME@.@NAMESPACE@.svc:4747
             - name: QUORATE_LISTENERS__ADVERTISE_PEER

@@ -28,6 +28,11 @@ const RESERVED: [&str; 9] = [
     "authority.",
     "gateway.listen",
 ];
+/// The variable of a pod for `--zones`.
+const ZONE_VARIABLE: &str = r#"            # Kubernetes 1.35 and later copy this label from the node. Without it, the broker has no zone.
+            - name: QUORATE_NODE__ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+"#;
 /// The most brokers that the cluster metadata allows.
 const BROKERS_MAX: u16 = 64;
 
@@ -60,6 +65,10 @@ pub(crate) struct Arguments {
     /// allowed [default: every client may do everything]
     #[arg(long)]
     closed: bool,
+    /// Require an even spread of the pods over the zones, and give each broker the zone in its pod's label
+    /// topology.kubernetes.io/zone
+    #[arg(long)]
+    zones: bool,
 }
 
 /// Runs a subcommand of `manifests`.
@@ -96,7 +105,8 @@ fn settings(arguments: &Arguments, overrides: &[(String, String)]) -> Result<Set
         .map(|(key, value)| (key.into(), value.into()))
         .collect();
     for (key, value) in overrides {
-        if own.contains_key(key) || RESERVED.iter().any(|start| key.starts_with(start)) {
+        let is_zone = arguments.zones && key == "node.zone";
+        if is_zone || own.contains_key(key) || RESERVED.iter().any(|start| key.starts_with(start)) {
             let message = format!("--set cannot change `{key}`: the manifests set it");
             return Err(Failure::usage(message).with_help(
                 "leave it out, or edit the printed manifests with all that depends on it",
@@ -154,6 +164,10 @@ fn configuration(arguments: &Arguments, settings: &Settings) -> String {
 }
 
 fn kubernetes(arguments: &Arguments, settings: &Settings, grace: Duration) -> String {
+    let (unsatisfiable, zone_variable) = match arguments.zones {
+        true => ("DoNotSchedule", ZONE_VARIABLE),
+        false => ("ScheduleAnyway", ""),
+    };
     // The last two values may themselves contain placeholders, so they are substituted last.
     let values = [
         ("@NAME@", arguments.name.as_str()),
@@ -161,6 +175,8 @@ fn kubernetes(arguments: &Arguments, settings: &Settings, grace: Duration) -> St
         ("@BROKERS@", &arguments.brokers.to_string()),
         ("@STORAGE@", &arguments.storage),
         ("@GRACE_SECONDS@", &grace.as_secs().to_string()),
+        ("@UNSATISFIABLE@", unsatisfiable),
+        ("@ZONE_VARIABLE@\n", zone_variable),
         ("@IMAGE@", &arguments.image),
         ("@CONFIGURATION@", &configuration(arguments, settings)),
     ];
@@ -226,6 +242,7 @@ mod tests {
             storage: "1Ti".to_owned(),
             image: "quorate:1".to_owned(),
             closed: false,
+            zones: false,
         };
         let settings = settings(&arguments, &[]).unwrap();
         let text = kubernetes(&arguments, &settings, GRACE_MARGIN);
@@ -235,6 +252,14 @@ mod tests {
         );
         assert_eq!(text.matches("[[peers]]").count(), 5);
         assert!(text.contains("addr = \"prod-5.prod.messaging.svc:4748\""));
+        assert!(text.contains("ScheduleAnyway") && !text.contains("NODE__ZONE"));
+        let arguments = Arguments {
+            zones: true,
+            ..arguments
+        };
+        let text = kubernetes(&arguments, &settings, GRACE_MARGIN);
+        assert!(text.contains("DoNotSchedule") && text.contains("- name: QUORATE_NODE__ZONE\n"));
+        assert!(super::settings(&arguments, &[("node.zone".into(), "a".into())]).is_err());
     }
 
     #[test]

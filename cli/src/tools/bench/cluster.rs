@@ -35,6 +35,7 @@ impl BenchCluster {
     ) -> Result<Self, Failure> {
         let options = ClusterOptions {
             nodes: Some(nodes),
+            zones: None,
             base_port: Some(0),
             gateways: false,
         };

@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
     target: Target,
     #[command(flatten)]
     private_key: PrivateKey,
-    /// Start 1, 3 or 5 temporary brokers on this machine for the run [default: use the cluster of the context]
+    /// Start 1 to 9 temporary brokers on this machine for the run [default: use the cluster of the context]
     #[arg(long, value_name = "N", conflicts_with_all = ["servers", "context"])]
     nodes: Option<u16>,
     /// Number of load generator processes; they share the producers and consumers

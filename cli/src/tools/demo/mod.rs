@@ -21,6 +21,7 @@ use crate::tools::step_reporter::StepReporter;
 
 const CLUSTER: ClusterOptions = ClusterOptions {
     nodes: Some(3),
+    zones: None,
     base_port: Some(0),
     gateways: false,
 };

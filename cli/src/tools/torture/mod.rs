@@ -55,8 +55,15 @@ pub(crate) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
 async fn test(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let mut stop = Stop::listen()?;
     let seed = arguments.seed.unwrap_or_else(random::fresh_seed);
+    if ![1, 3, 5].contains(&arguments.brokers) {
+        return Err(Failure::usage(format!(
+            "--brokers {} is not 1, 3 or 5",
+            arguments.brokers
+        )));
+    }
     let options = ClusterOptions {
         nodes: Some(arguments.brokers),
+        zones: None,
         base_port: Some(0),
         gateways: false,
     };

@@ -289,6 +289,7 @@ mod tests {
     async fn proxies_relay_packets_until_the_link_is_blocked() {
         let options = crate::local::ClusterOptions {
             nodes: Some(3),
+            zones: None,
             base_port: Some(0),
             gateways: false,
         };

@@ -16,7 +16,7 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("AlteredView", "AlteredTopic"),
     ("AsideView", "AsideRecords"),
     ("ClusterSummary", "SimpleHealth"),
-    ("ClusterView", "Cluster"),
+    ("ZonedClusterView", "Cluster"),
     ("ConfiguredGroupView", "ConfiguredGroup"),
     ("CreatedView", "CreatedTopic"),
     ("Deleted", "DeletedTopic"),
