@@ -88,7 +88,7 @@ impl BrokerHost {
         network: &Arc<Network>,
         identity: &Identity,
         files: &Files<'_>,
-        initial: u16,
+        (initial, zone): (u16, &str),
     ) -> Self {
         let host = Host::new(&name(id), u8::try_from(id).unwrap(), network);
         let initial: Vec<_> = (1..=initial).collect();
@@ -96,8 +96,8 @@ impl BrokerHost {
         Self {
             disk: Disk::new(seed, id),
             clock: HostClock::default(),
-            config: config((id, &host), identity, files, &initial),
-            joining: config((id, &host), identity, files, &others),
+            config: config((id, &host), identity, files, &initial, zone),
+            joining: config((id, &host), identity, files, &others, zone),
             host,
             network: Arc::clone(network),
             control: Arc::default(),
@@ -226,6 +226,7 @@ fn config(
     identity: &Identity,
     files: &Files<'_>,
     initial: &[u16],
+    zone: &str,
 ) -> Config {
     let mut peers = String::new();
     for peer in initial {
@@ -241,6 +242,7 @@ fn config(
         ("node.id", id.to_string()),
         ("node.name", host.name.clone()),
         ("node.cluster", CLUSTER.to_owned()),
+        ("node.zone", zone.to_owned()),
         ("node.data_dir", DATA.to_owned()),
         // A lost disk takes this directory too, as on Kubernetes.
         ("node.state_dir", DATA.to_owned()),

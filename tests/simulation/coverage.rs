@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 /// The name of the event, and a phrase of its log line.
-const EVENTS: [(&str, &str); 12] = [
+const EVENTS: [(&str, &str); 13] = [
     ("journal-replayed", "restored entries from the journal"),
     ("torn-write-cut", "a torn write was cut off"),
     (
@@ -19,6 +19,7 @@ const EVENTS: [(&str, &str); 12] = [
         "metadata-members-changed",
         "changing the members of the metadata group",
     ),
+    ("follower-behind", "its subscribers continue at the leader"),
     ("volume-failed", "the volume failed"),
     ("log-compacted", "compacted a log"),
     ("write-without-room", "writes wait for space"),

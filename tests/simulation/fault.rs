@@ -24,6 +24,8 @@ pub(crate) enum Fault {
     KillClient,
     /// An application reaches no broker for a while. It has its own times: see [`crate::client_cuts`].
     CutOffClient,
+    /// All brokers of a zone are killed or paused. It has its own times: see [`crate::zones`].
+    ZoneOutage,
     /// A broker is cut off from all brokers and clients.
     Isolate,
     /// The network between two brokers is cut in one direction.
@@ -70,7 +72,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Self; 30] = [
+    pub(crate) const ALL: [Self; 31] = [
         Self::Kill,
         Self::KillAll,
         Self::PowerCut,
@@ -80,6 +82,7 @@ impl Fault {
         Self::PauseClient,
         Self::KillClient,
         Self::CutOffClient,
+        Self::ZoneOutage,
         Self::Isolate,
         Self::CutOneWay,
         Self::CutPair,

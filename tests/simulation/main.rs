@@ -54,6 +54,7 @@ mod trace;
 mod turn;
 mod workload;
 mod world;
+mod zones;
 
 use std::process::ExitCode;
 

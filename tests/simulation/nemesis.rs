@@ -14,6 +14,7 @@ use crate::network::DatagramFaults;
 use crate::random::Random;
 use crate::workload::Plan;
 use crate::world::World;
+use crate::zones::ZoneOutages;
 use crate::{clock, trace};
 
 /// The fault injector.
@@ -27,6 +28,7 @@ pub(crate) struct Nemesis {
     /// Whether records are flushed before they are acknowledged.
     flushed: bool,
     clients: ClientCuts,
+    zones: ZoneOutages,
     /// When all links are restored.
     cut_until: Option<Duration>,
     /// When the links between brokers are restored, if that is earlier.
@@ -49,7 +51,7 @@ impl Nemesis {
         let mut random = Random::new(plan.seed, "nemesis");
         let share = random.pick(&[0, 1_500, 4_000, 4_000, 10_000]);
         let mut kinds: Vec<_> = Fault::ALL.into_iter().collect();
-        kinds.retain(|kind| *kind != Fault::CutOffClient);
+        kinds.retain(|kind| ![Fault::CutOffClient, Fault::ZoneOutage].contains(kind));
         kinds.retain(|kind| random.chance(share) && kind.spares_receipts(plan));
         Self {
             next: match kinds.is_empty() {
@@ -59,6 +61,7 @@ impl Nemesis {
             fragile: usize::from(random.chance(5_000)),
             flushed: plan.flushed,
             clients: ClientCuts::new(plan.seed, !kinds.is_empty()),
+            zones: ZoneOutages::new(plan, !kinds.is_empty()),
             random,
             kinds,
             cut_until: None,
@@ -108,6 +111,9 @@ impl Nemesis {
         if self.clients.act(world) {
             *self.done.entry(Fault::CutOffClient).or_default() += 1;
         }
+        if self.zones.act(world) {
+            *self.done.entry(Fault::ZoneOutage).or_default() += 1;
+        }
         if now < self.next {
             return;
         }
@@ -142,7 +148,7 @@ impl Nemesis {
             .values()
             .chain(links)
             .chain(&self.stale_until);
-        let next = self.next.min(self.clients.next());
+        let next = self.next.min(self.clients.next()).min(self.zones.next());
         ends.copied().fold(next, Duration::min)
     }
 
@@ -177,7 +183,7 @@ impl Nemesis {
             Fault::Pause | Fault::PauseClient | Fault::KillClient => {
                 Some(self.disturb_process(fault, at, world))
             }
-            Fault::CutOffClient => None,
+            Fault::CutOffClient | Fault::ZoneOutage => None,
             Fault::Isolate
             | Fault::CutOneWay
             | Fault::CutPair

@@ -6,6 +6,7 @@
 mod groups;
 mod spools;
 mod tested;
+mod zones;
 
 use std::fs;
 use std::path::Path;
@@ -316,7 +317,10 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Planted> {
 
 /// The bugs that simulated histories detect.
 pub(crate) fn simulated() -> impl Iterator<Item = &'static Planted> {
-    CORE.iter().chain(groups::ALL).chain(spools::ALL)
+    CORE.iter()
+        .chain(groups::ALL)
+        .chain(spools::ALL)
+        .chain(zones::ALL)
 }
 
 /// The function that the edits call; it is added to the crate on which all others depend.

@@ -27,7 +27,7 @@ use crate::workload::{Plan, Shared, TOPIC};
 use crate::world::World;
 use crate::{
     clock, copies, counters, coverage, large_topic, members, merged, spools, tombstones, trace,
-    workload,
+    workload, zones,
 };
 
 /// Limit for the first start of a cluster, and for the creation of its first topic.
@@ -117,10 +117,11 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
     if let Some(scenario) = options.scenario {
         // Scenarios stop brokers themselves, so the random parts of the plan are fixed.
         (plan.replicas, plan.spares, plan.tasks, plan.flushed) = (3, 0, &[], true);
+        plan.zones = 0;
         (scenario.prepare)(&mut plan);
     }
     trace::log("plan", &format!("{plan:?}"));
-    let hosts = (plan.brokers, plan.spares);
+    let hosts = (plan.brokers, plan.spares, plan.zones);
     let mut run = Run {
         world: World::new(options.seed, dir, hosts, CLIENTS),
         nemesis: Nemesis::new(&plan),
@@ -243,6 +244,9 @@ impl Run {
         )?;
         let plan = self.plan.clone();
         let made = self.world.clients[PROBING].host.spawn(async move {
+            if plan.zones > 0 {
+                zones::wait_for_zones(&client).await;
+            }
             loop {
                 let topic = client
                     .admin()
@@ -359,7 +363,11 @@ impl Run {
             let client = connecting.connect().await;
             let replacing = machines.clone().replace_lost_brokers(client.clone());
             let operating = async {
-                Operator::new(client, shared, machines, done).work().await;
+                let watching = zones::watch(client.clone(), shared.clone());
+                tokio::join!(
+                    Operator::new(client, shared, machines, done).work(),
+                    watching
+                );
                 *finishing.lock() = Some(());
             };
             tokio::join!(replacing, operating)
@@ -536,6 +544,13 @@ impl Run {
         let checking = spools::check(client.clone(), self.shared.clone()?);
         let checked = self.world.clients[PROBING].host.spawn(checking);
         self.expect("E2 the topic of the spool cannot be read", CALM, &checked)?;
+        let checking = zones::check(client.clone(), self.shared.clone()?);
+        let checked = self.world.clients[PROBING].host.spawn(checking);
+        self.expect(
+            "Z1 one zone keeps too many voters of the metadata",
+            CALM,
+            &checked,
+        )?;
         self.compare_orders(client)
     }
 

@@ -44,6 +44,8 @@ pub(crate) struct Plan {
     pub(crate) brokers: u16,
     /// The number of spare machines, for brokers that are added later.
     pub(crate) spares: u16,
+    /// The number of zones; 0: brokers and clients have none.
+    pub(crate) zones: usize,
     pub(crate) partitions: u32,
     pub(crate) producers: u32,
     /// The maximum number of messages of a producer without a receipt.
@@ -71,6 +73,7 @@ impl Plan {
             seed,
             brokers,
             spares: 0,
+            zones: crate::zones::draw(seed),
             partitions: random.pick(&[1, 1, 2, 3]),
             producers: random.pick(&[2, 3, 4]),
             window: random.pick(&[1, 8, 64]),

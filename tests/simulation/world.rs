@@ -15,6 +15,7 @@ use crate::clock::TICK;
 use crate::host::{Host, Slot};
 use crate::machines::{Machines, Order};
 use crate::network::Network;
+use crate::zones::zone_of;
 use crate::{clock, trace};
 
 /// The pause before a broker that exited by itself is started again.
@@ -57,6 +58,7 @@ pub(crate) struct ClientHost {
     identity: Identity,
     authority: PathBuf,
     servers: String,
+    zone: &'static str,
 }
 
 impl ClientHost {
@@ -69,6 +71,7 @@ impl ClientHost {
             authority: self.authority.clone(),
             servers: self.servers.clone(),
             name: self.host.name.clone(),
+            zone: self.zone,
         }
     }
 }
@@ -81,6 +84,7 @@ pub(crate) struct Connecting {
     authority: PathBuf,
     servers: String,
     name: String,
+    zone: &'static str,
 }
 
 impl Connecting {
@@ -93,6 +97,7 @@ impl Connecting {
                 .cert_file(&self.identity.certificate)
                 .key_file(&self.identity.key)
                 .client_id(&self.name)
+                .set("client.zone", self.zone)
                 .environment(self.environment.clone());
             match client.await {
                 Ok(client) => return client,
@@ -105,7 +110,12 @@ impl Connecting {
 
 impl World {
     /// Creates the machines, without running processes.
-    pub(crate) fn new(seed: u64, dir: &Path, (brokers, spares): (u16, u16), clients: u8) -> Self {
+    pub(crate) fn new(
+        seed: u64,
+        dir: &Path,
+        (brokers, spares, zones): (u16, u16, usize),
+        clients: u8,
+    ) -> Self {
         fs::create_dir_all(dir).unwrap();
         let network = Network::new(seed);
         let mut authority = Authority::new(dir);
@@ -116,7 +126,13 @@ impl World {
         let broker = |id: u16| {
             let address = [10, 0, 0, u8::try_from(id).unwrap()];
             let identity = authority.issue("broker", &format!("broker-{id}"), address.into());
-            BrokerHost::new((id, seed), &network, &identity, &files, brokers)
+            BrokerHost::new(
+                (id, seed),
+                &network,
+                &identity,
+                &files,
+                (brokers, zone_of(usize::from(id) - 1, zones)),
+            )
         };
         let initial = usize::from(brokers);
         let brokers: Vec<_> = (1..=brokers + spares).map(broker).collect();
@@ -129,6 +145,12 @@ impl World {
                 identity: authority.issue("admin", &name, host.address),
                 authority: authority.file(),
                 servers: servers.clone(),
+                // The probe and the operator read from leaders, so that the final checks compare followers with them.
+                zone: if number < 2 {
+                    zone_of(number.into(), zones)
+                } else {
+                    ""
+                },
                 host,
             }
         };
