@@ -37,6 +37,8 @@ struct IdRequests {
     running: bool,
     /// The last step has failed. Work resumes with [`IdFiles::retry`].
     failed: bool,
+    /// The last step has failed because the volume is full.
+    lacks_space: bool,
     /// What is wrong with the files, if they could not be opened.
     damage: Option<OpenError>,
     on_change: Option<Arc<dyn Fn() + Send + Sync>>,
@@ -122,7 +124,13 @@ impl IdFiles {
         Arc::clone(&self.requests.lock().tables)
     }
 
-    /// Sets what is called, on any thread, when [`Self::tables`] has changed.
+    /// Whether the last attempt to write has found the volume full.
+    #[must_use]
+    pub fn lacks_space(&self) -> bool {
+        self.requests.lock().lacks_space
+    }
+
+    /// Sets what is called, on any thread, when [`Self::tables`] or [`Self::lacks_space`] has changed.
     pub fn on_change(&self, call: Arc<dyn Fn() + Send + Sync>) {
         self.requests.lock().on_change = Some(call);
     }
@@ -225,7 +233,10 @@ impl IdFiles {
         {
             requests.damage = Some(OpenError::damaged(path, *position, why));
         }
-        let changed = !Arc::ptr_eq(&before, &requests.tables);
+        let lacks_space =
+            matches!(&stepped, Err(PassError::Temporary { source, .. }) if is_full(source));
+        let changed = std::mem::replace(&mut requests.lacks_space, lacks_space) != lacks_space
+            || !Arc::ptr_eq(&before, &requests.tables);
         let call = requests.on_change.clone().filter(|_| changed);
         drop(requests);
         if let Some(call) = call {

@@ -19,6 +19,9 @@ use crate::partition::dedup::window::IdWindow;
 pub(crate) const TABLE_IDS_DEFAULT: usize = 65_536;
 /// With the ids of so many tables in memory, the replica waits for the disk.
 const BACKLOG_TABLES: usize = 4;
+/// A full disk is not waited for, since the entries that free space must be applied. The replica then holds up to so many
+/// ids in memory, and only after that removes old tables to get space.
+pub(crate) const FULL_DISK_IDS_MAX: usize = 1 << 20;
 
 /// The ids of a batch that are in files: the index of each in the batch, and the position of its first copy.
 type Found = Result<Vec<(u32, IdPosition)>, Arc<ReadError>>;
@@ -149,6 +152,9 @@ impl FiledIds {
     fn has_room(&self, ids: usize) -> bool {
         match &self.files {
             Some((files, _)) if self.adding.is_some() && ids >= self.backlog() => {
+                if ids < FULL_DISK_IDS_MAX {
+                    return files.lacks_space();
+                }
                 files.hurry();
                 false
             }

@@ -17,6 +17,8 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use quorate_protocol::{HybridTime, LogIndex, MessageId, ProducerId, SpoolPosition};
 
+#[cfg(test)]
+pub(crate) use filed::FULL_DISK_IDS_MAX;
 pub(crate) use filed::{FiledIds, SharedIds, TABLE_IDS_DEFAULT};
 pub(crate) use fingerprint::BatchFingerprint;
 pub use limits::DEDUP_IDS_MAX;

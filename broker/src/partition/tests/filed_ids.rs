@@ -13,6 +13,7 @@ use quorate_storage::{
     Checkpoint, LogConfig, LogIdentity, OpenedLog, SimulatedStorage, Storage, create_log, open_log,
 };
 
+use crate::partition::dedup::FULL_DISK_IDS_MAX;
 use crate::partition::tests::pair::{Answer, Batch, Pair, machine, receipt, refusal, with_ids};
 use crate::partition::{Proposal, Reply};
 use crate::replication::StateMachine;
@@ -159,6 +160,40 @@ fn replica_waits_for_the_disk_with_four_tables_in_memory() {
     assert!(!leader.pair.machine.can_apply() && !leader.is_ready_for(&batch));
     leader.settle();
     assert!(receipt(&leader.publish(&[0])).duplicate);
+}
+
+#[test]
+fn full_disk_costs_no_id_until_the_memory_is_full_too() {
+    const BATCH_IDS: usize = 8_192;
+    let mut leader = FilingLeader::new(TopicSettings::default());
+    leader.publish(&[0, 1, 2, 3]);
+    leader.volume.limit_space(Some(0));
+    let mut fresh = 4..;
+    let mut add = |leader: &mut FilingLeader, count| {
+        let ids: Vec<_> = fresh.by_ref().take(count).collect();
+        let batch = leader.batch(&ids);
+        while !leader.is_ready_for(&batch) {
+            assert!(leader.volume.run_one());
+        }
+        leader.pair.publish(&batch);
+        leader.pair.commit_all();
+    };
+    add(&mut leader, BATCH_IDS - 1);
+    for _ in 1..FULL_DISK_IDS_MAX / BATCH_IDS {
+        add(&mut leader, BATCH_IDS);
+    }
+    leader.settle();
+    assert!(receipt(&leader.publish(&[0])).duplicate);
+    assert!(receipt(&leader.publish(&[4])).duplicate);
+    assert_eq!(leader.log.reader.ids().tables().count(), 4);
+
+    add(&mut leader, 1);
+    assert!(!leader.pair.machine.can_apply());
+    leader.volume.limit_space(Some(100));
+    while leader.volume.run_one() {}
+    let tables = leader.log.reader.ids().tables();
+    assert_eq!(tables.count(), 0);
+    assert_ne!(tables.cut(), HybridTime::default());
 }
 
 #[test]
