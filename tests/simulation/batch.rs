@@ -16,7 +16,7 @@ use crate::run::Options;
 use crate::{interpose, planted, run, trace};
 
 /// Unoptimised builds of the simulated programs need large stack frames.
-const STACK_BYTES: usize = 64 << 20;
+pub(crate) const STACK_BYTES: usize = 64 << 20;
 /// With this many seeds, every counted event must occur.
 const COVERING: u64 = 100;
 /// A seed that needs more CPU time than this is assumed to loop forever. Most need a few seconds.

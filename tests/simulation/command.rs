@@ -20,6 +20,7 @@ usage: cargo test --config tests/simulation/optimised.toml -p quorate-tests --te
   --scenario NAME replay a known failure instead of random faults
   --plant DIR  write a copy of the source with planted bugs, see planted.rs
   --hunt          in that copy: print how many seeds it takes to detect each bug, or those named by the words
+  --traffic N     print what the brokers of a cluster of N send to each other, without faults
   --aloud         print the logs of brokers, clients and fault injection
   --disasters     run all scenarios and the seeds that once violated a guarantee, each as a test
 Without --seed, --seeds, --scenario and --hunt it runs the tests whose names contain one of the words.";
@@ -39,6 +40,8 @@ pub(crate) enum Command {
     Batch(Batch),
     /// Simulate one seed.
     Seed(Options),
+    /// Count the traffic between this many brokers.
+    Traffic(u16),
     /// Write a copy of the source with planted bugs.
     Plant(PathBuf),
     /// Find out how many seeds it takes to detect these bugs.
@@ -81,6 +84,7 @@ impl Command {
                 "--trace" => trace = Some(PathBuf::from(value()?)),
                 "--scenario" => scenario = Some(disaster(value()?)?),
                 "--plant" => return Ok(Self::Plant(PathBuf::from(value()?))),
+                "--traffic" => return Ok(Self::Traffic(number(value()?)?)),
                 "--hunt" => hunts = true,
                 "--disasters" => {
                     words.extend(disasters::all().map(|one| one.name.to_owned()));

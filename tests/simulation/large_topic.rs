@@ -1,8 +1,8 @@
-//! A topic with so many partitions that the brokers need several election timeouts to open their replicas.
+//! Topics with many partitions: their first elections, and those after the loss of a broker.
 
 use std::time::Duration;
 
-use quorate::{Client, PartitionDescription};
+use quorate::{BrokerId, Client, PartitionDescription, PartitionHealth};
 
 use crate::run::PROBING;
 use crate::scenario::{Scenario, Step};
@@ -18,22 +18,45 @@ const FIRST_TERM: u64 = 2;
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
-    name: "large-topic",
-    times: 1,
-    steps: &[Step::Wait(2), Step::LargeTopic, Step::Served],
-    prepare: |_| {},
-}];
+/// Together they give each survivor more elections than it runs at a time, and the status more than one page.
+const MANY: [&str; 2] = ["many-1", "many-2"];
+const MANY_PARTITIONS: u32 = 900;
+/// The time after the loss of a broker at which the status is requested.
+const FAILOVER: Duration = Duration::from_secs(3);
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "many-elections",
+        times: 1,
+        steps: &[Step::Wait(2), Step::ManyElections, Step::Served],
+        prepare: |_| {},
+    },
+    Scenario {
+        name: "large-topic",
+        times: 1,
+        steps: &[Step::Wait(2), Step::LargeTopic, Step::Served],
+        prepare: |_| {},
+    },
+];
+
+/// Plays one of the two steps.
+pub(crate) fn check(step: Step, world: &mut World, client: Client) -> Result<(), String> {
+    match step {
+        Step::ManyElections => check_failover(world, client),
+        _ => check_creation(world, client),
+    }
+}
 
 /// Creates the topic, checks that each partition has elected its preferred leader first, and deletes it.
-pub(crate) fn check(world: &mut World, client: Client) -> Result<(), String> {
+fn check_creation(world: &mut World, client: Client) -> Result<(), String> {
     for (broker, pace) in world.brokers.iter().zip(PACES) {
         broker.disk.set_pace(pace);
     }
-    let leaders = world.clients[PROBING].host.spawn(first_leaders(client));
-    let leaders = world.wait(LIMIT, &leaders);
-    let leaders = leaders.ok_or("a large topic gets no leaders")?;
-    let leaders = leaders.map_err(|error| format!("a large topic fails: {error}"))?;
+    let leaders = run(
+        world,
+        "a large topic gets no leaders",
+        first_leaders(client),
+    )?;
     let is_as_planned =
         |one: &&PartitionDescription| one.leader == one.preferred && one.term.get() == FIRST_TERM;
     match leaders.len() - leaders.iter().filter(is_as_planned).count() {
@@ -55,5 +78,71 @@ async fn first_leaders(client: Client) -> quorate::Result<Vec<PartitionDescripti
             return Ok(partitions);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Kills broker 1, and checks that its partitions, and no others, have elected a leader.
+fn check_failover(world: &mut World, client: Client) -> Result<(), String> {
+    let killed = BrokerId::new(1);
+    let admin = client.admin();
+    let before = run(world, "many partitions do not settle", async move {
+        for topic in MANY {
+            admin
+                .create_topic(topic)
+                .partitions(MANY_PARTITIONS)
+                .await?;
+        }
+        let is_settled = |one: &PartitionHealth| {
+            one.in_sync.len() == 3 && one.leader.as_ref() == one.replicas.first()
+        };
+        wait_for_many(&admin, is_settled).await
+    })?;
+    Step::Kill(1).apply(world);
+    world.run_for(FAILOVER);
+    let admin = client.admin();
+    let asked = async move { wait_for_many(&admin, |_| true).await };
+    let after = run(world, "the survivors give no status", asked)?;
+    let is_wrong = |(old, new): &(&PartitionHealth, &PartitionHealth)| match old.leader {
+        Some(leader) if leader == killed => new.leader.is_none_or(|leader| leader == killed),
+        _ => new.term != old.term,
+    };
+    if let Some((old, new)) = before.iter().zip(&after).find(is_wrong) {
+        return Err(format!("after the loss of broker 1, {old:?} is {new:?}"));
+    }
+    Step::Start(1).apply(world);
+    run(world, "many partitions are not deleted", async move {
+        for topic in MANY {
+            client.admin().delete_topic(topic).await?;
+        }
+        Ok(())
+    })
+}
+
+fn run<T: Send + 'static>(
+    world: &mut World,
+    failure: &str,
+    task: impl Future<Output = quorate::Result<T>> + Send + 'static,
+) -> Result<T, String> {
+    let slot = world.clients[PROBING].host.spawn(task);
+    let result = world.wait(LIMIT, &slot).ok_or(failure)?;
+    result.map_err(|error| format!("{failure}: {error}"))
+}
+
+/// The partitions of the topics in `MANY`, as soon as the status lists each of them once and all fulfil a condition.
+async fn wait_for_many(
+    admin: &quorate::Admin,
+    holds: impl Fn(&PartitionHealth) -> bool,
+) -> quorate::Result<Vec<PartitionHealth>> {
+    loop {
+        let mut listed = admin.cluster_partitions().await?;
+        listed.retain(|one| MANY.contains(&one.topic.as_str()));
+        let names = listed
+            .iter()
+            .map(|one| (one.topic.as_str(), one.partition.get()));
+        let of_topic = |topic| (0..MANY_PARTITIONS).map(move |number| (topic, number));
+        if names.eq(MANY.into_iter().flat_map(of_topic)) && listed.iter().all(&holds) {
+            return Ok(listed);
+        }
+        tokio::time::sleep(POLL_INTERVAL * 5).await;
     }
 }

@@ -51,6 +51,7 @@ mod spools;
 mod tests;
 mod tombstones;
 mod trace;
+mod traffic;
 mod turn;
 mod workload;
 mod world;
@@ -70,6 +71,7 @@ fn main() -> ExitCode {
             true
         }
         Ok(Command::Hunt(batch, names)) => batch::hunt(&batch, &names),
+        Ok(Command::Traffic(brokers)) => traffic::count(brokers),
         Ok(Command::Seed(options)) => batch::run_here(options),
         Err(usage) => {
             eprintln!("{usage}");

@@ -48,6 +48,16 @@ pub(crate) struct DatagramCounts {
     pub(crate) cut: u64,
 }
 
+/// Datagrams and their bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Volume {
+    pub(crate) datagrams: u64,
+    pub(crate) bytes: u64,
+}
+
+/// What was sent over each link: from, to.
+pub(crate) type LinkVolumes = BTreeMap<(IpAddr, IpAddr), Volume>;
+
 /// One datagram.
 #[derive(Clone, Debug)]
 pub(crate) struct Datagram {
@@ -79,6 +89,7 @@ struct State {
     in_transit: BTreeMap<(Duration, u64), (SocketAddr, Datagram)>,
     next_port: u16,
     counts: DatagramCounts,
+    volumes: Option<LinkVolumes>,
 }
 
 impl Network {
@@ -91,6 +102,7 @@ impl Network {
             in_transit: BTreeMap::new(),
             next_port: PORT_FIRST,
             counts: DatagramCounts::default(),
+            volumes: None,
         };
         Arc::new(Self {
             state: Mutex::new(state),
@@ -145,8 +157,19 @@ impl Network {
         self.state.lock().counts
     }
 
+    /// What was sent since the last call; nothing at the first.
+    pub(crate) fn take_volumes(&self) -> LinkVolumes {
+        let volumes = &mut self.state.lock().volumes;
+        volumes.replace(LinkVolumes::new()).unwrap_or_default()
+    }
+
     pub(crate) fn send(&self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
         let mut state = self.state.lock();
+        if let Some(volumes) = &mut state.volumes {
+            let volume = volumes.entry((from.ip(), to.ip())).or_default();
+            volume.datagrams += 1;
+            volume.bytes += bytes.len() as u64;
+        }
         let (bytes, arrivals) = state.apply_faults((from, to), bytes);
         trace::record(Event::Sent {
             from,

@@ -411,9 +411,9 @@ impl Run {
                 Step::Wait(seconds) => self.world.run_for(Duration::from_secs(seconds)),
                 Step::Served => drop(self.serve()?),
                 Step::Refused => self.refuse()?,
-                Step::LargeTopic => {
+                Step::LargeTopic | Step::ManyElections => {
                     let client = self.serve()?;
-                    let checked = large_topic::check(&mut self.world, client);
+                    let checked = large_topic::check(step, &mut self.world, client);
                     checked.map_err(|what| self.violated(&what)).ok()?;
                 }
                 _ => {}

@@ -66,6 +66,8 @@ pub(crate) enum Step {
     Refused,
     /// Check that a new topic with many partitions starts with its preferred leaders.
     LargeTopic,
+    /// Kill a broker that leads hundreds of partitions, and start it again.
+    ManyElections,
 }
 
 impl Step {
@@ -100,7 +102,11 @@ impl Step {
                 let micros = i64::from(hours) * 3_600_000_000;
                 broker(world, id).clock.shift(micros);
             }
-            Self::Wait(_) | Self::Served | Self::Refused | Self::LargeTopic => {}
+            Self::Wait(_)
+            | Self::Served
+            | Self::Refused
+            | Self::LargeTopic
+            | Self::ManyElections => {}
             _ => self.apply_to_disk(world),
         }
     }

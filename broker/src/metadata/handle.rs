@@ -22,6 +22,7 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::context::ReconcilerContext;
 use crate::metadata::reports::cluster_status::StatusBuilder;
+use crate::metadata::reports::counts::KeptCounts;
 use crate::metadata::reports::follower_reads::FollowerReads;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::peer_requests::PeerRequestHandler;
@@ -69,6 +70,7 @@ pub(super) struct MetadataInner {
     pub(super) limits: RwLock<Limits>,
     pub(super) proposer: Arc<Proposer>,
     pub(super) leaders: Leaders,
+    pub(super) counts: KeptCounts,
     pub(super) local_status: watch::Receiver<LocalStatus>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) applied: Arc<AppliedMetadata>,
@@ -153,6 +155,7 @@ impl Metadata {
             cluster: &shared.config.cluster,
             proposer: &shared.proposer,
             leaders: &shared.leaders,
+            counts: &shared.counts,
             topology: self.topology(),
             local_status: *shared.local_status.borrow(),
             zones: &shared.zones,

@@ -19,6 +19,7 @@ mod gateway_tokens;
 mod handle;
 mod history;
 mod issuing;
+mod join_all;
 mod join_tokens;
 mod quorum;
 mod quotas;

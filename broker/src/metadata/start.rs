@@ -26,6 +26,7 @@ use crate::metadata::reconciler::liveness::Liveness;
 use crate::metadata::reconciler::local_replicas::LocalReplicas;
 use crate::metadata::reconciler::removal::{removed_before_start, watch_removal};
 use crate::metadata::reload_slot::ReloadSlot;
+use crate::metadata::reports::counts::KeptCounts;
 use crate::metadata::reports::follower_reads::FollowerReads;
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::reports::peer_requests::{PeerRequestHandler, WeakPeerRequestHandler};
@@ -124,6 +125,7 @@ impl Metadata {
             applied,
             registry,
             entropy,
+            counts: KeptCounts::default(),
             id_blocks: Mutex::default(),
             reconciled_epoch,
             context,

@@ -6,6 +6,7 @@
 
 mod append;
 mod batch_cache;
+mod change_log;
 mod checkpoint;
 pub(crate) mod codec;
 mod compaction;
@@ -34,6 +35,7 @@ mod spec;
 mod subscribers;
 
 pub use append::{AppendError, PendingAppend};
+pub(crate) use change_log::{ChangeCursor, ChangeLog};
 pub use condition::{Condition, NewestOfKey};
 pub use copy::CopyProposal;
 pub(crate) use copy::{CopyEntry, TopicCopies, TopicCopy};

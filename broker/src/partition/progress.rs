@@ -5,11 +5,12 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::RwLock;
-use quorate_protocol::{Offset, ReplicaId, Term};
+use parking_lot::{Mutex, RwLock};
+use quorate_protocol::{GroupId, Offset, ReplicaId, Term};
 use tokio::sync::watch;
 
 use crate::metrics::{Counter, Metrics};
+use crate::partition::change_log::ChangeLog;
 use crate::partition::compaction::CompactionHistory;
 use crate::partition::copy::CopyStatus;
 use crate::partition::dedup::{SharedIds, Spools};
@@ -42,6 +43,7 @@ impl Leadership {
 pub(crate) struct LeadershipChanges {
     /// The number of changes; wraps.
     pub(crate) count: watch::Sender<u64>,
+    pub(crate) log: Mutex<ChangeLog>,
     won: Counter,
     lost: Counter,
     taken_over: Counter,
@@ -52,6 +54,7 @@ impl LeadershipChanges {
         let elections = |result| metrics.raft_elections.of("result", result);
         Self {
             count: watch::Sender::default(),
+            log: Mutex::default(),
             won: elections("won"),
             lost: elections("lost"),
             taken_over: metrics.raft_leader_changes.clone(),
@@ -59,7 +62,7 @@ impl LeadershipChanges {
     }
 
     /// `taken_over`: another replica was the last known leader.
-    fn handle_change(&self, old: RaftRole, new: RaftRole, taken_over: bool) {
+    fn count_election(&self, old: RaftRole, new: RaftRole, taken_over: bool) {
         match (old, new) {
             (RaftRole::Candidate, RaftRole::Follower) => self.lost.increment(),
             (RaftRole::Follower | RaftRole::Candidate, RaftRole::Leader) => {
@@ -68,11 +71,11 @@ impl LeadershipChanges {
             }
             _ => {}
         }
-        self.notify();
     }
 
-    /// Signals that the set of partitions that this broker leads may have changed.
-    pub(crate) fn notify(&self) {
+    /// Signals that the leadership of a partition may have changed.
+    pub(crate) fn notify(&self, group: GroupId) {
+        self.log.lock().note(group);
         self.count
             .send_modify(|count| *count = count.wrapping_add(1));
     }
@@ -81,6 +84,7 @@ impl LeadershipChanges {
 /// The values of one partition that other tasks watch.
 #[derive(Debug)]
 pub(crate) struct Progress {
+    group: GroupId,
     changes: Arc<LeadershipChanges>,
     /// The last known leader; zero if there was none.
     last_leader: AtomicU64,
@@ -102,7 +106,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn new(changes: Arc<LeadershipChanges>) -> Self {
+    pub(crate) fn new(group: GroupId, changes: Arc<LeadershipChanges>) -> Self {
         let leadership = Leadership {
             role: RaftRole::Follower,
             term: Term::new(0),
@@ -110,6 +114,7 @@ impl Progress {
             leader: None,
         };
         Self {
+            group,
             changes,
             last_leader: AtomicU64::new(0),
             damage: OnceLock::new(),
@@ -145,7 +150,7 @@ impl Progress {
     /// Ends the read-only state of a copy. Consumer groups look for their partitions again.
     pub(crate) fn promote(&self, end: Offset) {
         self.copy.promote(end);
-        self.changes.notify();
+        self.changes.notify(self.group);
     }
 
     /// Replaces what was known: the state of the partition was restored.
@@ -171,7 +176,9 @@ impl Progress {
             let before = self.last_leader.swap(leader.get(), Ordering::Relaxed);
             before != 0 && before != leader.get()
         });
-        self.changes.handle_change(old, leadership.role, taken_over);
+        self.changes
+            .count_election(old, leadership.role, taken_over);
+        self.changes.notify(self.group);
     }
 
     /// Returns whether this is the first report of damage.
@@ -193,6 +200,10 @@ impl Progress {
 
     pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
+    }
+
+    pub(crate) fn current_leadership(&self) -> Leadership {
+        *self.leadership.borrow()
     }
 
     pub(crate) fn is_ready_leader(&self) -> bool {
@@ -232,7 +243,7 @@ mod tests {
     #[test]
     fn takeover_is_counted_only_after_another_leader() {
         let metrics = Metrics::default();
-        let progress = Progress::new(Arc::new(LeadershipChanges::new(&metrics)));
+        let progress = Progress::new(GroupId::new(1), Arc::new(LeadershipChanges::new(&metrics)));
         progress.set_leadership(now(RaftRole::Leader, 1));
         assert_eq!(metrics.raft_leader_changes.get(), 0, "no leader before");
         progress.set_leadership(now(RaftRole::Follower, 2));

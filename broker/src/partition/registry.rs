@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 use crate::clock::{Clock, settled};
 use crate::metrics::{Metrics, TracedBatches};
 use crate::partition::batch_cache::{BatchCache, CacheTotal};
+use crate::partition::change_log::ChangeCursor;
 use crate::partition::copy::TopicCopies;
 use crate::partition::cursors::SharedCursors;
 use crate::partition::dedup::TABLE_IDS_DEFAULT;
@@ -251,6 +252,17 @@ impl Registry {
         self.shared.leadership_changes.count.subscribe()
     }
 
+    /// The groups whose leadership has changed on this broker after the cursor, which moves to the end.
+    pub(crate) fn changed_since(&self, cursor: &mut ChangeCursor) -> Vec<GroupId> {
+        self.shared.leadership_changes.log.lock().read(cursor)
+    }
+
+    /// Drops the changes of groups that no longer exist.
+    pub(crate) fn retain_changes(&self, groups: &BTreeSet<GroupId>) {
+        let mut log = self.shared.leadership_changes.log.lock();
+        log.retain(|group| groups.contains(group));
+    }
+
     /// The Raft state of all groups that this broker leads.
     pub async fn inspect_led(&self) -> Vec<(GroupId, Inspection)> {
         self.shared.replication.inspect_led().await
@@ -309,7 +321,8 @@ impl Registry {
         let dir = group_dir(&config.data_dir, spec.group, spec.tag);
         let label = spec.label();
         self.check_directory(&spec, &dir).await?;
-        let progress = Arc::new(Progress::new(Arc::clone(&self.shared.leadership_changes)));
+        let changes = Arc::clone(&self.shared.leadership_changes);
+        let progress = Arc::new(Progress::new(spec.group, changes));
         progress
             .copy
             .follow(self.copies().borrow().get(&spec.topic));
@@ -376,6 +389,11 @@ impl Registry {
     #[must_use]
     pub fn reopen_requested(&self, replica: ReplicaId) -> bool {
         self.shared.open.read().reopen.contains(&replica)
+    }
+
+    /// Whether any replica is marked to be closed and opened again.
+    pub(crate) fn has_reopen_requests(&self) -> bool {
+        !self.shared.open.read().reopen.is_empty()
     }
 
     fn accepts_loss(&self, spec: &PartitionSpec) -> bool {
@@ -480,7 +498,9 @@ impl Registry {
         // A leadership gained before now was not visible to sessions.
         let replica = partition.spec().replica;
         if before.is_none_or(|before| before.spec().replica != replica) {
-            self.shared.leadership_changes.notify();
+            self.shared
+                .leadership_changes
+                .notify(partition.spec().group);
         }
     }
 
@@ -508,10 +528,18 @@ impl Registry {
     /// Removes the partition of a group, so that sessions cannot find it.
     fn withdraw(&self, group: GroupId) {
         let mut open = self.shared.open.write();
-        open.groups.remove(&group);
         open.damaged_replicas.remove(&group);
-        open.published
-            .retain(|_, partition| partition.spec().group != group);
+        let Some(partition) = open.groups.remove(&group) else {
+            return;
+        };
+        let key = (partition.spec().topic, partition.spec().partition);
+        if open
+            .published
+            .get(&key)
+            .is_some_and(|one| one.spec().group == group)
+        {
+            open.published.remove(&key);
+        }
     }
 
     /// Directories that belong to none of the given Raft groups. The registry never removes them.

@@ -1,7 +1,7 @@
 //! The consumer groups of one broker: starts and retires their dispatchers, and removes the
 //! positions of deleted groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::consumer_groups::runtime::dispatcher::{Dispatcher, Input};
 use crate::metadata::{ConsumerGroup, Metadata, MetadataError};
 use crate::metrics::Metrics;
 use crate::partition::cursors::CursorChange;
-use crate::partition::{Partition, Registry};
+use crate::partition::{ChangeCursor, Partition, Registry};
 
 /// Capacity of a dispatcher's input queue.
 const INPUTS_MAX: usize = 1_024;
@@ -243,23 +243,24 @@ impl ConsumerGroups {
         known.1
     }
 
-    fn note_leaderships(&self) {
-        let mut groups = BTreeSet::new();
-        for partition in self.shared.parts.partitions.led() {
-            let group = partition.spec().group;
-            let term = partition.leadership().borrow().term;
-            self.leading_since(group, term.get());
-            groups.insert(group);
+    fn note_leadership(&self, group: GroupId) {
+        let partition = self.shared.parts.partitions.by_group(group);
+        let leadership = partition.map(|partition| *partition.leadership().borrow());
+        if let Some(leadership) = leadership.filter(|leadership| leadership.ready) {
+            self.leading_since(group, leadership.term.get());
+        } else {
+            self.shared.leaderships.lock().remove(&group);
         }
-        let mut leaderships = self.shared.leaderships.lock();
-        leaderships.retain(|group, _| groups.contains(group));
     }
 
     /// Records when this broker becomes the leader of each partition, even while no group uses it.
     pub(in crate::consumer_groups) async fn follow_leaderships(self) {
         let mut changes = self.shared.parts.partitions.leadership_changes();
+        let mut cursor = ChangeCursor::default();
         loop {
-            self.note_leaderships();
+            for group in self.shared.parts.partitions.changed_since(&mut cursor) {
+                self.note_leadership(group);
+            }
             if changes.changed().await.is_err() {
                 return;
             }

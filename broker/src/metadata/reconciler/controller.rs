@@ -11,9 +11,9 @@ use std::time::Duration;
 use quorate_protocol::{GroupId, ReplicaId};
 use tokio_util::sync::CancellationToken;
 
+use crate::metadata::join_all::join_all;
 use crate::metadata::reconciler::catch_up::{CatchUpTracker, complete_members};
 use crate::metadata::reconciler::context::ReconcilerContext;
-use crate::metadata::reconciler::join_all::join_all;
 use crate::metadata::reconciler::liveness::eligible_leaders;
 use crate::metadata::reconciler::pending_moves::{PendingMove, pending_moves};
 use crate::metadata::reconciler::repair::RepairState;

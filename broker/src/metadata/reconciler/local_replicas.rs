@@ -7,26 +7,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::{BrokerId, GroupId, LogIndex, ReplicaId};
+use quorate_protocol::{BrokerId, GroupId, LogIndex, ReplicaId, TopicId};
 use quorate_storage::SegmentInfo;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::metadata::join_all::join_all;
 use crate::metadata::quorum::bootstrap::METADATA_GROUP;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::first_elections::{FirstElections, is_first_of_new_group};
-use crate::metadata::reconciler::join_all::join_all;
 use crate::metadata::state::command::Command;
 use crate::metadata::state::limits::GROUPS_PER_REPORT_MAX;
 use crate::metadata::state::machine::{AppliedMetadata, Proposal};
+use crate::metadata::state::topology::Topic;
 use crate::partition::{DeletedReplica, Partition, PartitionSpec, Registry};
 
 /// Backoff before a failed operation is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between checks for this broker's own command in the applied state.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
-/// Replicas opened at the same time.
-const OPENED_AT_ONCE_MAX: usize = 16;
+/// Replicas opened at the same time: half of the threads that flush, so that votes and appends find one.
+const OPENED_AT_ONCE_MAX: usize = 8;
 /// Number of recent entries of group 0 that trimming retains.
 const ENTRIES_KEPT: u64 = 10_000;
 
@@ -37,6 +38,8 @@ pub(crate) struct LocalReplicas {
     applied: Arc<AppliedMetadata>,
     registry: Registry,
     open: BTreeMap<GroupId, ReplicaId>,
+    /// The topics whose replicas are all open, as they were then. They need no attention until they change.
+    settled: BTreeMap<TopicId, Arc<Topic>>,
     /// Replicas that were created but not reported yet.
     unreported: Vec<Partition>,
     elections: Arc<FirstElections>,
@@ -46,6 +49,8 @@ pub(crate) struct LocalReplicas {
 
 struct DesiredReplicas {
     epoch: u64,
+    /// The topics that are not settled, and their replicas.
+    topics: Vec<Arc<Topic>>,
     specs: Vec<PartitionSpec>,
     deleted: Vec<DeletedReplica>,
 }
@@ -65,6 +70,7 @@ impl LocalReplicas {
             applied,
             registry,
             open: BTreeMap::new(),
+            settled: BTreeMap::new(),
             unreported: Vec::new(),
             elections: Arc::default(),
             failed: BTreeMap::new(),
@@ -105,6 +111,9 @@ impl LocalReplicas {
     }
 
     async fn reconcile(&mut self) {
+        if self.registry.has_reopen_requests() {
+            self.settled.clear();
+        }
         let desired = self.desired();
         self.remove(desired.deleted).await;
         let mut new = Vec::new();
@@ -125,7 +134,23 @@ impl LocalReplicas {
             }
         }
         self.open(new).await;
+        self.note_settled(desired.topics);
         self.reconciled_epoch.send_replace(desired.epoch);
+    }
+
+    fn note_settled(&mut self, topics: Vec<Arc<Topic>>) {
+        for topic in topics {
+            let is_open = topic.partitions.iter().all(|assignment| {
+                let own = assignment.replica_on(self.broker);
+                own.is_none_or(|own| self.open.get(&assignment.group) == Some(&own.replica))
+            });
+            if is_open {
+                self.settled.insert(topic.id, topic);
+            }
+        }
+        let topology = self.applied.topology.borrow();
+        self.settled
+            .retain(|id, _| topology.topics.contains_key(id));
     }
 
     /// Leaves out groups that still have to be deleted here: their replicas must be gone before new
@@ -143,10 +168,20 @@ impl LocalReplicas {
         });
         let deleted: Vec<_> = deleted.collect();
         let going: BTreeSet<_> = deleted.iter().map(|replica| replica.group).collect();
-        let mut specs: Vec<_> = state.topology.specs_of(self.broker).collect();
+        let is_settled = |topic: &&Arc<Topic>| {
+            let known = self.settled.get(&topic.id);
+            known.is_some_and(|known| Arc::ptr_eq(known, topic))
+        };
+        let topics = state.topology.topics.values();
+        let topics: Vec<_> = topics.filter(|topic| !is_settled(topic)).cloned().collect();
+        let mut specs: Vec<_> = topics
+            .iter()
+            .flat_map(|topic| topic.specs_of(self.broker))
+            .collect();
         specs.retain(|spec| !going.contains(&spec.group));
         DesiredReplicas {
             epoch: state.topology.epoch(),
+            topics,
             specs,
             deleted,
         }

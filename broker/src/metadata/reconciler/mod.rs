@@ -9,7 +9,6 @@ mod change;
 pub(super) mod context;
 pub(super) mod controller;
 mod first_elections;
-mod join_all;
 pub(super) mod liveness;
 pub(super) mod local_replicas;
 pub(super) mod pending_moves;

@@ -1,5 +1,6 @@
 //! The status of the cluster as this broker sees it, from connections, reports and metadata.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reports::alarms::{
     CLOCK_SKEW_US_MAX, THREAD_BUSY, alarm, clock_skew, few_replicas, own_alarms, slow_link,
 };
-use crate::metadata::reports::describe::{holders, partition_reports};
+use crate::metadata::reports::counts::{BrokerCounts, KeptCounts, PartitionTotals};
+use crate::metadata::reports::describe::holders;
 use crate::metadata::reports::leaders::{BrokerReport, Leaders, PartitionReport};
 use crate::metadata::reports::zones::ZoneWatch;
 use crate::metadata::settings::{CertificateState, LocalStatus};
@@ -28,32 +30,18 @@ const DAY_S: u64 = 24 * 3_600;
 /// The alarm's text about what a broker with an invalid certificate does.
 const CONSEQUENCE: &str = "clients refuse this broker, and others take over its leaderships";
 /// Partitions in one response. With 16 replicas each, they fit into it.
-const PARTITIONS_PER_PAGE: usize = 64;
+const PARTITIONS_PER_PAGE: usize = 1024;
 
 /// What a status is computed from.
 pub(crate) struct StatusBuilder<'a> {
     pub(crate) cluster: &'a str,
     pub(crate) proposer: &'a Proposer,
     pub(crate) leaders: &'a Leaders,
+    pub(crate) counts: &'a KeptCounts,
     pub(crate) topology: Arc<Topology>,
     pub(crate) local_status: LocalStatus,
     pub(crate) zones: &'a ZoneWatch,
     pub(crate) clock: &'a dyn Clock,
-}
-
-/// Counts over all partitions.
-#[derive(Debug, Default, Clone, Copy)]
-struct PartitionTotals {
-    all: u32,
-    leaderless: u32,
-    under_replicated: u32,
-}
-
-/// Counts of one broker.
-#[derive(Debug, Default, Clone, Copy)]
-struct BrokerCounts {
-    leaders: u32,
-    replicas: u32,
 }
 
 impl StatusBuilder<'_> {
@@ -61,7 +49,10 @@ impl StatusBuilder<'_> {
     pub(crate) fn status(&self, request: &ClusterStatusRequest) -> ClusterStatus {
         let group = self.proposer.group().status();
         let states = self.states();
-        let (totals, counts_by_broker) = self.count();
+        let (now, is_later_page) = (self.clock.monotonic(), request.after.is_some());
+        let kept = self.counts.recent(now).filter(|_| is_later_page);
+        let (totals, counts_by_broker) =
+            kept.unwrap_or_else(|| self.counts.count(&self.topology, self.leaders, now));
         let brokers = self.brokers(&states, &counts_by_broker);
         let alarms = self.alarms(&states, &brokers);
         let (partitions, more) = match request.partitions {
@@ -90,25 +81,6 @@ impl StatusBuilder<'_> {
     fn states(&self) -> PeerStates {
         let peers = self.proposer.directory().peers.as_ref();
         peers.map_or_else(Arc::default, |peers| Arc::clone(&peers.states().borrow()))
-    }
-
-    fn count(&self) -> (PartitionTotals, BTreeMap<BrokerId, BrokerCounts>) {
-        let mut totals = PartitionTotals::default();
-        let mut counts_by_broker: BTreeMap<BrokerId, BrokerCounts> = BTreeMap::new();
-        for topic in self.topology.topics() {
-            for (_, assignment, report) in partition_reports(topic, self.leaders) {
-                totals.all += 1;
-                totals.leaderless += u32::from(report.leader.is_none());
-                totals.under_replicated += u32::from(is_under_replicated(assignment, &report));
-                for holder in holders(assignment) {
-                    counts_by_broker.entry(holder).or_default().replicas += 1;
-                }
-                if let Some(leader) = report.leader {
-                    counts_by_broker.entry(leader).or_default().leaders += 1;
-                }
-            }
-        }
-        (totals, counts_by_broker)
     }
 
     fn brokers(
@@ -202,31 +174,42 @@ impl StatusBuilder<'_> {
     }
 
     fn partitions(&self, after: Option<&PartitionCursor>) -> (Vec<PartitionHealth>, bool) {
-        let all = self
-            .topology
-            .topics()
-            .flat_map(|topic| partition_healths(topic, self.leaders));
-        let behind = |health: &PartitionHealth| {
-            after.is_none_or(|after| {
-                let position = (after.topic.as_str(), after.partition);
-                (health.topic.as_str(), health.partition) > position
-            })
-        };
-        let mut page: Vec<_> = all.filter(behind).take(PARTITIONS_PER_PAGE + 1).collect();
+        let all = self.topology.topics().flat_map(|topic| {
+            let first =
+                match after.map(|after| (topic.name.as_str().cmp(after.topic.as_str()), after)) {
+                    Some((Ordering::Less, _)) => usize::MAX,
+                    Some((Ordering::Equal, after)) => {
+                        (after.partition.get() as usize).saturating_add(1)
+                    }
+                    Some((Ordering::Greater, _)) | None => 0,
+                };
+            partition_healths(topic, first, self.leaders)
+        });
+        let mut page: Vec<_> = all.take(PARTITIONS_PER_PAGE + 1).collect();
         let more = page.len() > PARTITIONS_PER_PAGE;
         page.truncate(PARTITIONS_PER_PAGE);
         (page, more)
     }
 }
 
+/// The partitions of a topic from the one with the number `first` on.
 fn partition_healths<'a>(
     topic: &'a Topic,
+    first: usize,
     leaders: &'a Leaders,
 ) -> impl Iterator<Item = PartitionHealth> {
-    let name: Text<128> = topic.name.to_text();
-    partition_reports(topic, leaders).map(move |(partition, assignment, report)| {
+    let rest = topic.partitions.iter().enumerate().skip(first);
+    rest.map(move |(number, assignment)| {
+        let partition = PartitionId::new(u32::try_from(number).unwrap_or(u32::MAX));
+        let report = leaders.report(assignment.group);
         let lags = report.followers.iter().map(|one| (one.broker, one.lag));
-        health_of(name.clone(), partition, assignment, &report, lags.collect())
+        health_of(
+            topic.name.to_text(),
+            partition,
+            assignment,
+            &report,
+            lags.collect(),
+        )
     })
 }
 
@@ -247,12 +230,6 @@ fn health_of(
         lags: Bounded::clipped(lags),
         high_watermark: report.high_watermark,
     }
-}
-
-/// Whether a replica is missing or not in sync.
-fn is_under_replicated(assignment: &Assignment, report: &PartitionReport) -> bool {
-    let complete: Vec<_> = report.in_sync().collect();
-    holders(assignment).any(|holder| !complete.contains(&holder))
 }
 
 fn state_of(

@@ -14,7 +14,7 @@ use quorate_protocol::{
 use tokio::sync::watch;
 
 use crate::metadata::reports::alarms::CLOCK_SKEW;
-use crate::partition::{PartitionStatus, Registry};
+use crate::partition::{ChangeCursor, ChangeLog, PartitionStatus, Registry};
 use crate::peers::{Peers, Reach};
 
 /// Partitions for which a report is kept.
@@ -107,6 +107,11 @@ impl Leaders {
         self.shared.version.subscribe()
     }
 
+    /// The groups whose leader may have changed after the cursor, which moves to the end.
+    pub(crate) fn changed_since(&self, cursor: &mut ChangeCursor) -> Vec<GroupId> {
+        self.shared.table.read().changes.read(cursor)
+    }
+
     pub(super) fn own_id(&self) -> BrokerId {
         self.shared.own_id
     }
@@ -143,8 +148,27 @@ impl Leaders {
         }
     }
 
-    /// Notifies of a leadership change on this broker.
-    pub(in crate::metadata) fn notify_change(&self) {
+    /// Handles changes of leadership on this broker. Drops its own reports about the groups that it no longer leads.
+    pub(super) fn handle_local_changes(&self, groups: &[GroupId]) {
+        for group in groups {
+            let local = self.shared.registry.by_group(*group);
+            let leads = local.is_some_and(|partition| partition.is_ready_leader());
+            let mut table = self.shared.table.write();
+            let own = table
+                .led
+                .get(group)
+                .is_some_and(|led| led.broker == self.shared.own_id);
+            if own && !leads {
+                table.led.remove(group);
+            }
+            table.changes.note(*group);
+        }
+        if !groups.is_empty() {
+            self.notify_change();
+        }
+    }
+
+    fn notify_change(&self) {
         self.shared.version.send_modify(|version| *version += 1);
     }
 
@@ -152,6 +176,7 @@ impl Leaders {
     pub(in crate::metadata) fn retain(&self, groups: &BTreeSet<GroupId>) {
         let mut table = self.shared.table.write();
         table.led.retain(|group, _| groups.contains(group));
+        table.changes.retain(|group| groups.contains(group));
     }
 
     pub(in crate::metadata) fn broker_reports(&self) -> BTreeMap<BrokerId, BrokerReport> {
@@ -177,22 +202,21 @@ impl Leaders {
     /// What is known about a partition.
     pub(in crate::metadata) fn report(&self, group: GroupId) -> PartitionReport {
         let (leader, term) = self.known(group);
-        let local = self
-            .shared
-            .registry
-            .by_group(group)
-            .map(|partition| partition.describe());
         let table = self.shared.table.read();
         let reported = table.led.get(&group).map(|led| &led.report);
+        // The state of a local leader is newer than its last report.
+        let is_local = leader == Some(self.shared.own_id) || reported.is_none();
+        let local = is_local
+            .then(|| self.shared.registry.by_group(group))
+            .flatten();
         let mut report = PartitionReport {
             leader,
             term,
             ..PartitionReport::default()
         };
         match (reported, local) {
-            // The state of a local leader is newer than its last report.
-            (reported, Some(local)) if leader == Some(self.shared.own_id) || reported.is_none() => {
-                report.set_from_local(&local);
+            (reported, Some(local)) => {
+                report.set_from_local(&local.describe());
                 report.followers = reported.map_or_else(Vec::new, |led| led.followers.to_vec());
             }
             (Some(reported), _) => report.set_from_report(reported),
@@ -203,8 +227,7 @@ impl Leaders {
 
     fn known(&self, group: GroupId) -> (Option<BrokerId>, Term) {
         let local = self.shared.registry.by_group(group);
-        let local =
-            local.map(|partition| (partition.leader(), partition.leadership().borrow().term));
+        let local = local.map(|partition| partition.leader_and_term());
         let table = self.shared.table.read();
         let reported = table
             .led
@@ -280,6 +303,8 @@ struct ReportTable {
     alarms: BTreeMap<BrokerId, Vec<Alarm>>,
     /// The number of full lists that each broker has begun to send.
     lists: BTreeMap<BrokerId, u64>,
+    /// The groups that got a new leader, or changed on this broker.
+    changes: ChangeLog,
 }
 
 #[derive(Debug)]
@@ -332,6 +357,9 @@ impl ReportTable {
         }
         let changed =
             known.is_none_or(|known| known.broker != from || known.report.term != report.term);
+        if changed {
+            self.changes.note(report.group);
+        }
         let led = LedRecord {
             broker: from,
             list,

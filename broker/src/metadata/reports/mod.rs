@@ -4,6 +4,7 @@
 pub(super) mod alarms;
 pub(super) mod cluster_status;
 pub(super) mod consumers;
+pub(super) mod counts;
 mod delays;
 pub mod describe;
 pub(super) mod follower_reads;

@@ -1,7 +1,7 @@
 //! Sends status reports to the other brokers: leadership changes immediately, the full state
 //! periodically.
 //!
-//! Each report inspects all Raft groups with a single request.
+//! A report about changes of leadership inspects only the Raft groups that have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,20 +14,21 @@ use quorate_protocol::{
     PeerStatus, Text,
 };
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
+use crate::metadata::join_all::join_all;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reports::alarms::{DISK_FULL, DISK_LOW, own_alarms};
 use crate::metadata::reports::leaders::Leaders;
 use crate::metadata::settings::LocalStatus;
-use crate::partition::Partition;
+use crate::partition::{ChangeCursor, Partition};
 use crate::peers::Reach;
 use crate::replication::Inspection;
 
-/// Interval between reports without a change of leadership.
+/// Interval between regular reports.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Every this many regular reports, one lists all led partitions, not only the changed ones.
 const REPORTS_PER_LIST: u32 = 10;
@@ -67,6 +68,8 @@ pub(crate) struct ReportHistory {
     had_alarms: bool,
     /// Full lists that are still to be sent, so that ended leaderships are dropped everywhere.
     lists: u32,
+    /// How far the changes of leadership are reported.
+    changes: ChangeCursor,
 }
 
 impl ReportHistory {
@@ -97,24 +100,69 @@ impl ReportHistory {
 impl StatusReporter {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut leaderships = self.leaders.registry().leadership_changes();
+        let mut due = Instant::now() + INTERVAL;
         loop {
-            let next = timeout(INTERVAL, leaderships.changed());
+            let next = timeout_at(due, leaderships.changed());
             let Some(woken) = stop.run_until_cancelled(next).await else {
                 return;
             };
-            let leadership_changed = woken.is_ok();
-            if leadership_changed {
-                self.leaders.notify_change();
+            if woken.is_ok() {
+                let mut changed = self.take_changes();
                 let pause = tokio::time::sleep(COALESCED);
                 if stop.run_until_cancelled(pause).await.is_none() {
                     return;
                 }
                 leaderships.mark_unchanged();
+                changed.append(&mut self.take_changes());
+                self.report_changes(changed).await;
             }
-            self.report(!leadership_changed).await;
+            if Instant::now() >= due {
+                self.report(true).await;
+                due = Instant::now() + INTERVAL;
+            }
         }
     }
 
+    /// The groups whose leadership has changed on this broker since the last call.
+    fn take_changes(&mut self) -> BTreeSet<GroupId> {
+        let changed = self
+            .leaders
+            .registry()
+            .changed_since(&mut self.history.changes);
+        self.leaders.handle_local_changes(&changed);
+        changed.into_iter().collect()
+    }
+
+    /// Reports those of the groups that this broker leads now. The regular reports deal with leaderships that have ended.
+    async fn report_changes(&mut self, groups: BTreeSet<GroupId>) {
+        let connected = self.connected();
+        if !connected.is_subset(&self.history.connected) {
+            return self.report(false).await;
+        }
+        let registry = self.leaders.registry();
+        let open = groups
+            .into_iter()
+            .filter_map(|group| registry.by_group(group));
+        let committed = &self.history.committed;
+        let inspections = open
+            .filter(Partition::is_ready_leader)
+            .map(|partition| async move {
+                let inspection = partition.inspect().await.filter(|now| now.ready)?;
+                let before = committed.get(&partition.spec().group).copied();
+                Some(led_partition(&partition, &inspection, before))
+            });
+        let led: Vec<_> = join_all(inspections).await.into_iter().flatten().collect();
+        for page in self.pages(&led, false) {
+            self.leaders.handle_status(self.own_id(), page);
+        }
+        for broker in &connected {
+            self.send(*broker, self.pages(&led, false));
+        }
+        let sent = led.into_iter().map(|led| (led.group, led));
+        self.history.last_sent.extend(sent);
+    }
+
+    /// Inspects all groups that this broker leads, and reports what the others lack.
     async fn report(&mut self, regular: bool) {
         let led = self.led(regular).await;
         let own_id = self.own_id();
@@ -254,8 +302,9 @@ impl StatusReporter {
     fn forget_deleted(&self) {
         let topology = self.proposer.directory().applied.topology.borrow().clone();
         let partitions = topology.topics().flat_map(|topic| &topic.partitions);
-        self.leaders
-            .retain(&partitions.map(|one| one.group).collect());
+        let groups = partitions.map(|one| one.group).collect();
+        self.leaders.retain(&groups);
+        self.leaders.registry().retain_changes(&groups);
     }
 
     fn own_id(&self) -> BrokerId {

@@ -193,7 +193,7 @@ impl Assignment {
     }
 
     /// The replica that a broker should have open: the planned one, if it has two.
-    fn replica_on(&self, broker: BrokerId) -> Option<&AssignedReplica> {
+    pub(in crate::metadata) fn replica_on(&self, broker: BrokerId) -> Option<&AssignedReplica> {
         let mut all = self.planned().iter().chain(&self.replicas);
         all.find(|held| held.broker == broker)
     }
@@ -357,15 +357,6 @@ impl Topology {
         let number = usize::try_from(partition.id.get()).ok()?;
         topic.partitions.get_mut(number)
     }
-
-    /// The partitions that a broker should have open.
-    pub(in crate::metadata) fn specs_of(
-        &self,
-        broker: BrokerId,
-    ) -> impl Iterator<Item = PartitionSpec> {
-        let topics = self.topics.values();
-        topics.flat_map(move |topic| topic.specs_of(broker))
-    }
 }
 
 impl Topic {
@@ -398,7 +389,11 @@ impl Topic {
         })
     }
 
-    fn specs_of(&self, broker: BrokerId) -> impl Iterator<Item = PartitionSpec> {
+    /// The replicas of this topic that a broker holds or will hold.
+    pub(in crate::metadata) fn specs_of(
+        &self,
+        broker: BrokerId,
+    ) -> impl Iterator<Item = PartitionSpec> {
         self.assignments()
             .filter_map(move |(partition, assignment)| {
                 let own = assignment.replica_on(broker)?;

@@ -283,7 +283,11 @@ impl Cluster {
     }
 
     fn follow(&mut self, id: BrokerId) {
-        let specs = self.state.topology.specs_of(id);
+        let specs = self
+            .state
+            .topology
+            .topics()
+            .flat_map(|topic| topic.specs_of(id));
         let made: Vec<_> = specs.map(|spec| (spec.group, spec.replica)).collect();
         self.apply(Command::ReplicasCreated {
             broker: id,

@@ -281,6 +281,13 @@ impl Partition {
         self.shared.progress.leadership()
     }
 
+    /// The broker that leads the partition, if known, and this replica's term.
+    pub(crate) fn leader_and_term(&self) -> (Option<BrokerId>, Term) {
+        let Leadership { leader, term, .. } = self.shared.progress.current_leadership();
+        let broker = leader.and_then(|replica| self.shared.members.read().broker_of(replica));
+        (broker, term)
+    }
+
     /// Whether this replica leads and accepts batches.
     #[must_use]
     pub fn is_ready_leader(&self) -> bool {
@@ -314,8 +321,7 @@ impl Partition {
     /// The broker that leads the partition, if known.
     #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
-        let leader = self.leadership().borrow().leader;
-        leader.and_then(|replica| self.shared.members.read().broker_of(replica))
+        self.leader_and_term().0
     }
 
     /// Committed batches from the one that holds `from`: at least one if there is any, and about
@@ -441,7 +447,7 @@ impl Partition {
     pub fn describe(&self) -> PartitionStatus {
         let Leadership {
             role, term, ready, ..
-        } = *self.leadership().borrow();
+        } = self.shared.progress.current_leadership();
         let (log_start, high_watermark) = self.shared.progress.range();
         PartitionStatus {
             leader: self.leader(),

@@ -125,7 +125,9 @@ impl<M: StateMachine> Shard<M> {
             }
             PeerEvent::Lost(replicas) => {
                 for (group, peer) in replicas {
-                    if self.groups.get(&group).is_some_and(Replica::is_leader) {
+                    if !self.idle.ignores_loss(group, peer)
+                        && self.groups.get(&group).is_some_and(Replica::is_leader)
+                    {
                         self.drive(group, out, |replica, _| replica.messages_lost(peer));
                     }
                 }

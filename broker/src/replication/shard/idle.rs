@@ -20,6 +20,9 @@ pub(super) struct IdleReplica {
     pub(super) heartbeat_ticks: Option<u64>,
     /// A leader's followers, or a follower's leader, and when each was last heard from.
     pub(super) peers: Vec<(ReplicaId, u64)>,
+    /// A leader's followers that have stopped answering, and the commit index that their heartbeats carry. The others are a
+    /// majority.
+    pub(super) absent: Vec<(ReplicaId, LogIndex)>,
     /// The Raft engine takes over once a peer has been silent for this long, which is less than an
     /// election timeout.
     pub(super) silence_max: u64,
@@ -41,10 +44,10 @@ impl IdleReplica {
         self.now += 1;
         let is_time = |ticks| (self.now - self.since).is_multiple_of(ticks);
         if self.heartbeat_ticks.is_some_and(is_time) {
-            for (peer, _) in &self.peers {
-                let commit = self.commit;
+            let present = self.peers.iter().map(|(peer, _)| (*peer, self.commit));
+            for (peer, commit) in present.chain(self.absent.iter().copied()) {
                 let context = 0;
-                send(self.message(*peer, PeerBody::Heartbeat { commit, context }));
+                send(self.message(peer, PeerBody::Heartbeat { commit, context }));
             }
         }
     }
@@ -96,6 +99,13 @@ impl IdleReplicas {
 
     pub(super) fn contains(&self, group: GroupId) -> bool {
         self.0.contains_key(&group)
+    }
+
+    /// Whether the group's replica is idle, and the loss of messages to this peer changes nothing for it.
+    pub(super) fn ignores_loss(&self, group: GroupId, peer: ReplicaId) -> bool {
+        self.0.get(&group).is_some_and(|idle| {
+            idle.heartbeat_ticks.is_none() || idle.absent.iter().any(|(id, _)| *id == peer)
+        })
     }
 
     pub(super) fn insert(&mut self, idle: IdleReplica) {

@@ -85,7 +85,7 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    fn is_active(&self, peer: ReplicaId) -> bool {
+    pub(super) fn is_active(&self, peer: ReplicaId) -> bool {
         peer == self.identity.replica
             || self
                 .peers

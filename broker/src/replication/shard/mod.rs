@@ -6,6 +6,7 @@
 pub mod action;
 mod apply;
 mod applying;
+mod campaigns;
 mod catch_up;
 mod dispatch;
 pub mod halt;
@@ -30,7 +31,7 @@ mod screen;
 mod step_down;
 mod tickets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ use quorate_protocol::{ByteSize, GroupId, HybridTime, LogIndex, Term};
 use crate::replication::config::ReplicationConfig;
 use crate::replication::machine::StateMachine;
 use crate::replication::shard::action::{Action, Epoch};
+use crate::replication::shard::campaigns::Campaigns;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::idle::IdleReplicas;
 use crate::replication::shard::input::{Input, ReplicaSetup};
@@ -62,6 +64,12 @@ pub struct Shard<M: StateMachine> {
     dirty: BTreeSet<GroupId>,
     /// Groups whose replicas take ticks.
     ticking: BTreeSet<GroupId>,
+    /// Groups whose replicas are not paused. Only they hold entries in memory.
+    awake: BTreeSet<GroupId>,
+    /// Groups that may hold or read pages.
+    paging: BTreeSet<GroupId>,
+    /// Groups that wait for pages, in the order in which they began to.
+    awaiting_pages: VecDeque<GroupId>,
     /// Groups whose replicas are paused. They are neither dirty nor ticking.
     idle: IdleReplicas,
     openings: u64,
@@ -84,6 +92,9 @@ impl<M: StateMachine> Shard<M> {
             swapping: BTreeMap::new(),
             dirty: BTreeSet::new(),
             ticking: BTreeSet::new(),
+            awake: BTreeSet::new(),
+            paging: BTreeSet::new(),
+            awaiting_pages: VecDeque::new(),
             idle: IdleReplicas::default(),
             openings: 0,
             panics: 0,
@@ -117,10 +128,12 @@ impl<M: StateMachine> Shard<M> {
             self.call(group, out, |replica, out| {
                 replica.turn(now, backlogged, out)
             });
-            self.fetch(group, out);
-            let Some(replica) = self.groups.get(&group) else {
+            let Some(replica) = self.groups.get_mut(&group) else {
                 continue;
             };
+            if replica.wants_pages() && !std::mem::replace(&mut replica.awaits_pages, true) {
+                self.awaiting_pages.push_back(group);
+            }
             if replica.can_propose() && !backlogged {
                 self.dirty.insert(group);
             }
@@ -130,28 +143,49 @@ impl<M: StateMachine> Shard<M> {
                 self.ticking.remove(&group);
             }
         }
+        self.fetch(out);
     }
 
-    /// Starts the reads that a group waits for, within the limit of all groups.
-    fn fetch(&mut self, group: GroupId, out: &mut Vec<Action<M>>) {
-        if !self.groups.get(&group).is_some_and(Replica::wants_pages) {
+    /// Starts the reads that groups wait for, within the limit of all groups.
+    fn fetch(&mut self, out: &mut Vec<Action<M>>) {
+        if self.awaiting_pages.is_empty() {
             return;
         }
         let max = self.config.pages_bytes_total_max.get() / self.config.page_bytes_max.get().max(1);
         let max = usize::try_from(max).unwrap_or(usize::MAX);
         if self.pages() >= max {
             // A page that was not used immediately may never be.
-            self.groups.values_mut().for_each(Replica::drop_pages);
+            for group in &self.paging {
+                if let Some(replica) = self.groups.get_mut(group) {
+                    replica.drop_pages();
+                }
+            }
         }
-        let free = max.saturating_sub(self.pages());
-        self.call(group, out, |replica, out| {
-            replica.fetch(free, out);
-            Ok(())
-        });
+        while let free @ 1.. = max.saturating_sub(self.pages())
+            && let Some(group) = self.awaiting_pages.pop_front()
+        {
+            self.paging.insert(group);
+            self.call(group, out, |replica, out| {
+                replica.awaits_pages = false;
+                replica.fetch(free, out);
+                Ok(())
+            });
+        }
     }
 
-    fn pages(&self) -> usize {
-        self.groups.values().map(Replica::pages).sum()
+    /// The pages that all groups hold or read.
+    fn pages(&mut self) -> usize {
+        let mut all = 0;
+        self.paging.retain(|group| {
+            let pages = self.groups.get(group).map_or(0, Replica::pages);
+            all += pages;
+            pages > 0
+        });
+        all
+    }
+
+    fn awake_replicas(&self) -> impl Iterator<Item = &Replica<M>> {
+        self.awake.iter().filter_map(|group| self.groups.get(group))
     }
 
     /// Whether there is work that needs no further input.
@@ -192,6 +226,7 @@ impl<M: StateMachine> Shard<M> {
     /// Halts all replicas after a failure of the volume: nothing is acknowledged from here on.
     pub fn poison(&mut self) {
         self.ticking.clear();
+        self.awake.clear();
         self.idle = IdleReplicas::default();
         self.dirty.clear();
         for replica in std::mem::take(&mut self.groups).into_values() {
@@ -217,6 +252,7 @@ impl<M: StateMachine> Shard<M> {
                     old.end(GroupError::Closed);
                 }
                 self.groups.insert(group, replica);
+                self.awake.insert(group);
                 self.drive(group, out, |replica, out| replica.begin(out));
             }
             Ok(Err(halt)) => self.halt(group, halt, out),
@@ -241,6 +277,7 @@ impl<M: StateMachine> Shard<M> {
     fn remove(&mut self, group: GroupId) -> Option<Replica<M>> {
         self.ticking.remove(&group);
         self.dirty.remove(&group);
+        self.awake.remove(&group);
         self.idle.remove(group);
         self.groups.remove(&group)
     }
@@ -249,17 +286,32 @@ impl<M: StateMachine> Shard<M> {
         self.pause_idle_replicas(out);
         let due = self.idle.tick(|message| out.push(Action::Send(message)));
         self.ticking.extend(due);
+        let mut campaigns = Campaigns::default();
         for group in self.ticking.iter().copied().collect::<Vec<_>>() {
-            let round_trip = self.round_trip;
-            self.call(group, out, |replica, out| {
-                replica.limits.round_trip = round_trip;
-                replica.tick(out)
-            });
-            if self.groups.get(&group).is_some_and(Replica::wants_a_turn) {
-                self.dirty.insert(group);
+            // A paused replica resumes well before its election is due.
+            let replica = self
+                .groups
+                .get(&group)
+                .filter(|_| !self.idle.contains(group));
+            if !replica.is_some_and(|replica| campaigns.defers(replica)) {
+                self.tick_replica(group, false, out);
             }
         }
+        for (group, may_campaign) in campaigns.admit() {
+            self.tick_replica(group, may_campaign, out);
+        }
         self.shrink_tails();
+    }
+
+    fn tick_replica(&mut self, group: GroupId, may_campaign: bool, out: &mut Vec<Action<M>>) {
+        let round_trip = self.round_trip;
+        self.call(group, out, |replica, out| {
+            replica.limits.round_trip = round_trip;
+            replica.tick(may_campaign, out)
+        });
+        if self.groups.get(&group).is_some_and(Replica::wants_a_turn) {
+            self.dirty.insert(group);
+        }
     }
 
     fn pause_idle_replicas(&mut self, out: &mut Vec<Action<M>>) {
@@ -272,6 +324,7 @@ impl<M: StateMachine> Shard<M> {
             });
             if let Some(idle) = paused {
                 self.ticking.remove(&group);
+                self.awake.remove(&group);
                 self.idle.insert(idle);
             }
         }
@@ -282,22 +335,18 @@ impl<M: StateMachine> Shard<M> {
     fn shrink_tails(&mut self) {
         let bytes = |size: ByteSize| usize::try_from(size.get()).unwrap_or(usize::MAX);
         let max = bytes(self.config.tail_bytes_total_max);
-        let active = self
-            .groups
-            .iter()
-            .filter(|(id, _)| !self.idle.contains(**id));
-        let mut held: usize = active.map(|(_, replica)| replica.tail_bytes()).sum();
-        for replica in self.groups.values_mut() {
+        let mut held: usize = self.awake_replicas().map(Replica::tail_bytes).sum();
+        for group in &self.awake {
             if held <= max {
                 break;
             }
-            held -= replica.shrink_tail();
+            held -= self.groups.get_mut(group).map_or(0, Replica::shrink_tail);
         }
         let most = max.saturating_add(bytes(self.config.uncommitted_bytes_total_max));
         // Entries that are durable but not committed wait for other replicas, whose messages must come in:
         // they do not count.
         let backlogged =
-            held > most && self.groups.values().map(Replica::unwritten).sum::<usize>() > most;
+            held > most && self.awake_replicas().map(Replica::unwritten).sum::<usize>() > most;
         let was = std::mem::replace(&mut self.backlogged, backlogged);
         if was && !self.backlogged {
             let waiting = self.groups.iter().filter(|(_, one)| one.can_propose());
@@ -347,6 +396,7 @@ impl<M: StateMachine> Shard<M> {
         };
         let idle = self.idle.remove(group);
         if idle.is_some() {
+            self.awake.insert(group);
             self.ticking.insert(group);
         }
         let outcome = catch_unwind(AssertUnwindSafe(|| {

@@ -1,7 +1,7 @@
 //! Pauses an idle replica, leaving its heartbeats to the shard's
 //! [table of idle replicas](super::idle), and resumes it.
 
-use quorate_protocol::ReplicaId;
+use quorate_protocol::{LogIndex, ReplicaId};
 use raft::{INVALID_ID, Progress, ProgressState};
 
 use crate::replication::machine::{RaftRole, StateMachine};
@@ -16,10 +16,11 @@ impl<M: StateMachine> Replica<M> {
             return None;
         }
         let raft = &self.raw.raft;
+        let absent = self.absent_followers();
         let (heartbeat_ticks, peers) = match self.role() {
             RaftRole::Leader => (
                 Some(raft.heartbeat_timeout() as u64),
-                self.idle_followers()?,
+                self.idle_followers(&absent)?,
             ),
             RaftRole::Follower if raft.leader_id != INVALID_ID => {
                 let heard = self.ticks.checked_sub(raft.election_elapsed as u64)?;
@@ -34,6 +35,7 @@ impl<M: StateMachine> Replica<M> {
             commit: self.committed(),
             heartbeat_ticks,
             peers,
+            absent,
             silence_max: self.election_ticks() / 2,
             hint_at: until_hint.map(|ticks| self.ticks + ticks),
             since: self.ticks,
@@ -43,8 +45,9 @@ impl<M: StateMachine> Replica<M> {
             return None;
         }
         self.pace_followers();
-        // No follower needs these entries, so the shard need not count the memory of idle replicas.
+        // No follower waits for these entries, so the shard need not count the memory of idle replicas.
         self.evict(0);
+        self.drop_pages();
         Some(idle)
     }
 
@@ -59,11 +62,29 @@ impl<M: StateMachine> Replica<M> {
             && !self.raw.has_ready()
     }
 
-    /// A leader's followers and when each was last heard from, if all have the whole log and the
+    /// The followers to which a leader sends nothing but heartbeats until they answer, with the commit index of those.
+    fn absent_followers(&self) -> Vec<(ReplicaId, LogIndex)> {
+        if !self.is_leader() {
+            return Vec::new();
+        }
+        let absent = self.raw.raft.prs().iter().filter_map(|(id, progress)| {
+            let peer = ReplicaId::new(*id);
+            let is_absent = progress.state == ProgressState::Probe
+                && !progress.recent_active
+                && !self.is_active(peer);
+            is_absent.then(|| (peer, self.committed().min(LogIndex::new(progress.matched))))
+        });
+        absent.collect()
+    }
+
+    /// A leader's other followers and when each was last heard from, if they are a majority, all have the whole log, and the
     /// last tick has sent heartbeats.
-    fn idle_followers(&self) -> Option<Vec<(ReplicaId, u64)>> {
+    fn idle_followers(&self, absent: &[(ReplicaId, LogIndex)]) -> Option<Vec<(ReplicaId, u64)>> {
         let raft = &self.raw.raft;
+        let is_present = |peer: ReplicaId| absent.iter().all(|(id, _)| *id != peer);
+        let voters = &self.membership.voters;
         let is_idle = self.leadership.announced().ready
+            && 2 * voters.iter().filter(|id| is_present(**id)).count() > voters.len()
             && raft.heartbeat_elapsed() == 0
             && raft.lead_transferee.is_none()
             && raft.pending_read_count() == 0;
@@ -77,7 +98,10 @@ impl<M: StateMachine> Replica<M> {
                 && progress.state != ProgressState::Snapshot
                 && !progress.is_paused()
         };
-        let followers = raft.prs().iter().filter(|(id, _)| **id != raft.id);
+        let followers = raft
+            .prs()
+            .iter()
+            .filter(|(id, _)| **id != raft.id && is_present(ReplicaId::new(**id)));
         let heard = followers.map(|(id, progress)| {
             let follower = ReplicaId::new(*id);
             let heard = self.peers.heard_at(follower)?;

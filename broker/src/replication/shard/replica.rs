@@ -14,6 +14,7 @@ use crate::replication::machine::{RaftRole, StateMachine};
 use crate::replication::membership::Membership;
 use crate::replication::shard::action::{Action, Epoch};
 use crate::replication::shard::applying::Applying;
+use crate::replication::shard::campaigns::CampaignRank;
 use crate::replication::shard::halt::Halt;
 use crate::replication::shard::input::ReplicaSetup;
 use crate::replication::shard::leadership::Leadership;
@@ -41,10 +42,13 @@ pub(super) struct Replica<M: StateMachine> {
     /// Ticks since the replica was opened.
     pub(super) ticks: u64,
     pub(super) leadership: Leadership,
+    pub(super) campaign_rank: CampaignRank,
     /// Proposals that are not appended yet.
     pub(super) waiting: VecDeque<(M::Proposal, Responder<M::Reply>)>,
     /// The state machine is not ready for the first of them.
     pub(super) preparing: bool,
+    /// The replica is in the shard's queue for pages.
+    pub(super) awaits_pages: bool,
     pub(super) tickets: Tickets<M::Reply>,
     pub(super) reads: Reads,
     /// Entries that the engine holds and has not returned in a `Ready` yet.
@@ -90,8 +94,10 @@ impl<M: StateMachine> Replica<M> {
             membership: recovered.membership,
             ticks: 0,
             leadership: Leadership::new(term),
+            campaign_rank: CampaignRank::default(),
             waiting: VecDeque::new(),
             preparing: false,
+            awaits_pages: false,
             tickets: Tickets::new(),
             reads: Reads::default(),
             staged: BTreeMap::new(),
@@ -213,12 +219,12 @@ impl<M: StateMachine> Replica<M> {
         !(self.is_leader() && self.is_alone())
     }
 
-    pub(super) fn tick(&mut self, out: &mut Vec<Action<M>>) -> Result<(), Halt> {
-        // A sole voter elects itself within the tick; the engine then requires that everything is durable.
-        let sole = self.membership.sole_voter(self.identity.replica);
-        if !sole || self.persistence.is_idle() {
-            self.raw.tick();
-        }
+    pub(super) fn tick(
+        &mut self,
+        may_campaign: bool,
+        out: &mut Vec<Action<M>>,
+    ) -> Result<(), Halt> {
+        self.tick_engine(may_campaign);
         self.forget_silent_leader();
         self.ticks += 1;
         if self.is_leader() && self.raw.raft.lead_transferee.is_none() {

@@ -44,6 +44,27 @@ fn idle_group_keeps_its_leader_and_accepts_a_proposal() {
 }
 
 #[test]
+fn leader_pauses_while_a_follower_is_down() {
+    let (mut sim, leader) = idle_group();
+    let down = VOTERS.into_iter().find(|id| *id != leader).unwrap();
+    let term = sim.view(leader).term;
+    sim.crash(down);
+    sim.propose(leader, 2, 50);
+    let lost = || Input::Peer(PeerEvent::Lost(vec![(GROUP, replica(down))]));
+    for round in 0..80 {
+        sim.round();
+        sim.feed(leader, vec![lost()]);
+        assert!(round < 50 || is_idle(&sim, leader), "round {round}");
+    }
+    sim.restart(down);
+    for _ in 0..10 {
+        sim.round();
+    }
+    assert_eq!(sim.view(leader).term, term);
+    assert_eq!(sim.view(down).applied, sim.view(leader).last);
+}
+
+#[test]
 fn idle_leader_is_replaced_and_steps_down_when_cut_off() {
     let (mut sim, leader) = idle_group();
     sim.silent = Some(leader);

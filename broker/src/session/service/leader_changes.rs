@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::{BrokerId, Term, TopicId};
+use quorate_protocol::{BrokerId, GroupId, Term, TopicId};
 
 /// For each topic, the number of the last change that gave one of its partitions a new leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,44 +30,53 @@ impl LeaderChanges {
 /// The leader of a partition, and the term in which it leads.
 pub(crate) type PartitionLeader = (BrokerId, Term);
 
-/// For each topic, the leaders of its partitions by partition number; `None` where none is known.
-type LeadersByTopic = BTreeMap<TopicId, Vec<Option<PartitionLeader>>>;
-
-/// Compares the leaders of all partitions with those known before.
+/// Compares the leaders of partitions with those known before.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderComparison {
-    leaders: LeadersByTopic,
+    /// The topic of each Raft group, and its last known leader.
+    groups: BTreeMap<GroupId, (TopicId, Option<PartitionLeader>)>,
     changes: LeaderChanges,
 }
 
 impl LeaderComparison {
-    /// Takes the current leaders. Returns all changes so far if this update added one.
-    pub(crate) fn update(&mut self, mut now: LeadersByTopic) -> Option<LeaderChanges> {
-        // A partition without a leader keeps its last one: the same leader in the same term is no
-        // change.
-        for (id, leaders) in &mut now {
-            let before = self.leaders.get(id).into_iter().flatten();
-            for (leader, before) in leaders.iter_mut().zip(before) {
-                *leader = leader.or(*before);
+    /// Takes the Raft groups of a topic, and returns the new ones.
+    pub(crate) fn add_groups(
+        &mut self,
+        topic: TopicId,
+        groups: impl Iterator<Item = GroupId>,
+    ) -> Vec<GroupId> {
+        let new: Vec<_> = groups
+            .filter(|group| !self.groups.contains_key(group))
+            .collect();
+        self.groups
+            .extend(new.iter().map(|group| (*group, (topic, None))));
+        new
+    }
+
+    pub(crate) fn remove_topics(&mut self, topics: &[TopicId]) {
+        if !topics.is_empty() {
+            self.groups.retain(|_, (topic, _)| !topics.contains(topic));
+            self.changes
+                .changed
+                .retain(|topic, _| !topics.contains(topic));
+        }
+    }
+
+    /// Takes the current leaders of some groups. Returns all changes so far if this update added one.
+    pub(crate) fn update(
+        &mut self,
+        leaders: impl Iterator<Item = (GroupId, PartitionLeader)>,
+    ) -> Option<LeaderChanges> {
+        let number = self.changes.number + 1;
+        for (group, leader) in leaders {
+            if let Some((topic, known)) = self.groups.get_mut(&group)
+                && known.replace(leader) != Some(leader)
+            {
+                self.changes.changed.insert(*topic, number);
+                self.changes.number = number;
             }
         }
-        let before = std::mem::replace(&mut self.leaders, now);
-        let number = self.changes.number + 1;
-        let differs = |(id, leaders): &(&TopicId, &Vec<Option<PartitionLeader>>)| {
-            before.get(*id) != Some(*leaders)
-        };
-        let changed = self.leaders.iter().filter(differs);
-        let changed: Vec<TopicId> = changed.map(|(id, _)| *id).collect();
-        self.changes
-            .changed
-            .retain(|id, _| self.leaders.contains_key(id));
-        if changed.is_empty() {
-            return None;
-        }
-        let changed = changed.into_iter().map(|id| (id, number));
-        self.changes.changed.extend(changed);
-        self.changes.number = number;
-        Some(self.changes.clone())
+        (self.changes.number == number).then(|| self.changes.clone())
     }
 }
 
@@ -75,12 +84,25 @@ impl LeaderComparison {
 mod tests {
     use super::*;
 
-    fn leaders(topics: &[(u128, u16, u64)]) -> LeadersByTopic {
-        let topics = topics.iter().map(|(id, broker, term)| {
-            let leader = (BrokerId::new(*broker), Term::new(*term));
-            (TopicId::new(*id), vec![Some(leader)])
-        });
-        topics.collect()
+    /// Topics 1 and 2, each with the group of the same number.
+    fn comparison() -> LeaderComparison {
+        let mut comparison = LeaderComparison::default();
+        for id in [1, 2] {
+            let groups = [GroupId::new(id)];
+            let mut add = || comparison.add_groups(TopicId::new(id.into()), groups.into_iter());
+            assert_eq!(add(), groups);
+            assert_eq!(add(), []);
+        }
+        comparison
+    }
+
+    fn leaders(groups: &[(u32, u16, u64)]) -> impl Iterator<Item = (GroupId, PartitionLeader)> {
+        groups.iter().map(|(id, broker, term)| {
+            (
+                GroupId::new(*id),
+                (BrokerId::new(*broker), Term::new(*term)),
+            )
+        })
     }
 
     fn since(changes: &LeaderChanges, number: u64) -> Vec<u128> {
@@ -89,32 +111,30 @@ mod tests {
 
     #[test]
     fn since_returns_only_topics_with_later_changes() {
-        let mut comparison = LeaderComparison::default();
+        let mut comparison = comparison();
         let first = comparison.update(leaders(&[(1, 1, 1), (2, 1, 1)])).unwrap();
         assert_eq!(since(&first, 0), [1, 2]);
-        assert_eq!(comparison.update(leaders(&[(1, 1, 1), (2, 1, 1)])), None);
         let second = comparison.update(leaders(&[(1, 1, 1), (2, 2, 2)])).unwrap();
-        let third = comparison.update(leaders(&[(1, 3, 2), (2, 2, 2)])).unwrap();
+        let third = comparison.update(leaders(&[(1, 3, 2)])).unwrap();
         assert_eq!(since(&third, second.number()), [1]);
         assert_eq!(since(&third, first.number()), [1, 2]);
     }
 
     #[test]
     fn losing_and_regaining_a_leader_in_one_term_is_no_change() {
-        let mut comparison = LeaderComparison::default();
+        let mut comparison = comparison();
         comparison.update(leaders(&[(1, 1, 1)])).unwrap();
-        let leaderless = BTreeMap::from([(TopicId::new(1), vec![None])]);
-        assert_eq!(comparison.update(leaderless.clone()), None);
+        assert_eq!(comparison.update(leaders(&[])), None);
         assert_eq!(comparison.update(leaders(&[(1, 1, 1)])), None);
-        assert_eq!(comparison.update(leaderless), None);
-        assert!(comparison.update(leaders(&[(1, 2, 2)])).is_some());
+        assert!(comparison.update(leaders(&[(1, 1, 2)])).is_some());
     }
 
     #[test]
     fn deleted_topic_is_no_change_and_is_forgotten() {
-        let mut comparison = LeaderComparison::default();
+        let mut comparison = comparison();
         comparison.update(leaders(&[(1, 1, 1), (2, 1, 1)])).unwrap();
-        assert_eq!(comparison.update(leaders(&[(2, 1, 1)])), None);
+        comparison.remove_topics(&[TopicId::new(1)]);
+        assert_eq!(comparison.update(leaders(&[(1, 2, 2), (2, 1, 1)])), None);
         let changes = comparison.update(leaders(&[(2, 1, 2)])).unwrap();
         assert_eq!(since(&changes, 0), [2]);
     }

@@ -1,12 +1,14 @@
-//! Watches the leaders of all partitions, and publishes the topics whose leaders changed.
+//! Watches the leaders of partitions, and publishes the topics whose leaders changed.
 //!
-//! Invariant: the leaders are compared once per change, however many clients are connected.
+//! Invariant: only the leaders of changed partitions and topics are compared, once, however many clients are connected.
 //! Connections are notified of the first change at once, and then at most once per
 //! [`NOTIFY_INTERVAL`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::metadata::Topology;
+use crate::partition::ChangeCursor;
 use crate::session::service::Service;
 use crate::session::service::leader_changes::LeaderComparison;
 
@@ -21,15 +23,25 @@ impl Service {
     pub async fn follow_leaders(self: Arc<Self>) {
         let mut version = self.leaders_version();
         let mut comparison = LeaderComparison::default();
+        let mut cursor = ChangeCursor::default();
+        let mut known: Arc<Topology> = Arc::default();
         loop {
             version.mark_unchanged();
             let topology = self.topology();
-            let leaders = topology.topics().map(|topic| {
-                let partitions = topic.partitions.iter();
-                let leaders = partitions.map(|partition| self.leader_of(partition.group));
-                (topic.id, leaders.collect())
-            });
-            let pause = match comparison.update(leaders.collect()) {
+            let mut groups = self.changed_groups(&mut cursor);
+            if !Arc::ptr_eq(&known, &topology) {
+                let (changed, deleted) = topology.changes_since(&known);
+                comparison.remove_topics(&deleted);
+                for topic in changed {
+                    let own = topic.partitions.iter().map(|partition| partition.group);
+                    groups.extend(comparison.add_groups(topic.id, own));
+                }
+                known = topology;
+            }
+            let leaders = groups
+                .into_iter()
+                .filter_map(|group| Some((group, self.leader_of(group)?)));
+            let pause = match comparison.update(leaders) {
                 Some(changes) => {
                     self.publish_leader_changes(changes);
                     NOTIFY_INTERVAL

@@ -23,7 +23,7 @@ use crate::config::LimitsConfig;
 use crate::consumer_groups::ConsumerGroups;
 use crate::metadata::{Metadata, Topology};
 use crate::metrics::{Metrics, Tracer};
-use crate::partition::{Partition, Registry};
+use crate::partition::{ChangeCursor, Partition, Registry};
 use crate::quotas::{Fairness, Quotas};
 use crate::session::service::diagnostics::Diagnostics;
 use crate::session::service::leader_changes::{LeaderChanges, PartitionLeader};
@@ -256,6 +256,11 @@ impl Service {
     /// A number that increases whenever a partition gets another leader.
     pub(super) fn leaders_version(&self) -> watch::Receiver<u64> {
         self.parts.metadata.leaders().changed()
+    }
+
+    /// The Raft groups whose leader may have changed after the cursor, which moves to the end.
+    pub(super) fn changed_groups(&self, cursor: &mut ChangeCursor) -> Vec<GroupId> {
+        self.parts.metadata.leaders().changed_since(cursor)
     }
 
     /// The topics with a partition that got another leader.

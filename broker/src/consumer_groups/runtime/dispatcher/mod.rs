@@ -3,6 +3,7 @@
 
 mod assignments;
 mod reads;
+mod used_topics;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 use crate::consumer_groups::partitioned::PartitionedGroup;
 use crate::consumer_groups::queue::WorkQueue;
 use crate::consumer_groups::runtime::dispatcher::reads::ReadOutcome;
+use crate::consumer_groups::runtime::dispatcher::used_topics::UsedTopics;
 use crate::consumer_groups::runtime::service::ConsumerGroups;
 use crate::consumer_groups::strategy::Strategy;
 use crate::consumer_groups::strategy::crashes::Crashes;
@@ -104,6 +106,7 @@ pub(crate) struct Dispatcher {
     /// Partitions with a requested change of position. The group may not be consuming them at the
     /// moment.
     moved: BTreeSet<PartitionKey>,
+    topics: UsedTopics,
     writes: JoinSet<Written>,
     reads: JoinSet<ReadOutcome>,
     /// For partitioned groups: the records that crashed owners may have held, and when to forget
@@ -137,6 +140,7 @@ impl Dispatcher {
             moves: BTreeMap::new(),
             last_move: 0,
             moved: BTreeSet::new(),
+            topics: UsedTopics::default(),
             writes: JoinSet::new(),
             reads: JoinSet::new(),
             crashes: BTreeMap::new(),
@@ -183,7 +187,11 @@ impl Dispatcher {
                     }
                     self.refresh();
                 }
-                Ok(()) = leaderships.changed() => self.refresh(),
+                Ok(()) = leaderships.changed() => {
+                    if self.topics.follow_leaderships(&self.groups.shared.parts.partitions, self.group.id) {
+                        self.refresh();
+                    }
+                }
                 () = tokio::time::sleep(wake.saturating_sub(now)) => {}
             }
         }
@@ -253,12 +261,21 @@ impl Dispatcher {
         self.refresh_settings();
         let parts = &self.groups.shared.parts;
         let topology = parts.metadata.topology();
+        self.topics
+            .follow_leaderships(&parts.partitions, self.group.id);
+        self.topics
+            .follow_topology(&topology, &parts.partitions, self.group.id);
         let mut cluster = Vec::new();
         let mut led = BTreeMap::new();
         let is_queue = self.group.settings.order != GroupOrder::Partition;
         for topic in topology.topics() {
             let is_readable = !(is_queue && topic.settings.is_compacted());
             let consumed = is_readable && self.strategy.members().consume(topic.name.as_str());
+            if consumed {
+                self.topics.insert(topic.id);
+            } else if !self.topics.contains(topic.id) {
+                continue;
+            }
             for number in
                 (0..topic.partitions.len()).filter_map(|number| u32::try_from(number).ok())
             {
@@ -380,6 +397,7 @@ impl Dispatcher {
                 answer,
             } => {
                 if self.moved.insert(partition) {
+                    self.topics.insert(partition.0);
                     self.refresh();
                 }
                 self.last_move += 1;

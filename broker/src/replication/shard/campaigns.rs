@@ -1,0 +1,134 @@
+//! Limits the elections that a shard runs at a time.
+//!
+//! An election needs two flushes on each replica. If thousands begin together, as after the loss of a broker, most time
+//! out while they wait for the disk, and begin again.
+
+use std::cmp::Reverse;
+
+use quorate_protocol::GroupId;
+use raft::INVALID_ID;
+
+use crate::replication::machine::{RaftRole, StateMachine};
+use crate::replication::shard::replica::Replica;
+
+/// Elections that the timers of one shard's replicas may have started, and that have not ended.
+const CAMPAIGNS_MAX: usize = 256;
+
+/// A replica's place among those that wait to start an election; the lowest is first. A group that cannot elect a leader
+/// therefore does not delay one that has just lost its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CampaignRank {
+    /// Elections since the replica last knew a leader.
+    attempts: u32,
+    waited_ticks: Reverse<u32>,
+}
+
+/// The elections of a shard at one tick.
+#[derive(Debug, Default)]
+pub(super) struct Campaigns {
+    running: usize,
+    due: Vec<(CampaignRank, GroupId)>,
+}
+
+impl Campaigns {
+    /// Counts a replica. Returns whether its next tick would start an election, and so has to wait for [`Self::admit`].
+    pub(super) fn defers<M: StateMachine>(&mut self, replica: &Replica<M>) -> bool {
+        let is_due = replica.is_election_due();
+        if is_due {
+            self.due.push((replica.campaign_rank, replica.group()));
+        } else {
+            self.running += usize::from(replica.is_campaigning());
+        }
+        is_due
+    }
+
+    /// The deferred groups, and whether each may start its election now.
+    pub(super) fn admit(mut self) -> impl Iterator<Item = (GroupId, bool)> {
+        self.due.sort_unstable();
+        let places = (self.running..).zip(self.due);
+        places.map(|(place, (_, group))| (group, place < CAMPAIGNS_MAX))
+    }
+}
+
+impl<M: StateMachine> Replica<M> {
+    fn is_election_due(&self) -> bool {
+        let raft = &self.raw.raft;
+        !self.is_leader()
+            && raft.promotable()
+            && raft.election_elapsed + 1 >= raft.randomized_election_timeout()
+            && !self.waits_for_disk_to_elect()
+    }
+
+    fn is_campaigning(&self) -> bool {
+        match self.role() {
+            RaftRole::Follower => false,
+            RaftRole::Candidate => true,
+            RaftRole::Leader => !self.leadership.announced().ready,
+        }
+    }
+
+    /// An election's time does not run while a vote is written: the next election would only queue another write. A sole
+    /// voter elects itself within a tick, for which the engine requires that everything is durable.
+    fn waits_for_disk_to_elect(&self) -> bool {
+        !self.persistence.is_idle()
+            && (self.raw.raft.leader_id == INVALID_ID
+                || self.membership.sole_voter(self.identity.replica))
+    }
+
+    /// Ticks the engine, unless that would start an election which has to wait.
+    pub(super) fn tick_engine(&mut self, may_campaign: bool) {
+        if self.is_election_due() {
+            let rank = &mut self.campaign_rank;
+            if !may_campaign {
+                rank.waited_ticks.0 = rank.waited_ticks.0.saturating_add(1);
+                return;
+            }
+            (rank.attempts, rank.waited_ticks.0) = (rank.attempts.saturating_add(1), 0);
+        } else if self.raw.raft.leader_id != INVALID_ID {
+            self.campaign_rank = CampaignRank::default();
+        }
+        if !self.waits_for_disk_to_elect() {
+            self.raw.tick();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `due`: the attempts and waited ticks of the groups 0, 1 and so on.
+    fn admitted(running: usize, due: &[(u32, u32)]) -> Vec<u32> {
+        let due = due.iter().zip(0..).map(|(&(attempts, waited), group)| {
+            let waited_ticks = Reverse(waited);
+            (
+                CampaignRank {
+                    attempts,
+                    waited_ticks,
+                },
+                GroupId::new(group),
+            )
+        });
+        let campaigns = Campaigns {
+            running,
+            due: due.collect(),
+        };
+        let admitted = campaigns.admit().filter(|(_, starts)| *starts);
+        admitted.map(|(group, _)| group.get()).collect()
+    }
+
+    #[test]
+    fn election_beyond_the_limit_waits() {
+        assert_eq!(
+            admitted(0, &[(0, 0); CAMPAIGNS_MAX + 1]).len(),
+            CAMPAIGNS_MAX
+        );
+        assert_eq!(admitted(CAMPAIGNS_MAX, &[(0, 9)]), []);
+    }
+
+    #[test]
+    fn fewest_attempts_go_first_then_the_longest_wait() {
+        let due = [(3, 50), (0, 1), (1, 9), (0, 2)];
+        assert_eq!(admitted(CAMPAIGNS_MAX - 3, &due), [3, 1, 2]);
+    }
+}
