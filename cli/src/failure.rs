@@ -106,6 +106,12 @@ impl Failure {
         }
     }
 
+    /// The same failure with another code.
+    pub(crate) const fn with_code(mut self, code: ErrorCode) -> Self {
+        self.code = code;
+        self
+    }
+
     /// A system call failed.
     pub(crate) fn system(what: impl fmt::Display, error: &io::Error) -> Self {
         Self::local(format!("{what}: {error}"))
@@ -237,6 +243,22 @@ impl fmt::Display for Failure {
             (Some(cause), None) => write!(f, "\n  {cause}"),
             (None, Some(help)) => write!(f, "\n  help: {help}"),
             (Some(cause), Some(help)) => write!(f, "\n  {cause}   help: {help}"),
+        }
+    }
+}
+
+impl From<quorate_copy::Error> for Failure {
+    fn from(error: quorate_copy::Error) -> Self {
+        let code = match error {
+            quorate_copy::Error::Cluster(error) => return error.into(),
+            quorate_copy::Error::Damaged { .. } => ErrorCode::CORRUPT_BATCH,
+            quorate_copy::Error::Refused { .. } => ErrorCode::PRECONDITION_FAILED,
+            _ => ErrorCode::INTERNAL,
+        };
+        Self {
+            code,
+            help: error.help().map(str::to_owned),
+            ..Self::local(error.to_string())
         }
     }
 }

@@ -6,18 +6,26 @@
 
 mod backup;
 pub mod clock;
+mod create;
 mod error;
 mod format;
 mod point;
 mod progress;
+mod restore;
+mod source;
 mod store;
+mod target;
 mod task;
 
 pub use backup::{Backup, BackupWriter, TopicWriter, Verification};
+pub use create::BackupJob;
 pub use error::{Error, Result};
 pub use point::{
     AccessPoint, Files, GroupPoint, LastBatch, PartitionPoint, Point, PositionPoint, QuotaPoint,
     RevocationPoint, RulePoint, TopicPoint,
 };
 pub use progress::{CopyProgress, Counters};
+pub use restore::{PlannedTopic, RestoreOptions, RestorePlan, RestoreTime};
+pub use source::{Sink, SourceCluster, TopicRead, keep_earlier_positions};
 pub use store::{S3Options, Store};
+pub use target::{TargetCluster, TargetTopic};

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::{Offset, RecordBatch, Term, TopicId, TopicSettings};
+use quorate_protocol::{GroupPosition, Offset, RecordBatch, Term, TopicId, TopicSettings};
 use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
 
 /// Everything that a restore needs beside the data files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -221,6 +223,24 @@ impl Point {
                 Some(format!("{name}/{number}{}", text(partition)?))
             })
             .collect()
+    }
+}
+
+impl PositionPoint {
+    /// The settled, failed and parked records.
+    ///
+    /// # Errors
+    /// A later release has encoded them.
+    pub fn decode(&self) -> Result<GroupPosition> {
+        GroupPosition::from_bytes(&self.cursor).map_err(|error| {
+            Error::refused(
+                format!(
+                    "cannot read the position of the group {}: {error}",
+                    self.group
+                ),
+                "use the release of quorate that wrote the backup, or a later one",
+            )
+        })
     }
 }
 

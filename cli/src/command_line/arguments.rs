@@ -4,8 +4,8 @@ use clap::{ArgAction, Args, Parser, Subcommand};
 
 use crate::client::settings::{PrivateKey, Target};
 use crate::commands::{
-    acl, audit, cert, cluster, completions, ctx, debug, dev, doctor, explain, gateway, get, group,
-    join, manifests, manual, publish, quota, read, spool, sub, topic, work,
+    acl, audit, backup, cert, cluster, completions, ctx, debug, dev, doctor, explain, gateway, get,
+    group, join, manifests, manual, publish, quota, read, spool, sub, topic, work,
 };
 use crate::input::values;
 use crate::server::serve;
@@ -124,6 +124,9 @@ pub(crate) enum Command {
     /// Initialize, show and change a cluster
     #[command(subcommand)]
     Cluster(cluster::Command),
+    /// Back up a cluster to a directory or to S3, and restore it
+    #[command(subcommand)]
+    Backup(backup::Command),
     /// Print Kubernetes manifests for a cluster
     #[command(subcommand)]
     Manifests(manifests::Command),

@@ -2,6 +2,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod audit;
+pub(crate) mod backup;
 pub(crate) mod cert;
 pub(crate) mod cluster;
 pub(crate) mod completions;

@@ -213,7 +213,6 @@ impl Output {
     }
 
     /// A status line; hidden if standard error is not a terminal.
-    #[cfg(feature = "tools")]
     pub(crate) fn status(&self) -> ProgressBar {
         if self.json || self.quiet || !io::stderr().is_terminal() {
             return ProgressBar::hidden();

@@ -53,7 +53,10 @@ impl Bucket {
         };
         check(options)?;
         let plain = (options.endpoint.iter()).any(|url| url.starts_with("http://"));
-        let http = ClientOptions::new().with_timeout(REQUEST_TIMEOUT);
+        // Without TLS, a machine that has no CA certificates works too.
+        let http = ClientOptions::new()
+            .with_timeout(REQUEST_TIMEOUT)
+            .with_no_system_certificates(plain);
         let mut builder = AmazonS3Builder::new()
             .with_client_options(http.with_allow_http(plain))
             .with_bucket_name(name)
@@ -211,4 +214,35 @@ fn is_endpoint(url: &str) -> bool {
         None => is_word(host, "-._"),
     };
     is_host && is_word(rest, "-._:/[]")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_that_make_no_valid_request_are_refused() {
+        let valid = S3Options {
+            keys: Some(("id".to_owned(), "se/cr+et".to_owned())),
+            ..S3Options::default()
+        };
+        let refusal = |change: fn(&mut S3Options)| {
+            let mut options = valid.clone();
+            change(&mut options);
+            check(&options).unwrap_err().to_string()
+        };
+        check(&valid).unwrap();
+        assert!(refusal(|options| options.keys = None).contains("no keys"));
+        assert!(refusal(|options| options.session_token = Some("a\n".into())).contains("a key"));
+        assert!(refusal(|options| options.region = Some("eu west".into())).contains("region"));
+        assert!(is_endpoint("http://127.0.0.1:9000") && is_endpoint("https://[::1]/s3"));
+        for url in [
+            "localhost",
+            "http://",
+            "http://a:b@localhost",
+            "http://localhost:65536",
+        ] {
+            assert!(!is_endpoint(url), "{url}");
+        }
+    }
 }

@@ -1,0 +1,37 @@
+//! `quorate backup`: copies a cluster into a directory or a bucket, and back.
+
+mod create;
+mod list;
+mod point;
+mod progress;
+mod restore;
+mod store;
+mod topics;
+mod verify;
+
+use crate::failure::{Exit, Failure};
+use crate::invocation::Invocation;
+use crate::logging;
+
+/// Subcommands of `backup`.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Add a point to a backup; only new records are copied
+    Create(create::Arguments),
+    /// List the points of a backup
+    List(list::Arguments),
+    /// Read every byte of a backup; exit status 1 if it is damaged or too old
+    Verify(verify::Arguments),
+    /// Restore topics with their offsets, times, message ids and the positions of groups
+    Restore(restore::Arguments),
+}
+
+pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
+    logging::start_member(invocation.verbose, invocation.output.is_json());
+    match command {
+        Command::Create(arguments) => create::run(&arguments, invocation),
+        Command::List(arguments) => list::run(&arguments, &invocation.output),
+        Command::Verify(arguments) => verify::run(&arguments, &invocation.output),
+        Command::Restore(arguments) => restore::run(&arguments, invocation),
+    }
+}

@@ -1,0 +1,285 @@
+//! `quorate backup restore SOURCE...`: creates topics from backups.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::time::SystemTime;
+
+use quorate::Client;
+use quorate_copy::clock::{micros_of, time_of};
+use quorate_copy::{Backup, CopyProgress, PlannedTopic, RestoreOptions, RestorePlan, RestoreTime};
+use quorate_protocol::quantity::counted;
+use serde::Serialize;
+
+use crate::client::settings::{PrivateKey, Target};
+use crate::commands::backup::progress;
+use crate::commands::backup::store::S3Arguments;
+use crate::commands::backup::topics::patterns;
+use crate::failure::{Exit, Failure};
+use crate::input::values;
+use crate::invocation::Invocation;
+use crate::output::Output;
+use crate::process::runtime;
+
+/// Arguments of `backup restore`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Directories or s3://BUCKET/PREFIX; each partition comes from the one that has the most of it
+    #[arg(value_name = "SOURCE", required = true)]
+    sources: Vec<String>,
+    /// Restore only these topics and their groups: names or patterns, separated by commas
+    #[arg(long, value_name = "TOPICS", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Give the only topic this name
+    #[arg(long = "as", value_name = "NAME")]
+    rename: Option<String>,
+    /// Restore the records that were appended before this time, such as 2027-01-05T12:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = values::time)]
+    until: Option<SystemTime>,
+    /// Restore this point, not the newest
+    #[arg(long, value_name = "N", conflicts_with = "until")]
+    point: Option<u64>,
+    /// Give the topics this many replicas, not as many as they had
+    #[arg(long, value_name = "N")]
+    replicas: Option<NonZeroU32>,
+    /// Restore a partition that no source has as an empty one
+    #[arg(long)]
+    allow_empty: bool,
+    /// Replace the access rules and quotas even with --topics, or in a cluster that has other topics
+    #[arg(long)]
+    rules: bool,
+    /// Leave the topics read-only and without retention, until `quorate topic promote`
+    #[arg(long)]
+    read_only: bool,
+    /// Do not ask before retention deletes restored records
+    #[arg(short, long)]
+    yes: bool,
+    /// Show what would be restored, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    private_key: PrivateKey,
+    #[command(flatten)]
+    s3: S3Arguments,
+}
+
+#[derive(Serialize)]
+struct RestoreOutput<'a> {
+    topics: Vec<RestoredTopic<'a>>,
+    rules_replaced: bool,
+    read_only: bool,
+    dry_run: bool,
+    lacks: &'a [String],
+}
+
+#[derive(Serialize)]
+struct RestoredTopic<'a> {
+    topic: &'a str,
+    partitions: Vec<RestoredPartition<'a>>,
+    groups: BTreeMap<&'a str, RestoredGroup>,
+}
+
+#[derive(Serialize)]
+struct RestoredPartition<'a> {
+    partition: usize,
+    start: u64,
+    end: u64,
+    term: u64,
+    source: Option<&'a str>,
+    time: Option<String>,
+}
+
+#[derive(Default, Serialize)]
+struct RestoredGroup {
+    lag: u64,
+    parked: u64,
+}
+
+pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    if arguments.point.is_some() && arguments.sources.len() > 1 {
+        let failure = Failure::usage("--point names a point of one backup");
+        return Err(failure.with_help("with several sources, use --until"));
+    }
+    let mut options = RestoreOptions::default();
+    options.topics = patterns(&arguments.topics)?;
+    options.rename.clone_from(&arguments.rename);
+    (options.allow_empty, options.rules) = (arguments.allow_empty, arguments.rules);
+    options.time = match (arguments.point, arguments.until) {
+        (Some(number), _) => RestoreTime::Point(number),
+        (None, Some(time)) => RestoreTime::Until(micros_of(time)),
+        (None, None) => RestoreTime::Newest,
+    };
+    let stores = arguments
+        .sources
+        .iter()
+        .map(|source| arguments.s3.store(source));
+    let stores = stores.collect::<Result<Vec<_>, _>>()?;
+    let settings = invocation.settings(
+        arguments.target.clone(),
+        Some(arguments.private_key.clone()),
+    )?;
+    runtime::run(async {
+        let mut backups = Vec::new();
+        for store in stores {
+            backups.push(Backup::open(store).await?);
+        }
+        let plan = RestorePlan::new(backups, &options).await?;
+        let work = async |client: &Client| {
+            Box::pin(restore(plan, client, arguments, &invocation.output)).await
+        };
+        settings.with_client(work).await
+    })
+}
+
+async fn restore(
+    mut plan: RestorePlan,
+    client: &Client,
+    arguments: &Arguments,
+    output: &Output,
+) -> Result<Exit, Failure> {
+    let target = quorate_copy::TargetCluster::new(client).with_replicas(arguments.replicas);
+    plan.check(&target).await?;
+    let mut read_only = arguments.read_only;
+    if !arguments.dry_run {
+        let progress = CopyProgress::default();
+        let written = progress::show(output, &progress, plan.write(&target, &progress)).await;
+        written.map_err(|error| {
+            output.note("the restore has stopped: topics that it has created stay read-only, and the same command continues");
+            Failure::from(error)
+        })?;
+        if !read_only && !accepts_retention(&plan.expiring(&target).await?, arguments.yes, output)?
+        {
+            plan.lacks.push("the topics were not promoted".to_owned());
+            read_only = true;
+        }
+        if !read_only {
+            plan.promote(&target).await?;
+        }
+    }
+    let restored = RestoreOutput {
+        topics: plan
+            .topics
+            .iter()
+            .map(RestoredTopic::of)
+            .collect::<Result<_, _>>()?,
+        rules_replaced: plan.replaces_rules(),
+        read_only,
+        dry_run: arguments.dry_run,
+        lacks: &plan.lacks,
+    };
+    match output.is_json() {
+        true => output.object(&restored)?,
+        false => print(&restored, &plan, arguments, output)?,
+    }
+    Ok(if plan.lacks.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Partly
+    })
+}
+
+fn accepts_retention(expiring: &[String], yes: bool, output: &Output) -> Result<bool, Failure> {
+    for topic in expiring {
+        let help = "to keep them, restore with --read-only, raise retention_time_ms with `quorate topic set`, then `quorate topic promote`";
+        output.remark(topic, help);
+    }
+    Ok(expiring.is_empty()
+        || yes
+        || output.confirm("promote the topics, so that retention deletes these records?")?)
+}
+
+impl<'a> RestoredTopic<'a> {
+    fn of(topic: &'a PlannedTopic) -> Result<Self, Failure> {
+        let mut groups = BTreeMap::<_, RestoredGroup>::new();
+        let mut partitions = Vec::new();
+        for (number, partition) in topic.point.partitions.iter().enumerate() {
+            for stored in &partition.positions {
+                let position = stored.decode()?.clamp(partition.end);
+                let group = groups.entry(stored.group.as_str()).or_default();
+                group.lag += position.lag(partition.end);
+                group.parked += position.parked_count();
+            }
+            let origin = topic.origin(number);
+            partitions.push(RestoredPartition {
+                partition: number,
+                start: partition.start.get(),
+                end: partition.end.get(),
+                term: partition.term.get(),
+                source: origin.map(|(source, _)| source),
+                time: origin.map(|(_, time)| quorate_json::timestamp(time_of(time))),
+            });
+        }
+        Ok(Self {
+            topic: &topic.name,
+            partitions,
+            groups,
+        })
+    }
+}
+
+fn print(
+    restored: &RestoreOutput<'_>,
+    plan: &RestorePlan,
+    arguments: &Arguments,
+    output: &Output,
+) -> Result<(), Failure> {
+    for (topic, planned) in restored.topics.iter().zip(&plan.topics) {
+        let times =
+            (0..topic.partitions.len()).filter_map(|number| Some(planned.origin(number)?.1));
+        let time = times
+            .min()
+            .map(|time| format!(" up to {}", quorate_json::seconds(time_of(time))));
+        let partitions = counted(topic.partitions.len(), "partition");
+        output.line(format_args!(
+            "{}: {partitions}{}",
+            topic.topic,
+            time.unwrap_or_default()
+        ))?;
+        for RestoredPartition {
+            partition,
+            start,
+            end,
+            term,
+            source,
+            ..
+        } in &topic.partitions
+        {
+            let source = source.filter(|_| arguments.sources.len() > 1);
+            let source = source.map(|source| format!(", term {term}, from {source}"));
+            output.line(format_args!(
+                "  partition {partition}: log start {start}, end {end}{}",
+                source.unwrap_or_default()
+            ))?;
+        }
+        for (name, RestoredGroup { lag, parked }) in &topic.groups {
+            let parked = (*parked > 0).then(|| format!(", with {parked} parked"));
+            let lag = counted(*lag, "record");
+            output.line(format_args!(
+                "  group {name} continues {lag} before the end{}",
+                parked.unwrap_or_default()
+            ))?;
+        }
+    }
+    for lack in restored.lacks {
+        output.line(format_args!("incomplete: {lack}"))?;
+    }
+    let topics = counted(restored.topics.len(), "topic");
+    let rules = if restored.rules_replaced {
+        ", with the access rules, quotas and revocations"
+    } else {
+        ""
+    };
+    output.line(match (restored.dry_run, restored.read_only) {
+        (true, _) if arguments.until.is_some() => {
+            format!(
+                "would restore {topics}{rules}, and add the records between these ends and --until"
+            )
+        }
+        (true, _) => format!("would restore {topics}{rules}"),
+        (false, true) => {
+            format!("restored {topics}{rules}; read-only until `quorate topic promote`")
+        }
+        (false, false) => format!("restored {topics}{rules}"),
+    })
+}

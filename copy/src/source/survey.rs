@@ -1,0 +1,220 @@
+//! The state of a cluster without its records.
+//!
+//! Invariant: all positions are read before any end, so what a group published before it settled a record is before the ends.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, stream};
+use quorate::Client;
+use quorate::copy::{PartitionState, TopicDefinition};
+use quorate_protocol::TopicId;
+
+use crate::clock;
+use crate::error::Result;
+use crate::point::{
+    AccessPoint, Files, GroupPoint, PartitionPoint, Point, PositionPoint, QuotaPoint,
+    RevocationPoint, RulePoint, TopicPoint,
+};
+use crate::source::SourceCluster;
+
+/// How many partitions are asked for their state at the same time.
+const ASKED_MAX: usize = 64;
+
+type States = BTreeMap<(TopicId, u32), quorate::Result<PartitionState>>;
+
+impl SourceCluster {
+    /// The topics, groups and rules, with the positions and ends of all partitions. A partition that does not answer is incomplete.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or the client is no administrator.
+    pub async fn survey(&self) -> Result<Point> {
+        let time_us = clock::now_us();
+        let access = AccessPoint::of(&self.client).await?;
+        let mut positions = match self.client.copies().groups().await?.is_empty() {
+            true => States::new(),
+            false => {
+                self.states(&self.topics().await?, true, &States::new())
+                    .await
+            }
+        };
+        // The results of a group may be in a topic that was created while the positions were read.
+        let definitions = self.topics().await?;
+        let mut ends = self.states(&definitions, false, &positions).await;
+        let groups = self.client.copies().groups().await?.into_iter();
+        let groups = groups.map(|group| GroupPoint {
+            name: group.name,
+            created_us: group.created_us,
+            settings: group.settings,
+            authors: group.authors,
+        });
+        let topics = definitions.into_iter().map(|topic| {
+            let keys = (0..topic.partitions).map(|number| (topic.id, number));
+            let partitions = keys.map(|key| partition(positions.remove(&key), ends.remove(&key)));
+            TopicPoint {
+                partitions: partitions.collect(),
+                name: topic.name,
+                id: topic.id,
+                replicas: topic.replicas,
+                settings: topic.settings,
+                files: Files::default(),
+            }
+        });
+        let mut point = Point {
+            time_us,
+            topics: topics.collect(),
+            groups: groups.collect(),
+            access: Some(access),
+            ..Point::default()
+        };
+        for partition in point
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            let exists = |name: &str| point.groups.iter().any(|group| group.name == name);
+            partition
+                .positions
+                .retain(|position| exists(&position.group));
+        }
+        self.drop_deleted(&mut point).await?;
+        Ok(point)
+    }
+
+    /// Removes the topics that are incomplete because they were deleted during the round.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn drop_deleted(&self, point: &mut Point) -> Result<()> {
+        if !point.lacks().is_empty() {
+            let existing = self.topics().await?;
+            point
+                .topics
+                .retain(|topic| existing.iter().any(|other| other.id == topic.id));
+        }
+        Ok(())
+    }
+
+    async fn topics(&self) -> Result<Vec<TopicDefinition>> {
+        let mut topics = self.client.copies().topics().await?;
+        topics.retain(|topic| {
+            self.topics
+                .iter()
+                .all(|chosen| chosen.match_topic(&topic.name))
+        });
+        Ok(topics)
+    }
+
+    /// Asks each partition, except those that have failed in `before`.
+    async fn states(&self, topics: &[TopicDefinition], positions: bool, before: &States) -> States {
+        let all = topics
+            .iter()
+            .flat_map(|topic| (0..topic.partitions).map(move |number| (topic, number)));
+        let asked =
+            all.filter(|(topic, number)| !matches!(before.get(&(topic.id, *number)), Some(Err(_))));
+        let answers = asked.map(|(topic, number)| async move {
+            let partition = self
+                .client
+                .copies()
+                .partition(&topic.name, topic.id, number);
+            let state = match positions {
+                true => partition.state_with_positions().await,
+                false => partition.state().await,
+            };
+            ((topic.id, number), state)
+        });
+        stream::iter(answers)
+            .buffer_unordered(ASKED_MAX)
+            .collect()
+            .await
+    }
+}
+
+fn partition(
+    positions: Option<quorate::Result<PartitionState>>,
+    end: Option<quorate::Result<PartitionState>>,
+) -> PartitionPoint {
+    let mut point = PartitionPoint::default();
+    match (positions.transpose(), end.transpose()) {
+        (Err(error), _) | (_, Err(error)) => point.incomplete = Some(error.to_string()),
+        (Ok(earlier), Ok(state)) => {
+            if let Some(state) = state {
+                (point.start, point.end, point.term) = (state.log_start, state.end, state.term);
+            }
+            let positions = earlier.into_iter().flat_map(|state| state.positions);
+            let positions = positions.map(|(group, position)| PositionPoint {
+                group,
+                committed: position.next(),
+                cursor: position.to_bytes().to_vec(),
+            });
+            point.positions = positions.collect();
+        }
+    }
+    point
+}
+
+/// If a partition is incomplete, gives all partitions the positions of `earlier`: the results of any group may be among what it lacks.
+pub fn keep_earlier_positions(point: &mut Point, earlier: Option<&Point>) {
+    let Some(earlier) = earlier.filter(|_| !point.lacks().is_empty()) else {
+        return;
+    };
+    let created = |groups: &[GroupPoint], name: &str| {
+        let group = groups.iter().find(|group| group.name == name);
+        group.map(|group| group.created_us)
+    };
+    for topic in &mut point.topics {
+        let before = earlier.topic(topic.id).map(|topic| &topic.partitions);
+        let mut before = before.into_iter().flatten();
+        for partition in &mut topic.partitions {
+            let positions = before
+                .next()
+                .into_iter()
+                .flat_map(|before| &before.positions);
+            let of_same_group = positions.filter(|position| {
+                created(&point.groups, &position.group) == created(&earlier.groups, &position.group)
+            });
+            partition.positions = of_same_group.cloned().collect();
+        }
+    }
+}
+
+impl AccessPoint {
+    /// The rules, quotas and revocations of a cluster.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or the client is no administrator.
+    pub async fn of(client: &Client) -> Result<Self> {
+        let admin = client.admin();
+        let rules = admin.access_rules().await?.rules;
+        let quotas = admin.quotas().await?.quotas.into_iter();
+        let quotas = quotas.map(|quota| QuotaPoint {
+            principals: quota.principals,
+            publish: quota.publish,
+            deliver: quota.deliver,
+            connections: quota.connections,
+        });
+        let revocations = admin.revocations().await?.into_iter();
+        let revocations = revocations.map(|revocation| RevocationPoint {
+            principal: revocation.principal,
+            serial: revocation.serial,
+            issued_until_us: clock::micros_of(revocation.issued_until),
+            banned: revocation.banned,
+        });
+        Ok(Self {
+            rules: rules.iter().map(RulePoint::from).collect(),
+            quotas: quotas.collect(),
+            revocations: revocations.collect(),
+        })
+    }
+}
+
+impl From<&quorate::AccessRule> for RulePoint {
+    fn from(rule: &quorate::AccessRule) -> Self {
+        Self {
+            denies: rule.denies,
+            principals: rule.principals.clone(),
+            actions: rule.actions.clone(),
+            on: rule.on.clone(),
+            note: rule.note.clone(),
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Writes copies into a cluster: rules, groups, topics and their records.
+
+mod topic;
+
+use std::num::NonZeroU32;
+
+use quorate::Client;
+use quorate::copy::{GroupDefinition, TopicDefinition};
+use quorate_protocol::{Offset, TopicId};
+
+use crate::clock;
+use crate::error::Result;
+use crate::point::{AccessPoint, GroupPoint, RulePoint, TopicPoint};
+pub use topic::TargetTopic;
+
+/// The cluster that receives copies. Every change may be repeated.
+#[derive(Clone, Debug)]
+pub struct TargetCluster {
+    client: Client,
+    replicas: Option<NonZeroU32>,
+}
+
+impl TargetCluster {
+    /// Writes through this client, which must be an administrator.
+    #[must_use]
+    pub fn new(client: &Client) -> Self {
+        Self {
+            client: client.clone(),
+            replicas: None,
+        }
+    }
+
+    /// Gives new topics this number of replicas, not that of their source.
+    #[must_use]
+    pub const fn with_replicas(mut self, replicas: Option<NonZeroU32>) -> Self {
+        self.replicas = replicas;
+        self
+    }
+
+    /// The number of replicas that a new copy of `topic` gets.
+    #[must_use]
+    pub fn replicas_of(&self, topic: &TopicPoint) -> u32 {
+        self.replicas.map_or(topic.replicas, NonZeroU32::get)
+    }
+
+    /// The client that writes.
+    #[must_use]
+    pub const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Adds the revocations, and with `replace` makes the rules and quotas those of `access`.
+    /// Returns whether the cluster has these rules and quotas afterwards.
+    ///
+    /// # Errors
+    /// The cluster refuses a change.
+    pub async fn apply_access(&self, access: &AccessPoint, replace: bool) -> Result<bool> {
+        let (admin, copies) = (self.client.admin(), self.client.copies());
+        let present = AccessPoint::of(&self.client).await?;
+        for new in access
+            .revocations
+            .iter()
+            .filter(|one| !present.revocations.contains(one))
+        {
+            let (serial, until) = (new.serial.as_deref(), clock::time_of(new.issued_until_us));
+            copies
+                .restore_revocation(&new.principal, serial, until, new.banned)
+                .await?;
+        }
+        let same_rules = has_same(&present.rules, &access.rules);
+        if !replace {
+            return Ok(same_rules && has_same(&present.quotas, &access.quotas));
+        }
+        if !same_rules {
+            self.replace_rules(&access.rules).await?;
+        }
+        for old in &present.quotas {
+            if !access
+                .quotas
+                .iter()
+                .any(|new| new.principals == old.principals)
+            {
+                admin.remove_quota(&old.principals).await?;
+            }
+        }
+        for new in access
+            .quotas
+            .iter()
+            .filter(|one| !present.quotas.contains(one))
+        {
+            let quota = admin.set_quota(&new.principals).publish(new.publish);
+            quota
+                .deliver(new.deliver)
+                .connections(new.connections)
+                .await?;
+        }
+        Ok(true)
+    }
+
+    async fn replace_rules(&self, wanted: &[RulePoint]) -> Result<()> {
+        let admin = self.client.admin();
+        let present = admin.access_rules().await?;
+        let mut change = admin.change_access().if_version(present.version);
+        let mut kept = Vec::new();
+        for rule in &present.rules {
+            match RulePoint::from(rule) {
+                same if wanted.contains(&same) => kept.push(same),
+                _ => change = change.remove(rule.id),
+            }
+        }
+        for rule in wanted.iter().filter(|rule| !kept.contains(rule)) {
+            let added = match rule.denies {
+                true => change.deny(&rule.principals, &rule.actions, &rule.on),
+                false => change.allow(&rule.principals, &rule.actions, &rule.on),
+            };
+            change = added.note(&rule.note);
+        }
+        change.await?;
+        Ok(())
+    }
+
+    /// Creates the groups that do not exist. With `overwrite`, the others get these settings.
+    ///
+    /// # Errors
+    /// A group exists with another order, or the cluster does not answer.
+    pub async fn create_groups(&self, groups: &[GroupPoint], overwrite: bool) -> Result<()> {
+        for group in groups {
+            let definition = GroupDefinition {
+                name: group.name.clone(),
+                created_us: group.created_us,
+                settings: group.settings.clone(),
+                authors: group.authors.clone(),
+            };
+            self.client
+                .copies()
+                .restore_group(&definition, overwrite)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Creates `name` as a read-only copy of `topic`, or continues it, with at least as many partitions.
+    ///
+    /// # Errors
+    /// Another topic has the name, or the cluster refuses the topic.
+    pub async fn open_topic(&self, name: &str, topic: &TopicPoint) -> Result<TargetTopic> {
+        let definition = TopicDefinition {
+            name: topic.name.clone(),
+            id: topic.id,
+            partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+            replicas: self.replicas_of(topic),
+            settings: topic.settings,
+        };
+        let copies = self.client.copies();
+        let copy = copies.create(name, &definition).await?;
+        if copy.partitions < definition.partitions {
+            let admin = self.client.admin();
+            admin
+                .alter_topic(name)
+                .partitions(definition.partitions)
+                .await?;
+        }
+        let partitions =
+            (0..definition.partitions).map(|number| copies.partition(name, copy.id, number));
+        Ok(TargetTopic::new(
+            copy.id,
+            partitions.collect(),
+            topic.settings.is_compacted(),
+        ))
+    }
+
+    /// Lets clients publish to a copy. Returns the ends of its partitions.
+    ///
+    /// # Errors
+    /// The topic is no copy, or a partition has no leader.
+    pub async fn promote(&self, name: &str, id: TopicId) -> Result<Vec<Offset>> {
+        Ok(self.client.copies().promote(name, id).await?)
+    }
+}
+
+fn has_same<T: PartialEq>(one: &[T], other: &[T]) -> bool {
+    one.iter().all(|item| other.contains(item)) && other.iter().all(|item| one.contains(item))
+}

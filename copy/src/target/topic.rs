@@ -1,0 +1,196 @@
+//! Writes the partitions of one copy at the same time, in memory that does not depend on their number.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quorate::copy::{CopyWriter, PartitionState, StoredPartition};
+use quorate_protocol::{Offset, PartitionId, RecordBatch, TopicId};
+
+use crate::error::{Error, Result};
+use crate::point::{LastBatch, PartitionPoint};
+use crate::source::Sink;
+
+/// Batches are collected up to this size, and then sent to all their partitions at once.
+const COLLECTED_BYTES: usize = 2 * 1024 * 1024;
+/// After this many bytes all acks are awaited, which frees the batches.
+const UNCONFIRMED_BYTES: usize = 16 * 1024 * 1024;
+/// How many partitions are written at the same time, and how many more keep their stream open.
+const WRITERS_MAX: usize = 32;
+
+/// A read-only copy that is being written.
+#[derive(Debug)]
+pub struct TargetTopic {
+    id: TopicId,
+    partitions: Vec<StoredPartition>,
+    compacted: bool,
+    writers: BTreeMap<PartitionId, CopyWriter>,
+    collected: BTreeMap<PartitionId, Vec<RecordBatch>>,
+    collected_bytes: usize,
+    unconfirmed_bytes: usize,
+}
+
+impl TargetTopic {
+    pub(super) const fn new(
+        id: TopicId,
+        partitions: Vec<StoredPartition>,
+        compacted: bool,
+    ) -> Self {
+        Self {
+            id,
+            partitions,
+            compacted,
+            writers: BTreeMap::new(),
+            collected: BTreeMap::new(),
+            collected_bytes: 0,
+            unconfirmed_bytes: 0,
+        }
+    }
+
+    /// The id of the copy.
+    #[must_use]
+    pub const fn id(&self) -> TopicId {
+        self.id
+    }
+
+    /// What each partition holds: its range and its last batch.
+    ///
+    /// # Errors
+    /// A partition has no leader.
+    pub async fn held(&self) -> Result<Vec<PartitionPoint>> {
+        let held = self.partitions.iter().map(|partition| async move {
+            let PartitionState { log_start, end, .. } = partition.state().await?;
+            let last = Offset::new(end.get().saturating_sub(1)).max(log_start);
+            let page = partition.read(last, end, 1).await?;
+            Ok(PartitionPoint {
+                start: log_start,
+                end,
+                last: page.batches.last().map(LastBatch::of),
+                ..PartitionPoint::default()
+            })
+        });
+        stream::iter(held).buffered(8).try_collect().await
+    }
+
+    /// Counts bytes that stay in memory as long as the batches so far, because they share a buffer.
+    ///
+    /// # Errors
+    /// The cluster has refused a batch.
+    pub async fn count_shared(&mut self, bytes: usize) -> Result<()> {
+        self.unconfirmed_bytes += bytes;
+        if self.unconfirmed_bytes >= UNCONFIRMED_BYTES {
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until all batches are committed.
+    ///
+    /// # Errors
+    /// The cluster has refused one.
+    pub async fn flush(&mut self) -> Result<()> {
+        self.send().await?;
+        let flushes = stream::iter(self.writers.values_mut()).map(CopyWriter::flush);
+        flushes
+            .buffer_unordered(WRITERS_MAX)
+            .try_collect::<()>()
+            .await?;
+        if self.writers.len() >= WRITERS_MAX {
+            self.writers.clear();
+        }
+        self.unconfirmed_bytes = 0;
+        Ok(())
+    }
+
+    /// Gives each partition the log start, end and positions of `points`, and waits until all is committed. The groups must exist.
+    ///
+    /// # Errors
+    /// The cluster has refused a batch or a position.
+    pub async fn finish(&mut self, points: &[PartitionPoint]) -> Result<()> {
+        self.flush().await?;
+        let (compacted, writers) = (self.compacted, &mut self.writers);
+        let all = (0..).zip(self.partitions.iter().zip(points));
+        let known = all.filter(|(_, (_, point))| !point.absent);
+        let finishes = known.map(|(number, (partition, point))| {
+            let open = writers.remove(&PartitionId::new(number));
+            async move { finish(writer(open, partition).await?, point, compacted).await }
+        });
+        stream::iter(finishes)
+            .buffer_unordered(WRITERS_MAX)
+            .try_collect()
+            .await
+    }
+
+    async fn send(&mut self) -> Result<()> {
+        self.collected_bytes = 0;
+        let (compacted, partitions) = (self.compacted, &self.partitions);
+        let mut free = WRITERS_MAX.saturating_sub(self.writers.len());
+        let writers = &mut self.writers;
+        let sends = std::mem::take(&mut self.collected)
+            .into_iter()
+            .map(|(number, batches)| {
+                let open = writers.remove(&number);
+                let stays_open = open.is_some() || free > 0;
+                free = free.saturating_sub(usize::from(open.is_none()));
+                async move {
+                    let partition = partitions.get(number.get() as usize).ok_or_else(|| {
+                        Error::refused(
+                            format!("the copy has no partition {number}"),
+                            "run the command again",
+                        )
+                    })?;
+                    let mut writer = writer(open, partition).await?;
+                    for batch in &batches {
+                        if !compacted && batch.base_offset() > writer.end() {
+                            writer.delete_below(batch.base_offset()).await?;
+                        }
+                        writer.append(batch).await?;
+                    }
+                    if !stays_open {
+                        writer.flush().await?;
+                    }
+                    Result::<_>::Ok(stays_open.then_some((number, writer)))
+                }
+            });
+        let sent: Vec<_> = stream::iter(sends)
+            .buffer_unordered(WRITERS_MAX)
+            .try_collect()
+            .await?;
+        self.writers.extend(sent.into_iter().flatten());
+        Ok(())
+    }
+}
+
+impl Sink for TargetTopic {
+    /// Records that the copy has are left out. In a topic that is not compacted, a gap deletes all records before it.
+    async fn push(&mut self, partition: PartitionId, batch: &RecordBatch) -> Result<()> {
+        self.collected
+            .entry(partition)
+            .or_default()
+            .push(batch.clone());
+        self.collected_bytes += batch.len();
+        if self.collected_bytes >= COLLECTED_BYTES {
+            self.send().await?;
+        }
+        self.count_shared(batch.len()).await
+    }
+}
+
+async fn writer(open: Option<CopyWriter>, partition: &StoredPartition) -> Result<CopyWriter> {
+    match open {
+        Some(writer) => Ok(writer),
+        None => Ok(partition.writer().await?),
+    }
+}
+
+async fn finish(mut writer: CopyWriter, point: &PartitionPoint, compacted: bool) -> Result<()> {
+    match compacted {
+        true => writer.skip_to(point.end).await?,
+        false => writer.delete_below(point.start).await?,
+    }
+    for position in &point.positions {
+        writer
+            .set_position(&position.group, Some(&position.decode()?))
+            .await?;
+    }
+    Ok(writer.flush().await?)
+}
