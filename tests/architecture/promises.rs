@@ -6,10 +6,11 @@ use std::path::Path;
 use crate::source;
 
 /// Where the tests that docs/concepts/guarantees.md names are.
-const TESTED: [&str; 8] = [
+const TESTED: [&str; 9] = [
     "broker/src",
     "broker/tests",
     "cli/tests",
+    "copy/tests",
     "gateway/tests",
     "protocol/src",
     "sdk",

@@ -1,0 +1,138 @@
+//! Consumer groups continue after a restore.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use quorate::{Message, Start};
+use quorate_tests::{eventually, within};
+
+use crate::site::{Site, size};
+
+fn number(value: &[u8]) -> u64 {
+    std::str::from_utf8(value).unwrap().parse().unwrap()
+}
+
+/// Parks every seventh job, and publishes a result for each other one before it acknowledges it. Never returns.
+async fn work(site: &Site, order: &str, handled: &AtomicU64) {
+    let group = site
+        .client
+        .group(order)
+        .topics(["jobs"])
+        .from(Start::Earliest);
+    let mut group = within(group.set("group.order", order)).await.unwrap();
+    while let Some(job) = group.next().await {
+        let job = job.unwrap();
+        handled.fetch_add(1, Ordering::Relaxed);
+        if number(job.value_bytes()).is_multiple_of(7) {
+            job.reject("a multiple of seven");
+            continue;
+        }
+        let result = Message::value_from(job.value_bytes()).derived(&job, 0);
+        let topic = format!("results-{order}");
+        within(site.client.publish(&topic, result)).await.unwrap();
+        job.ack();
+    }
+}
+
+/// Runs a group in partition order and a work queue until `until` returns.
+async fn working(site: &Site, handled: &AtomicU64, until: impl Future<Output = ()>) {
+    tokio::select! {
+        () = work(site, "partition", handled) => unreachable!("the group has ended"),
+        () = work(site, "none", handled) => unreachable!("the queue has ended"),
+        () = until => {}
+    }
+}
+
+async fn finished(site: &Site) {
+    for name in ["partition", "none"] {
+        eventually("the group has finished", async || {
+            let partitions = site.client.admin().group(name).await.ok()?.partitions;
+            (partitions.len() == 2 && partitions.iter().all(|partition| partition.lag == 0))
+                .then_some(())
+        })
+        .await;
+    }
+}
+
+async fn check_results(site: &Site) {
+    let jobs = site.records("jobs").await;
+    let numbers = jobs
+        .iter()
+        .map(|job| (number(job.value.as_ref().unwrap()), job.place));
+    let (parked, done): (Vec<_>, Vec<_>) =
+        numbers.partition(|(number, _)| number.is_multiple_of(7));
+    let mut done: Vec<_> = done.into_iter().map(|(number, _)| number).collect();
+    done.sort_unstable();
+    for name in ["partition", "none"] {
+        let results = site.records(&format!("results-{name}")).await;
+        let mut results: Vec<_> = results
+            .iter()
+            .map(|result| number(result.value.as_ref().unwrap()))
+            .collect();
+        // A job that came after the end of `jobs` may have a result before the end of its own topic.
+        results.retain(|result| done.contains(result));
+        results.sort_unstable();
+        assert_eq!(results, done, "{name}");
+        let aside = site
+            .client
+            .admin()
+            .list_aside(name, None)
+            .await
+            .unwrap()
+            .records;
+        let places: BTreeSet<_> = aside
+            .iter()
+            .map(|one| (one.partition.get(), one.offset.get()))
+            .collect();
+        assert_eq!(
+            places,
+            parked.iter().map(|(_, place)| *place).collect(),
+            "{name}"
+        );
+        assert!(
+            aside
+                .iter()
+                .all(|one| one.reason.as_deref() == Some("a multiple of seven"))
+        );
+    }
+}
+
+#[tokio::test]
+async fn pipelines_restored_from_any_point_have_each_result_once() {
+    let source = Site::start(1).await;
+    let (dest, points) = (source.path("backup"), size(2, 10));
+    for topic in ["jobs", "results-partition", "results-none"] {
+        source
+            .json(0, &format!("topic create {topic} --partitions 2"))
+            .await;
+    }
+    let load = async {
+        source.publish("jobs", 2, 0..60).await;
+        finished(&source).await;
+        for point in 1..=points {
+            let create = format!("backup create {dest}");
+            tokio::join!(source.json(0, &create), async {
+                for first in (point * 60..point * 60 + 60).step_by(6) {
+                    source.publish("jobs", 2, first..first + 6).await;
+                }
+            });
+        }
+    };
+    working(&source, &AtomicU64::new(0), load).await;
+    for point in 1..=points {
+        let target = Site::start(1).await;
+        let restored = target
+            .json(0, &format!("backup restore {dest} --point {point}"))
+            .await;
+        let groups = &restored["topics"][0]["groups"];
+        assert!(
+            groups["none"]["parked"].as_u64().unwrap() >= 9,
+            "{restored}"
+        );
+        let handled = AtomicU64::new(0);
+        working(&target, &handled, finished(&target)).await;
+        let lag = |name: &str| groups[name]["lag"].as_u64().unwrap();
+        assert_eq!(handled.into_inner(), lag("none") + lag("partition"));
+        check_results(&target).await;
+    }
+}
