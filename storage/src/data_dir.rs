@@ -18,8 +18,8 @@ use crate::last_start::LastStart;
 use crate::starts::{FolderStart, StartHistory};
 use crate::state_log::{StateLogExpectation, StateLogLocation};
 
-const LOCK_FILE: &str = "lock";
-const STORAGE_FILE: &str = "storage.json";
+pub(crate) const LOCK_FILE: &str = "lock";
+pub(crate) const STORAGE_FILE: &str = "storage.json";
 
 /// The content of `storage.json`.
 #[derive(Clone, PartialEq, Eq, Debug)]

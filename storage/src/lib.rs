@@ -22,6 +22,7 @@ mod last_start;
 mod layout;
 mod log;
 mod read_mode;
+mod salvage;
 mod segment;
 mod starts;
 mod state_log;
@@ -52,6 +53,7 @@ pub use log::{
     reopen_log,
 };
 pub use read_mode::ReadMode;
+pub use salvage::{Salvaged, SalvagedDir, SalvagedEntries, SalvagedLog};
 pub use segment::{SegmentRoller, frame_len};
 pub use starts::{FolderStart, StartHistory};
 pub use state_log::{

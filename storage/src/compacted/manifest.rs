@@ -190,6 +190,12 @@ fn part_name(first: Offset, pass: u64) -> String {
     format!("{:020}-{pass:010}{PART_SUFFIX}", first.get())
 }
 
+/// The first offset and the pass in the file name of a part.
+pub(crate) fn part_of_name(name: &str) -> Option<(Offset, u64)> {
+    let (first, pass) = name.strip_suffix(PART_SUFFIX)?.split_once('-')?;
+    Some((Offset::new(first.parse().ok()?), pass.parse().ok()?))
+}
+
 pub(crate) fn part_path(dir: &Path, first: Offset, pass: u64) -> PathBuf {
     dir.join(part_name(first, pass))
 }

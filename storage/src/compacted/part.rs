@@ -318,6 +318,20 @@ impl Part {
         Ok(Some(batches))
     }
 
+    /// The number of blocks.
+    pub(crate) const fn blocks(&self) -> usize {
+        self.blocks.len()
+    }
+
+    /// The batches of one block; `None` if it cannot be read. May wait for the device.
+    pub(crate) fn block(&self, number: usize) -> Option<Vec<RecordBatch>> {
+        let from = self.blocks.get(number)?.offset;
+        let next = self.blocks.get(number + 1);
+        let until = next.map_or(Offset::new(u64::MAX), |next| next.offset);
+        self.read(from, until, usize::MAX, ReadMode::Blocking)
+            .ok()?
+    }
+
     fn runs(
         &self,
         number: usize,

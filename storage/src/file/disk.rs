@@ -74,6 +74,15 @@ impl Default for DiskStorage {
     }
 }
 
+/// Locks a file until the result is dropped.
+fn locked(file: fs::File) -> io::Result<Box<dyn Send + Sync>> {
+    file.try_lock().map_err(|error| match error {
+        fs::TryLockError::WouldBlock => io::Error::from(io::ErrorKind::WouldBlock),
+        fs::TryLockError::Error(error) => error,
+    })?;
+    Ok(Box::new(file))
+}
+
 impl Storage for DiskStorage {
     fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
@@ -140,11 +149,11 @@ impl Storage for DiskStorage {
             .truncate(false)
             .write(true)
             .open(path)?;
-        file.try_lock().map_err(|error| match error {
-            fs::TryLockError::WouldBlock => io::Error::from(io::ErrorKind::WouldBlock),
-            fs::TryLockError::Error(error) => error,
-        })?;
-        Ok(Box::new(file))
+        locked(file)
+    }
+
+    fn lock_existing(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
+        locked(fs::File::open(path)?)
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {

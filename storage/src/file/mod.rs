@@ -155,6 +155,15 @@ pub trait Storage: Debug + Send + Sync {
     /// `WouldBlock` if another process or guard holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>>;
 
+    /// As [`lock`](Self::lock), but creates no file and needs no permission to write.
+    ///
+    /// # Errors
+    /// `NotFound` if there is no such file; `WouldBlock` if another process or guard holds the lock.
+    fn lock_existing(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
+        self.open(path, Access::Read)?;
+        self.lock(path)
+    }
+
     /// Space on the volume that holds `path`.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ use crate::identity::LogIdentity;
 use crate::log::{ChainedEntry, LogConfig, LogWriter, create_log, open_log};
 
 /// No Raft group has this number.
-const GROUP: GroupId = GroupId::new(u32::MAX);
+pub(crate) const GROUP: GroupId = GroupId::new(u32::MAX);
 const TERM: Term = Term::new(1);
 const CONFIG: LogConfig = LogConfig {
     segment_bytes: ByteSize::new(256 << 20),

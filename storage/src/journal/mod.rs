@@ -15,7 +15,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_protocol::{LogIndex, ReplicaId, Term};
 
+pub(crate) use generation::GROUP as JOURNAL_GROUP;
 pub use record::JournalWrite;
+pub(crate) use record::decode as decode_copies;
 
 use self::generation::{Generation, GenerationId};
 use crate::entry::Entry;
@@ -65,6 +67,13 @@ impl Generations {
     }
 }
 
+/// Adds the next copy to those of its log. The log was truncated if it got an index again.
+pub(crate) fn add_copy(copies: &mut Vec<ChainedEntry>, copy: ChainedEntry) {
+    let kept = copies.partition_point(|older| older.entry.index < copy.entry.index);
+    copies.truncate(kept);
+    copies.push(copy);
+}
+
 impl Journal {
     /// The pseudo-replica under whose id the state log has the journal's record. No real replica has this id.
     pub const RECORD: ReplicaId = ReplicaId::new(u64::MAX - 1);
@@ -89,11 +98,7 @@ impl Journal {
         let mut unrestored = BTreeMap::<_, Vec<ChainedEntry>>::new();
         for number in generations.first..=generations.last {
             generation::read(storage, root, generations.id(number), |replica, copy| {
-                let copies = unrestored.entry(replica).or_default();
-                // The log was truncated if it got an index again.
-                let kept = copies.partition_point(|older| older.entry.index < copy.entry.index);
-                copies.truncate(kept);
-                copies.push(copy);
+                add_copy(unrestored.entry(replica).or_default(), copy);
             })?;
         }
         generation::remove_below(&**storage, root, generations.first)?;

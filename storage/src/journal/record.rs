@@ -49,7 +49,7 @@ impl JournalWrite {
 }
 
 /// The copies in one batch of the journal; `None` if it has anything else.
-pub(super) fn decode(batch: &RecordBatch) -> Option<Vec<(ReplicaId, ChainedEntry)>> {
+pub(crate) fn decode(batch: &RecordBatch) -> Option<Vec<(ReplicaId, ChainedEntry)>> {
     let payload = batch.payload();
     records(&payload, batch.record_count(), batch.base_timestamp_us())
         .map(|record| decode_record(&record.ok()?))

@@ -32,12 +32,14 @@ pub(crate) use open::{OpenContext, open_with};
 pub use open::{OpenedLog, Recovery, open_committed_log, open_log};
 pub use reader::{LogReader, ReadOutcome, SegmentInfo};
 pub use recovery::TornTail;
+pub(crate) use snapshot::installed_files;
 pub use snapshot::{
     InstallError, SnapshotExport, SnapshotExportError, SnapshotImport, SnapshotImportError,
     SnapshotVerifier, VerifiedSnapshot, discard_incoming, install_snapshot, reopen_log,
 };
 pub use unflushed::{mark_flushed, mark_unflushed, may_have_lost_writes};
 pub use writer::LogWriter;
+pub(crate) use writer::framed;
 
 use std::time::Duration;
 

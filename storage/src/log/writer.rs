@@ -347,7 +347,7 @@ impl LogWriter {
 }
 
 /// The frame for an entry at a position, and the summary of its batch.
-pub(super) fn framed(entry: &Entry, at: &LogCursor) -> (Frame, BatchSummary) {
+pub(crate) fn framed(entry: &Entry, at: &LogCursor) -> (Frame, BatchSummary) {
     let batch = BatchSummary {
         base_offset: entry.batch.base_offset(),
         term: entry.batch.term(),

@@ -260,7 +260,10 @@ fn decode_block(bytes: &[u8]) -> Option<Block> {
 }
 
 /// The states in the file; `None` if the file does not exist.
-fn read_states(storage: &dyn Storage, path: &Path) -> Result<Option<HardStates>, StateLogError> {
+pub(crate) fn read_states(
+    storage: &dyn Storage,
+    path: &Path,
+) -> Result<Option<HardStates>, StateLogError> {
     let io = |source| StateLogError::Io {
         path: path.into(),
         source,

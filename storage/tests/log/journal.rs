@@ -11,9 +11,10 @@ use quorate_storage::{
 };
 
 use crate::fixture::*;
+use crate::salvage::salvaged;
 
 const SEGMENT: u64 = 8_000;
-const ROOT: &str = "state/journal";
+const ROOT: &str = "state/partitions-journal";
 const LOGS: usize = 2;
 
 /// What a broker has: a state log, the journal, and logs that use it.
@@ -53,7 +54,8 @@ impl Shard {
 
     /// Opens the journal and the first `logs` logs.
     fn open(storage: &Arc<dyn Storage>, logs: usize) -> Result<Self, String> {
-        let (states, saved) = StateLog::open(storage, Path::new("state/log")).map_err(failed)?;
+        let (states, saved) =
+            StateLog::open(storage, Path::new("state/partitions")).map_err(failed)?;
         let saved = saved.get(&Journal::RECORD).copied();
         let journal = Journal::open(storage, Path::new(ROOT), saved, 77).map_err(failed)?;
         let open = |log| {
@@ -330,7 +332,9 @@ fn missing_or_damaged_journal_is_refused() {
 #[test]
 fn older_journal_and_that_of_another_directory_are_refused() {
     let (_, storage, _) = after_power_cut();
-    let saved = StateLog::open(&storage, Path::new("state/log")).unwrap().1[&Journal::RECORD];
+    let saved = StateLog::open(&storage, Path::new("state/partitions"))
+        .unwrap()
+        .1[&Journal::RECORD];
     let open = |saved| Journal::open(&storage, Path::new(ROOT), Some(saved), 1);
     let term = quorate_protocol::Term::new(2);
     let newer = open(HardState { term, ..saved });
@@ -389,4 +393,58 @@ fn journal_of_version_1_can_be_read() {
         memory.plant(&generation.join(file.name), &bytes);
     }
     Shard::open(&storage, LOGS).unwrap().assert_has(&acked, "");
+}
+
+#[test]
+fn salvage_finds_acknowledged_entries_after_any_crash() {
+    for stop in 0.. {
+        let mut whole = false;
+        for crash in crashes(stop) {
+            let (memory, storage) = memory();
+            let mut shard = Shard::create(&storage);
+            memory.stop_after(stop);
+            whole = busy_day(&mut shard).is_ok();
+            memory.crash(crash);
+            let changes = memory.changes();
+            let found = [0, 1].map(|log| salvaged(&storage, &log_dir(log)));
+            assert_eq!(memory.changes(), changes);
+            let reopened = Shard::open(&storage, LOGS).unwrap();
+            for (log, (entries, damage)) in found.iter().enumerate() {
+                let what = format!("stopped after {stop} changes, {crash:?}: {damage:?}");
+                let started = all_entries(&reopened.logs[log].reader);
+                assert!(damage.is_empty(), "{what}");
+                assert!(entries.len() >= started.len(), "{what}");
+                assert!(same(&entries[..started.len()], &started), "{what}");
+            }
+        }
+        if whole {
+            return;
+        }
+    }
+}
+
+#[test]
+fn salvage_names_a_damaged_journal_and_reads_the_rest() {
+    let (memory, storage) = memory();
+    let mut shard = Shard::create(&storage);
+    for entry in entries(6, 200) {
+        shard.write(&[entry]).unwrap();
+    }
+    memory.crash(Crash::Synced);
+    let segment = Path::new(ROOT).join("1/00000000000000000002.seg");
+    let mut bytes = memory.contents(&segment).unwrap();
+    let second = bytes.windows(200).position(|value| value == [3; 200]);
+    bytes[second.unwrap()] ^= 1;
+    memory.plant(&segment, &bytes);
+    assert!(Shard::open(&storage, LOGS).is_err());
+    let (found, damage) = salvaged(&storage, &log_dir(0));
+    let mut expected = shard.acked[0].clone();
+    expected.remove(1);
+    assert!(same(&found, &expected));
+    assert!(damage[0].contains("the journal lacks"), "{damage:?}");
+
+    storage.remove(&segment).unwrap();
+    let (found, damage) = salvaged(&storage, &log_dir(0));
+    assert!(found.is_empty());
+    assert!(damage[0].contains("partitions-journal/1"), "{damage:?}");
 }

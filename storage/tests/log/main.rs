@@ -21,6 +21,7 @@ mod journal;
 mod model;
 mod reading;
 mod reuse;
+mod salvage;
 mod skips;
 mod tear;
 mod transfer;

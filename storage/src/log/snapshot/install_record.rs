@@ -1,8 +1,8 @@
 //! The install record, and recovery of a snapshot installation that was interrupted after writing
 //! it.
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::{LogIndex, SnapshotFile, SnapshotFileKind};
@@ -53,6 +53,21 @@ pub(crate) fn finish_install(storage: &Arc<dyn Storage>, dir: &Path) -> Result<(
     // The removal of the record must be durable before entries are appended: otherwise, the next start would
     // install the snapshot again and remove them.
     storage.sync_dir(dir).map_err(io)
+}
+
+/// The files that the log consists of once an interrupted installation is completed: the final and the present path of
+/// each. `None` without an intact record.
+pub(crate) fn installed_files(
+    storage: &dyn Storage,
+    dir: &Path,
+) -> Option<BTreeMap<PathBuf, PathBuf>> {
+    let files = read_record(storage, &dir.join(RECORD_FILE)).ok()?;
+    let paths = files.iter().map(|file| {
+        let (from, to) = (incoming_path(dir, file), final_path(dir, file));
+        let is_incoming = storage.exists(&from).unwrap_or_default();
+        (to.clone(), if is_incoming { from } else { to })
+    });
+    Some(paths.collect())
 }
 
 /// Renames the received files to their final names and removes all other files of the log.

@@ -20,7 +20,7 @@ mod verify;
 pub use export::{SnapshotExport, SnapshotExportError};
 pub use import::{SnapshotImport, SnapshotImportError};
 pub use install::{InstallError, install_snapshot, reopen_log};
-pub(crate) use install_record::finish_install;
+pub(crate) use install_record::{finish_install, installed_files};
 pub use verify::{SnapshotVerifier, VerifiedSnapshot};
 
 use std::path::{Path, PathBuf};
