@@ -32,3 +32,12 @@ tests:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 4m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 20m, exp_samples: [{labels: '{}', value: 1}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 40m, exp_samples: [{labels: '{}', value: 2}]}
+  - name: a mirror that completes no round raises alerts, and one that does raises none
+    interval: 1m
+    input_series:
+      - {series: 'quorate_copy_lag_seconds{job="quorate-copy",instance="a",kind="mirror"}', values: 1x20 61+60x20}
+      - {series: 'quorate_copy_interval_seconds{job="quorate-copy",instance="a",kind="mirror"}', values: 1x41}
+      - {series: 'quorate_copy_missed_records_total{job="quorate-copy",instance="a",kind="mirror"}', values: 0x20 6x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 19m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 26m, exp_samples: [{labels: '{}', value: 2}]}

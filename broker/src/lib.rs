@@ -19,6 +19,7 @@ pub mod partition;
 pub mod peers;
 pub mod quotas;
 pub mod replication;
+pub mod salvage;
 pub mod session;
 pub mod transport;
 

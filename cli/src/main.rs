@@ -111,6 +111,7 @@ fn run(command: Command, invocation: &Invocation) -> Result<Exit, Failure> {
         Command::Cert(command) => commands::cert::run(command, invocation),
         Command::Cluster(command) => commands::cluster::run(command, invocation),
         Command::Backup(command) => commands::backup::run(command, invocation),
+        Command::Mirror(arguments) => commands::mirror::run(&arguments, invocation),
         Command::Manifests(command) => commands::manifests::run(&command, invocation),
         Command::Audit(arguments) => commands::audit::run(&arguments, invocation),
         Command::Debug(command) => commands::debug::run(&command, invocation),

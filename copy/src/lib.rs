@@ -9,6 +9,7 @@ pub mod clock;
 mod create;
 mod error;
 mod format;
+mod mirror;
 mod point;
 mod progress;
 mod restore;
@@ -20,6 +21,7 @@ mod task;
 pub use backup::{Backup, BackupWriter, TopicWriter, Verification};
 pub use create::BackupJob;
 pub use error::{Error, Result};
+pub use mirror::{Mirror, MirrorRound};
 pub use point::{
     AccessPoint, Files, GroupPoint, LastBatch, PartitionPoint, Point, PositionPoint, QuotaPoint,
     RevocationPoint, RulePoint, TopicPoint,

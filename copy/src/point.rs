@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate::copy::GroupDefinition;
 use quorate_protocol::{GroupPosition, Offset, RecordBatch, Term, TopicId, TopicSettings};
 use serde::{Deserialize, Serialize};
 
@@ -177,6 +178,17 @@ pub struct Files {
     pub first_batch_bytes: u64,
 }
 
+impl From<GroupDefinition> for GroupPoint {
+    fn from(group: GroupDefinition) -> Self {
+        Self {
+            name: group.name,
+            created_us: group.created_us,
+            settings: group.settings,
+            authors: group.authors,
+        }
+    }
+}
+
 impl LastBatch {
     /// The description of `batch`.
     #[must_use]
@@ -227,6 +239,16 @@ impl Point {
 }
 
 impl PositionPoint {
+    /// The position of a group in the form of a point.
+    #[must_use]
+    pub fn of(group: String, position: &GroupPosition) -> Self {
+        Self {
+            group,
+            committed: position.next(),
+            cursor: position.to_bytes().to_vec(),
+        }
+    }
+
     /// The settled, failed and parked records.
     ///
     /// # Errors

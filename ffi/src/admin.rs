@@ -225,7 +225,8 @@ pub unsafe extern "C" fn quorate_topic_describe(
         let details = call.query(async {
             let description = call.admin.topic(topic).await?;
             let window = call.admin.actual_dedup_window(&description).await;
-            Ok(TopicDetailsView::new(&description, window))
+            let copy = call.admin.copy_of(topic).await?;
+            Ok(TopicDetailsView::new(&description, window).with_copy_of(copy))
         })?;
         write_json(out, &details)
     })

@@ -3,13 +3,14 @@
 use crate::source;
 
 /// Modules by layer.
-const LAYERS: [(&str, u8); 17] = [
+const LAYERS: [(&str, u8); 18] = [
     ("lifecycle", 10),
     ("monitor", 9),
     ("session", 8),
     ("certificates", 7),
     ("consumer_groups", 7),
     ("environment", 7),
+    ("salvage", 7),
     ("metadata", 6),
     ("partition", 5),
     ("replication", 4),

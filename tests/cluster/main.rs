@@ -8,6 +8,7 @@
 )]
 
 mod bad_input;
+mod cluster_gone;
 mod compaction;
 mod conditions;
 mod counts;
@@ -23,16 +24,19 @@ mod full_queue;
 mod groups;
 mod journal;
 mod kill;
+mod lost_majority;
 mod membership;
 mod minority;
 mod network_partition;
 mod older_copy;
+mod operator;
 mod pause;
 mod placement;
 mod retention;
 mod rolling;
 mod snapshot;
 mod stale_leader;
+mod standby;
 mod subscribe;
 mod topic;
 mod zones;

@@ -168,10 +168,12 @@ impl Default for TestCluster {
     }
 }
 
+/// The time of the wall clock.
 #[expect(
     clippy::disallowed_methods,
     reason = "certificates are valid from now on"
 )]
-pub(crate) fn now() -> SystemTime {
+#[must_use]
+pub fn now() -> SystemTime {
     SystemTime::now()
 }

@@ -32,14 +32,14 @@ mod timeouts;
 
 pub use broker::TestBroker;
 pub use brokers::Brokers;
-pub use cluster::TestCluster;
+pub use cluster::{TestCluster, now};
 pub use files::{LogDir, copy_dir, cut, end_of_frames, flip, overwrite};
 pub use follow::Follower;
 pub use full_disk::SmallDisk;
 pub use load::{Load, Plan};
 pub use network::{CLIENT, Network};
-pub use plan::ClusterPlan;
-pub use process::FailedStart;
+pub use plan::{ClusterPlan, free_ports};
+pub use process::{FailedStart, program};
 pub use reading::{kept_offsets, read_all, read_topic};
 pub use replicas::{Comparison, compare_replicas, compare_volumes};
 pub use secrets::revealed;

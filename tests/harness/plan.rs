@@ -327,7 +327,8 @@ fn name(id: u16) -> String {
 
 /// Two consecutive free ports, in a range that depends on the process so that parallel tests do not
 /// collide.
-fn free_ports() -> [u16; 2] {
+#[must_use]
+pub fn free_ports() -> [u16; 2] {
     let count = PORTS.end - PORTS.start;
     let process = std::process::id();
     for _ in 0..count {

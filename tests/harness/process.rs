@@ -120,7 +120,8 @@ fn spawn(launch: &Launch) -> Child {
 }
 
 /// The tested binary: `QUORATE_BIN`, or the one in the build directory of this test.
-fn program() -> PathBuf {
+#[must_use]
+pub fn program() -> PathBuf {
     if let Some(named) = env::var_os("QUORATE_BIN") {
         return named.into();
     }

@@ -191,7 +191,9 @@ fn author(text: &Text<160>) -> Option<String> {
     (!text.is_empty()).then(|| text.to_string())
 }
 
-fn definition(group: &ConsumerGroup) -> DefinedGroup {
+/// A group as another cluster can create it again.
+#[must_use]
+pub fn definition(group: &ConsumerGroup) -> DefinedGroup {
     let text = |author: &Option<String>| Text::clipped(author.as_deref().unwrap_or_default());
     DefinedGroup {
         name: Text::clipped(&group.name),

@@ -34,6 +34,7 @@ mod start;
 mod state;
 mod zones;
 
+pub use copies::definition as group_definition;
 pub use error::MetadataError;
 pub use handle::{Metadata, MetadataHealth};
 pub(crate) use quorum::directory::members_from_seeds;
@@ -52,6 +53,7 @@ pub(crate) use state::join_tokens::{JoinToken, USES_MAX as JOIN_TOKEN_USES_MAX};
 pub use state::level_file::load_feature_level;
 pub use state::machine::{CommandReply, MetadataMachine, Proposal};
 pub use state::origin::{ClusterOrigin, OriginError};
+pub(crate) use state::replayed::ReplayedMetadata;
 pub use state::topology::{
     AssignedReplica, Assignment, BrokerRecord, PlannedMove, Registration, Topic, Topology,
 };

@@ -327,7 +327,8 @@ mod tests {
             assert!(named.len() > 5, "{file} names hardly any metric");
             let unknown: Vec<_> = named
                 .iter()
-                .filter(|name| !known.contains(**name))
+                // The command has the metrics of mirrors and backups, and a test of them.
+                .filter(|name| !known.contains(**name) && !name.starts_with("quorate_copy_"))
                 .collect();
             assert!(unknown.is_empty(), "{file} names {unknown:?}");
         }

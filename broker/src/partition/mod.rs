@@ -26,6 +26,7 @@ mod reads;
 mod receipt;
 mod recent_keys;
 mod registry;
+mod replayed;
 mod retention;
 mod rules;
 mod scrub;
@@ -47,7 +48,9 @@ pub use progress::Leadership;
 pub use reads::{PartitionReadError, ReadEnd};
 pub use receipt::{Receipt, Refusal};
 pub use registry::{Config, Damage, Environment, Registry};
+pub(crate) use replayed::ReplayedPartition;
 pub(crate) use retention::needs_smaller_segments;
+pub(crate) use spec::group_of_dir;
 pub use spec::{DeletedReplica, Members, PartitionSpec, group_dir};
 pub use subscribers::{Lag, SubscriberGuard};
 

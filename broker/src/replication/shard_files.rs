@@ -71,6 +71,6 @@ fn explain(error: OpenError) -> Box<dyn std::error::Error + Send + Sync> {
         } => format!("{} is damaged at byte {position}: {why}", path.display()),
         other => return Box::new(other),
     };
-    let advice = "put it back if it was moved; otherwise run `quorate cluster replace ID`, empty the data directory, and run `quorate cluster rejoin`";
+    let advice = "put it back if it was moved; otherwise run `quorate cluster replace ID`, empty the data directory, and run `quorate cluster rejoin`; if no other broker has its partitions, keep the directory: `quorate cluster recover` writes what is left to a backup";
     format!("{cause}; it may have held acknowledged records: {advice}").into()
 }

@@ -5,7 +5,7 @@ use clap::{ArgAction, Args, Parser, Subcommand};
 use crate::client::settings::{PrivateKey, Target};
 use crate::commands::{
     acl, audit, backup, cert, cluster, completions, ctx, debug, dev, doctor, explain, gateway, get,
-    group, join, manifests, manual, publish, quota, read, spool, sub, topic, work,
+    group, join, manifests, manual, mirror, publish, quota, read, spool, sub, topic, work,
 };
 use crate::input::values;
 use crate::server::serve;
@@ -127,6 +127,8 @@ pub(crate) enum Command {
     /// Back up a cluster to a directory or to S3, and restore it
     #[command(subcommand)]
     Backup(backup::Command),
+    /// Copy topics and the positions of groups into a standby cluster, continuously
+    Mirror(mirror::Arguments),
     /// Print Kubernetes manifests for a cluster
     #[command(subcommand)]
     Manifests(manifests::Command),

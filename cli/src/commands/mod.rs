@@ -17,6 +17,7 @@ pub(crate) mod group;
 pub(crate) mod join;
 pub(crate) mod manifests;
 pub(crate) mod manual;
+pub(crate) mod mirror;
 pub(crate) mod publish;
 pub(crate) mod quota;
 pub(crate) mod read;

@@ -1,5 +1,6 @@
 //! The async runtime, signals and clocks of this process.
 
 pub(crate) mod clock;
+pub(crate) mod copy_metrics;
 pub(crate) mod runtime;
 pub(crate) mod signals;

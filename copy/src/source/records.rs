@@ -140,10 +140,9 @@ impl Reading<'_> {
         self.delete_below(wanted.start);
         let mut until = wanted.end;
         for _ in 0..CATCH_UPS_MAX {
-            if !self.read_until(until).await? {
+            if !self.read_until(until, is_new).await? {
                 return Ok(());
             }
-            self.check_tombstones(is_new)?;
             // A record of a gap may have been removed because of one after the end.
             let end = self.stored.state().await?.end;
             let more = end.distance_from(until);
@@ -208,7 +207,7 @@ impl Reading<'_> {
     }
 
     /// Returns whether compaction has left a gap.
-    async fn read_until(&mut self, until: Offset) -> Result<bool, Unfinished> {
+    async fn read_until(&mut self, until: Offset, is_new: bool) -> Result<bool, Unfinished> {
         let (source, mut has_gap) = (self.source, false);
         while self.held.end < until {
             let _page = source.pages.acquire().await;
@@ -217,7 +216,11 @@ impl Reading<'_> {
             if page.from > from {
                 self.delete_below(page.from);
             }
-            has_gap |= page.gaps().next().is_some();
+            if page.gaps().next().is_some() {
+                // Before the page is passed on: a copy that has it would not show the gap again.
+                self.check_tombstones(is_new)?;
+                has_gap = true;
+            }
             let bytes: usize = page.batches.iter().map(|batch| batch.len()).sum();
             let records = page
                 .batches

@@ -41,12 +41,7 @@ impl SourceCluster {
         let definitions = self.topics().await?;
         let mut ends = self.states(&definitions, false, &positions).await;
         let groups = self.client.copies().groups().await?.into_iter();
-        let groups = groups.map(|group| GroupPoint {
-            name: group.name,
-            created_us: group.created_us,
-            settings: group.settings,
-            authors: group.authors,
-        });
+        let groups = groups.map(GroupPoint::from);
         let topics = definitions.into_iter().map(|topic| {
             let keys = (0..topic.partitions).map(|number| (topic.id, number));
             let partitions = keys.map(|key| partition(positions.remove(&key), ends.remove(&key)));
@@ -141,11 +136,7 @@ fn partition(
                 (point.start, point.end, point.term) = (state.log_start, state.end, state.term);
             }
             let positions = earlier.into_iter().flat_map(|state| state.positions);
-            let positions = positions.map(|(group, position)| PositionPoint {
-                group,
-                committed: position.next(),
-                cursor: position.to_bytes().to_vec(),
-            });
+            let positions = positions.map(|(group, position)| PositionPoint::of(group, &position));
             point.positions = positions.collect();
         }
     }

@@ -7,7 +7,7 @@ use quorate::copy::{CopyWriter, PartitionState, StoredPartition};
 use quorate_protocol::{Offset, PartitionId, RecordBatch, TopicId};
 
 use crate::error::{Error, Result};
-use crate::point::{LastBatch, PartitionPoint};
+use crate::point::{LastBatch, PartitionPoint, PositionPoint};
 use crate::source::Sink;
 
 /// Batches are collected up to this size, and then sent to all their partitions at once.
@@ -52,19 +52,28 @@ impl TargetTopic {
         self.id
     }
 
-    /// What each partition holds: its range and its last batch.
+    /// What each partition holds: its range, its last batch and its positions.
     ///
     /// # Errors
     /// A partition has no leader.
     pub async fn held(&self) -> Result<Vec<PartitionPoint>> {
         let held = self.partitions.iter().map(|partition| async move {
-            let PartitionState { log_start, end, .. } = partition.state().await?;
+            let PartitionState {
+                log_start,
+                end,
+                positions,
+                ..
+            } = partition.state_with_positions().await?;
             let last = Offset::new(end.get().saturating_sub(1)).max(log_start);
             let page = partition.read(last, end, 1).await?;
             Ok(PartitionPoint {
                 start: log_start,
                 end,
                 last: page.batches.last().map(LastBatch::of),
+                positions: positions
+                    .into_iter()
+                    .map(|(group, position)| PositionPoint::of(group, &position))
+                    .collect(),
                 ..PartitionPoint::default()
             })
         });
@@ -106,13 +115,37 @@ impl TargetTopic {
     /// # Errors
     /// The cluster has refused a batch or a position.
     pub async fn finish(&mut self, points: &[PartitionPoint]) -> Result<()> {
+        self.finish_since(points, &[]).await
+    }
+
+    /// Closes the streams of a topic that was flushed, so that they hold no memory of its brokers.
+    pub(crate) fn close_streams(&mut self) {
+        self.writers.clear();
+    }
+
+    /// As [`Self::finish`], but writes only what differs from `written`, and removes the positions that only that has.
+    pub(crate) async fn finish_since(
+        &mut self,
+        points: &[PartitionPoint],
+        written: &[PartitionPoint],
+    ) -> Result<()> {
         self.flush().await?;
         let (compacted, writers) = (self.compacted, &mut self.writers);
         let all = (0..).zip(self.partitions.iter().zip(points));
-        let known = all.filter(|(_, (_, point))| !point.absent);
+        let known = all.filter(|(number, (_, point))| {
+            let is_written = written.get(*number as usize).is_some_and(|before| {
+                let same_range =
+                    before.start == point.start && (!compacted || before.end == point.end);
+                same_range && before.positions == point.positions
+            });
+            !point.absent && !is_written
+        });
         let finishes = known.map(|(number, (partition, point))| {
             let open = writers.remove(&PartitionId::new(number));
-            async move { finish(writer(open, partition).await?, point, compacted).await }
+            let before = written
+                .get(number as usize)
+                .map_or(&[][..], |before| &before.positions);
+            async move { finish(writer(open, partition).await?, point, before, compacted).await }
         });
         stream::iter(finishes)
             .buffer_unordered(WRITERS_MAX)
@@ -182,12 +215,21 @@ async fn writer(open: Option<CopyWriter>, partition: &StoredPartition) -> Result
     }
 }
 
-async fn finish(mut writer: CopyWriter, point: &PartitionPoint, compacted: bool) -> Result<()> {
+async fn finish(
+    mut writer: CopyWriter,
+    point: &PartitionPoint,
+    written: &[PositionPoint],
+    compacted: bool,
+) -> Result<()> {
     match compacted {
         true => writer.skip_to(point.end).await?,
         false => writer.delete_below(point.start).await?,
     }
-    for position in &point.positions {
+    let is_gone = |old: &&PositionPoint| point.positions.iter().all(|new| new.group != old.group);
+    for old in written.iter().filter(is_gone) {
+        writer.set_position(&old.group, None).await?;
+    }
+    for position in point.positions.iter().filter(|new| !written.contains(new)) {
         writer
             .set_position(&position.group, Some(&position.decode()?))
             .await?;

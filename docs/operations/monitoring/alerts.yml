@@ -158,3 +158,28 @@ groups:
         annotations:
           summary: "The consumer group {{ $labels.group }} has parked {{ $value | humanize }} records of {{ $labels.topic }}"
           description: "It could not handle them, and will not get them again. The log of the partition's leader names each with its reason."
+  # For `quorate mirror` and `quorate backup create --follow`, with --metrics-listen.
+  - name: quorate-copy
+    rules:
+      - alert: QuorateCopyDown
+        expr: up{job="quorate-copy"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The mirror or backup at {{ $labels.instance }} does not run"
+          description: "See journalctl -u quorate-mirror, or -u quorate-backup."
+      - alert: QuorateCopyLags
+        expr: quorate_copy_lag_seconds > 60 + 3 * quorate_copy_interval_seconds
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.kind }} at {{ $labels.instance }} lacks the last {{ $value | humanizeDuration }}"
+          description: "No round has been complete since then. Its log names the cluster, store or topic that fails."
+      - alert: QuorateCopyMissesRecords
+        expr: >-
+          ((quorate_copy_missed_records_total unless quorate_copy_missed_records_total offset 10m)
+          or increase(quorate_copy_missed_records_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} records were deleted before the {{ $labels.kind }} at {{ $labels.instance }} had copied them"
+          description: "Its log names the partitions. Raise their retention, or shorten --every."

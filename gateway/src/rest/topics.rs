@@ -56,7 +56,10 @@ async fn describe(
     let admin = app.admin_for(&caller);
     let topic = admin.topic(&topic).await?;
     let window = admin.actual_dedup_window(&topic).await;
-    Ok(Json(TopicDetailsView::new(&topic, window)))
+    let copy = admin.copy_of(&topic.summary.name).await?;
+    Ok(Json(
+        TopicDetailsView::new(&topic, window).with_copy_of(copy),
+    ))
 }
 
 #[derive(Serialize)]

@@ -110,6 +110,12 @@ pub struct TopicDetailsView {
     /// How far back all partitions remember message ids, in milliseconds. Less than `dedup_window_ms` if a cap, storage in
     /// memory or a full disk cuts the window short. Null if a leader did not answer.
     pub dedup_window_actual_ms: Option<u64>,
+    /// Id of the topic of which this one was created as a copy, by a mirror or a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<String>,
+    /// Of a copy: whether it refuses publishers, because it was not promoted yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_only: Option<bool>,
 }
 
 impl TopicDetailsView {
@@ -119,7 +125,17 @@ impl TopicDetailsView {
         Self {
             description: DescriptionView::from(described),
             dedup_window_actual_ms: actual_window.map(millis),
+            copy_of: None,
+            read_only: None,
         }
+    }
+
+    /// Adds the result of `Admin::copy_of`.
+    #[must_use]
+    pub fn with_copy_of(mut self, copy: Option<quorate::copy::CopyOf>) -> Self {
+        self.read_only = copy.as_ref().map(|copy| copy.read_only);
+        self.copy_of = copy.map(|copy| copy.source.to_string());
+        self
     }
 }
 

@@ -106,7 +106,7 @@ pub(crate) struct LostAnswer {
 /// ```
 #[derive(Debug, Clone)]
 pub struct Admin {
-    handle: Arc<ClientHandle>,
+    pub(crate) handle: Arc<ClientHandle>,
 }
 
 impl Admin {

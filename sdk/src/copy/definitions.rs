@@ -108,9 +108,14 @@ impl Copies {
     /// # Errors
     /// No broker answers, or it is older than 0.3 (`UnsupportedVersion`).
     pub async fn list(&self) -> Result<Vec<CopyOf>> {
+        self.list_between(String::new(), None).await
+    }
+
+    /// The copies after a name, at least up to `last`.
+    async fn list_between(&self, after: String, last: Option<&str>) -> Result<Vec<CopyOf>> {
         let mut copies: Vec<CopyOf> = Vec::new();
         loop {
-            let after = Text::clipped(copies.last().map_or("", |last| &last.name));
+            let after = Text::clipped(copies.last().map_or(&after, |last| &last.name));
             let page = self.ask(rpc::LIST_COPIES, &ListCopies { after }).await?;
             copies.extend(page.copies.iter().map(|copy| CopyOf {
                 name: copy.name.to_string(),
@@ -118,7 +123,11 @@ impl Copies {
                 source: copy.source,
                 read_only: copy.read_only,
             }));
-            if !page.more {
+            let has_last = copies
+                .last()
+                .zip(last)
+                .is_some_and(|(copy, last)| *copy.name >= *last);
+            if !page.more || has_last {
                 return Ok(copies);
             }
         }
@@ -277,6 +286,27 @@ impl Copies {
         let admin = Admin::new(&self.handle);
         let answer = admin.change(op, request, Repeat::Allowed, &lost).await;
         answer.map_err(|error| if_unknown(error, "copies of topics"))
+    }
+}
+
+impl Admin {
+    /// What a topic is a copy of; `None` for an ordinary topic, and in a cluster that is too old to have copies. The future
+    /// may be dropped at any time.
+    ///
+    /// # Errors
+    /// No broker answers.
+    #[doc(hidden)]
+    pub async fn copy_of(&self, topic: &str) -> Result<Option<CopyOf>> {
+        // The list begins after this name, which is just before the topic's.
+        let mut before = topic.to_owned();
+        before.pop();
+        let copies = Copies::new(&self.handle)
+            .list_between(before, Some(topic))
+            .await;
+        match copies {
+            Err(error) if error.code() == ErrorCode::UNSUPPORTED_VERSION => Ok(None),
+            copies => Ok(copies?.into_iter().find(|copy| copy.name == topic)),
+        }
     }
 }
 

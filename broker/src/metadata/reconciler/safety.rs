@@ -185,7 +185,7 @@ fn check_metadata_majority(
     Err(refused(format!(
         "the metadata group would have no majority without broker {id}: {ready} of the {} other \
          brokers are up, {needed} are needed. Start more of them on their data directories; if a majority of these is lost, \
-         no command recovers the cluster, so keep the remaining ones and create a new cluster",
+         keep the remaining ones: `quorate cluster recover` writes their data to a backup, for a new cluster",
         others.len()
     )))
 }

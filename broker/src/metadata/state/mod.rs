@@ -27,6 +27,7 @@ mod placement;
 pub(super) mod plan_command;
 pub(super) mod producers;
 pub(super) mod quotas;
+pub(super) mod replayed;
 mod replica_counts;
 pub(super) mod revocations;
 pub(super) mod topic_change;

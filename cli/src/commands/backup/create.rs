@@ -17,6 +17,7 @@ use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::output::Output;
+use crate::process::copy_metrics::MetricsOption;
 use crate::process::signals::Stop;
 use crate::process::{clock, runtime};
 
@@ -51,16 +52,18 @@ pub(crate) struct Arguments {
     private_key: PrivateKey,
     #[command(flatten)]
     s3: S3Arguments,
+    #[command(flatten)]
+    metrics: MetricsOption,
 }
 
-fn rate(text: &str) -> Result<NonZeroU64, String> {
+pub(crate) fn rate(text: &str) -> Result<NonZeroU64, String> {
     let bytes = values::bytes(text.strip_suffix("/s").unwrap_or(text)).ok();
     bytes
         .and_then(NonZeroU64::new)
         .ok_or_else(|| "expected a rate above 0, such as 50MiB/s".to_owned())
 }
 
-fn every(text: &str) -> Result<Duration, String> {
+pub(crate) fn every(text: &str) -> Result<Duration, String> {
     let time = Some(values::duration(text)?).filter(|time| *time >= EVERY_MIN);
     time.ok_or_else(|| format!("expected at least {EVERY_MIN:?}"))
 }
@@ -83,6 +86,11 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     runtime::run(async {
         let mut stop = Stop::listen()?;
         let progress = CopyProgress::default();
+        let mut metrics = Box::pin(arguments.metrics.serve(
+            "backup",
+            arguments.every,
+            &progress,
+        )?);
         let opening = async {
             let client = settings.connect().await?;
             let job = open(&client, arguments, topics, store, &progress).await?;
@@ -90,10 +98,12 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
         };
         let (client, mut job) = tokio::select! {
             opened = Box::pin(opening) => opened?,
+            never = &mut metrics => match never {},
             () = stop.requested() => return Err(Failure::silent(Exit::Interrupted)),
         };
         let result = tokio::select! {
             result = Box::pin(rounds(&mut job, arguments, &progress, &invocation.output)) => result,
+            never = &mut metrics => match never {},
             () = stop.requested() => match arguments.follow {
                 true => Ok(Exit::Done),
                 false => Err(Failure::silent(Exit::Interrupted)),

@@ -1,12 +1,12 @@
 //! `quorate backup`: copies a cluster into a directory or a bucket, and back.
 
-mod create;
+pub(super) mod create;
 mod list;
 mod point;
-mod progress;
+pub(super) mod progress;
 mod restore;
 mod store;
-mod topics;
+pub(super) mod topics;
 mod verify;
 
 use crate::failure::{Exit, Failure};

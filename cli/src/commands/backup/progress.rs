@@ -12,7 +12,7 @@ const REFRESH: Duration = Duration::from_millis(500);
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs `work`, which updates `progress`.
-pub(super) async fn show<T>(
+pub(crate) async fn show<T>(
     output: &Output,
     progress: &CopyProgress,
     work: impl Future<Output = T>,

@@ -1,8 +1,8 @@
 //! `quorate cluster create NAME`: prepares the first broker of a new cluster on this machine.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_certs::InitRequest;
+use quorate_certs::{Authority, InitRequest, IssueRequest, Role};
 use serde::Serialize;
 
 use crate::client::contexts::Contexts;
@@ -26,6 +26,10 @@ pub(crate) struct Arguments {
     /// allowed [default: every client may do everything]
     #[arg(long)]
     closed: bool,
+    /// Copy the CAs from this directory, the `authority.dir` of a lost cluster of the same name, so that the
+    /// certificates of its clients stay valid [default: create new CAs]
+    #[arg(long, value_name = "DIR")]
+    ca: Option<PathBuf>,
     #[command(flatten)]
     machine: Machine,
 }
@@ -42,6 +46,52 @@ struct CreateOutput<'a> {
     gateway: Option<String>,
 }
 
+fn create_authority(name: &str, authority: &Path) -> Result<(), Failure> {
+    let made = quorate_certs::init(&InitRequest {
+        cluster: name.to_owned(),
+        out: authority.into(),
+        brokers: Vec::new(),
+        development: false,
+        now: clock::wall(),
+    });
+    made.map(drop)
+        .map_err(|error| Failure::usage(error.to_string()))
+}
+
+/// Copies both CAs, and issues a certificate for the first administrator. Writes nothing unless they can sign.
+fn copy_authority(name: &str, from: &Path, to: &Path) -> Result<(), Failure> {
+    let unusable = |error: &dyn std::fmt::Display| {
+        Failure::identity(format!("--ca: {error}")).with_help(
+            "name a directory with peer-ca.pem, client-ca.pem and their keys; without --ca, every client needs a new certificate",
+        )
+    };
+    let old = Authority::load(from).map_err(|error| unusable(&error))?;
+    if old.cluster() != name {
+        let cluster = old.cluster();
+        let message = format!(
+            "the CAs in {} are those of cluster `{cluster}`",
+            from.display()
+        );
+        return Err(Failure::usage(message).with_help(format!(
+            "the name is part of every certificate, so keep it: quorate cluster create {cluster}"
+        )));
+    }
+    let files = old.files().map_err(|error| unusable(&error))?;
+    let admin = IssueRequest {
+        role: Role::Admin,
+        name: "admin".to_owned(),
+        sans: Vec::new(),
+        ttl: None,
+        csr: None,
+        out: Some(to.join("admins").join("admin")),
+        now: clock::wall(),
+    };
+    old.issue(&admin).map_err(|error| unusable(&error))?;
+    files
+        .write(to)
+        .map_err(|error| Failure::local(error.to_string()))
+}
+
 /// Creates CAs, configuration and a context. Starts the broker if its service is installed.
 pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
     let (name, machine) = (arguments.name.as_str(), &arguments.machine);
@@ -53,14 +103,10 @@ pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit
     let mut contexts = Contexts::load()?;
     let settings = settings::of_context(&servers, &admin);
     contexts.add(name, &settings)?;
-    let made = quorate_certs::init(&InitRequest {
-        cluster: name.to_owned(),
-        out: authority.clone(),
-        brokers: Vec::new(),
-        development: false,
-        now: clock::wall(),
-    });
-    made.map_err(|error| Failure::usage(error.to_string()))?;
+    match &arguments.ca {
+        Some(old) => copy_authority(name, old, &authority)?,
+        None => create_authority(name, &authority)?,
+    }
     let broker = NewBroker {
         cluster: name,
         id: 1,

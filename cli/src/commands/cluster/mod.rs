@@ -5,6 +5,7 @@ mod create;
 mod drain_zone;
 mod history;
 mod init;
+mod recover;
 mod rejoin;
 mod reload;
 mod restart;
@@ -40,6 +41,8 @@ pub(crate) enum Command {
     Replace(change::BrokerArguments),
     /// Allow this machine's broker to start with an empty data directory, after `cluster replace`
     Rejoin(rejoin::Arguments),
+    /// Write the data of a stopped broker to a backup, after a majority of the disks is lost; exit status 3 if it lacks something
+    Recover(recover::Arguments),
     /// Transfer the leadership of a partition to another broker
     Transfer(change::Transfer),
     /// Move a partition to other brokers
@@ -61,6 +64,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::Create(arguments) => return create::run(&arguments, invocation),
         Command::Init(arguments) => return init::run(&arguments, invocation),
         Command::Rejoin(arguments) => return rejoin::run(arguments, invocation),
+        Command::Recover(arguments) => return recover::run(&arguments, invocation),
         Command::Status(arguments) => return status::run(arguments, invocation),
         Command::History(arguments) => return history::run(arguments, invocation),
         Command::Restart(arguments) => return restart::run(arguments, invocation),

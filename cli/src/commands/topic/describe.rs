@@ -30,7 +30,8 @@ async fn describe(name: &str, settings: &Settings, output: &Output) -> Result<Ex
         .with_client(async |client| {
             let described = client.admin().topic(name).await?;
             let window = client.admin().actual_dedup_window(&described).await;
-            Ok(TopicDetailsView::new(&described, window))
+            let copy = client.admin().copy_of(name).await?;
+            Ok(TopicDetailsView::new(&described, window).with_copy_of(copy))
         })
         .await?;
     if output.is_json() {
@@ -72,7 +73,15 @@ fn print(details: &TopicDetailsView, output: &Output) -> Result<(), Failure> {
         ("record_bytes_max", description.record_bytes_max.to_string()),
     ];
     output.line(&summary.name)?;
-    for (name, value) in settings {
+    let copy = details.copy_of.as_ref().map(|source| {
+        let state = if details.read_only == Some(true) {
+            "read-only until `quorate topic promote`"
+        } else {
+            "promoted"
+        };
+        ("copy_of", format!("{source} ({state})"))
+    });
+    for (name, value) in settings.into_iter().chain(copy) {
         output.line(format_args!("  {name:<18} {value}"))?;
     }
     let head = [

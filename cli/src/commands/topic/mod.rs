@@ -6,6 +6,7 @@ mod delete_records;
 mod describe;
 mod list;
 mod options;
+mod promote;
 mod set;
 
 use crate::failure::{Exit, Failure};
@@ -27,6 +28,8 @@ pub(crate) enum Command {
     Delete(delete::Arguments),
     /// Delete the oldest records of a topic
     DeleteRecords(delete_records::Arguments),
+    /// Let clients publish to the read-only copies of a mirror or a restore
+    Promote(promote::Arguments),
 }
 
 /// Runs a subcommand of `topic`.
@@ -37,6 +40,7 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::List(arguments) => list::run(arguments, invocation),
         Command::Describe(arguments) => describe::run(arguments, invocation),
         Command::Set(arguments) => set::run(*arguments, invocation),
+        Command::Promote(arguments) => promote::run(&arguments, invocation),
         Command::Delete(arguments) => delete::run(arguments, invocation),
         Command::DeleteRecords(arguments) => delete_records::run(&arguments, invocation),
     }

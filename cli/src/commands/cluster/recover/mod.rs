@@ -1,0 +1,170 @@
+//! `quorate cluster recover`: writes what the data directory of a stopped broker has to a backup.
+
+mod metadata;
+mod partitions;
+
+use std::path::{PathBuf, absolute};
+use std::sync::Arc;
+
+use quorate_broker::salvage::{LOST_HEADER, OnGap, SalvageError, Survivor};
+use quorate_copy::{BackupWriter, Point, Store};
+use quorate_protocol::quantity::counted;
+use serde::Serialize;
+
+use self::partitions::{RecoveredPartition, Recovery};
+use crate::failure::{Exit, Failure};
+use crate::invocation::Invocation;
+use crate::output::Output;
+use crate::process::runtime;
+
+/// Arguments of `cluster recover`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Data directory of a stopped broker. It is only read
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
+    /// New directory for the backup, which `quorate backup restore` reads
+    #[arg(long, value_name = "DEST")]
+    into: PathBuf,
+    /// Keep the records after damaged ones: replace each lost record by an empty one with the header `quorate-lost`
+    /// [default: a partition ends before its first lost record]
+    #[arg(long)]
+    fill_gaps: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct RecoverOutput {
+    into: String,
+    topics: usize,
+    groups: usize,
+    bytes: u64,
+    /// Whether the directory has every partition, and no damage.
+    complete: bool,
+    metadata_damage: Vec<String>,
+    partitions: Vec<RecoveredPartition>,
+}
+
+pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    let survivor = Survivor::open(&arguments.data).map_err(|error| match error {
+        SalvageError::DataDir(_) => Failure::local(error.to_string()),
+        _ => Failure::usage(error.to_string()),
+    })?;
+    if is_within(&arguments.into, &arguments.data) {
+        return Err(Failure::usage("--into is inside the data directory")
+            .with_help("choose a directory on another disk"));
+    }
+    let output = &invocation.output;
+    runtime::run(async {
+        let store = Store::directory(&arguments.into);
+        let cluster = survivor.cluster().unwrap_or("unknown");
+        let id = survivor.topology().cluster_id().unwrap_or_default();
+        let mut writer = BackupWriter::open(store, cluster, id).await?;
+        let written = write(Arc::new(survivor), &mut writer, arguments, output).await;
+        let closed = writer.close().await;
+        let result = written?;
+        closed?;
+        print(&result, output)?;
+        Ok(if result.complete {
+            Exit::Done
+        } else {
+            Exit::Partly
+        })
+    })
+}
+
+/// Whether a path, which need not exist, leads into a directory.
+fn is_within(path: &std::path::Path, dir: &std::path::Path) -> bool {
+    let path = absolute(path).unwrap_or_default();
+    let existing = path.ancestors().find_map(|one| one.canonicalize().ok());
+    let both = existing.zip(dir.canonicalize().ok());
+    both.is_some_and(|(path, dir)| path.starts_with(dir))
+}
+
+async fn write(
+    survivor: Arc<Survivor>,
+    writer: &mut BackupWriter,
+    arguments: &Arguments,
+    output: &Output,
+) -> Result<RecoverOutput, Failure> {
+    let into = arguments.into.display().to_string();
+    if writer.previous().is_some() {
+        return Err(Failure::usage(format!("{into} already has a backup"))
+            .with_help("use a new directory for each data directory; `quorate backup restore` takes several"));
+    }
+    let topics = metadata::topics(&survivor);
+    let mut recovery = Recovery {
+        on_gap: if arguments.fill_gaps {
+            OnGap::Fill
+        } else {
+            OnGap::Stop
+        },
+        progress: output.progress(survivor.bytes()),
+        partitions: Vec::new(),
+        survivor: Arc::clone(&survivor),
+    };
+    let mut point = Point {
+        groups: metadata::groups(survivor.topology()),
+        access: (survivor.topology().epoch() > 0).then(|| metadata::access(survivor.topology())),
+        ..Point::default()
+    };
+    for (mut topic, groups) in topics {
+        point.new_bytes += recovery.write_topic(writer, &mut topic, &groups).await?;
+        point.topics.push(topic);
+    }
+    recovery.progress.finish_and_clear();
+    let partitions = recovery.partitions;
+    // The state is as old as the directory, so a later point of another backup must count as newer.
+    let appended = partitions.iter().map(|partition| partition.appended_us);
+    point.time_us = appended.fold(survivor.metadata_time().micros(), u64::max);
+    point.finished_us = point.time_us;
+    let point = writer.commit(point).await?;
+    Ok(RecoverOutput {
+        into,
+        topics: point.topics.len(),
+        groups: point.groups.len(),
+        bytes: point.new_bytes,
+        complete: survivor.damage().is_empty() && partitions.iter().all(|one| one.lacks.is_empty()),
+        metadata_damage: survivor.damage().to_vec(),
+        partitions,
+    })
+}
+
+fn print(result: &RecoverOutput, output: &Output) -> Result<(), Failure> {
+    if output.is_json() {
+        return output.object(result);
+    }
+    for damage in &result.metadata_damage {
+        output.line(format_args!("metadata: {damage}"))?;
+    }
+    for partition in &result.partitions {
+        let name = format!("{}/{}", partition.topic, partition.partition);
+        if let (Some(end), Some(term)) = (partition.end, partition.term) {
+            let appended = partition.appended.as_deref().unwrap_or("never");
+            output.line(format_args!(
+                "{name}: ends at {end}, term {term}, last written {appended}; later receipts may be lost"
+            ))?;
+        }
+        for lack in &partition.lacks {
+            output.line(format_args!("{name}: {lack}"))?;
+        }
+        if partition.records_after_gap > 0 {
+            output.line(format_args!(
+                "{name}: {} intact records after the gap are left out; --fill-gaps keeps them, and marks the lost ones with the header {LOST_HEADER}",
+                partition.records_after_gap
+            ))?;
+        }
+    }
+    let RecoverOutput {
+        into,
+        topics,
+        groups,
+        ..
+    } = result;
+    let (topics, groups) = (counted(*topics, "topic"), counted(*groups, "group"));
+    output.line(format_args!("{into}: {topics}, {groups}"))?;
+    output.flush()?;
+    output.note(format_args!(
+        "keep the old brokers off, recover the other surviving directories, then in a new cluster: quorate backup restore {into}"
+    ));
+    Ok(())
+}

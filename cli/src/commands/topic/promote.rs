@@ -1,0 +1,179 @@
+//! `quorate topic promote PATTERN...`: lets clients publish to the copies that a mirror or a restore has written.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use quorate::copy::CopyOf;
+use quorate::{Client, ErrorCode, Storage};
+use quorate_copy::clock;
+use quorate_protocol::{TopicPatterns, matches_pattern};
+use serde::Serialize;
+
+use crate::client::settings::{PrivateKey, Target};
+use crate::commands::topic::options::ChangeOptions;
+use crate::failure::{Exit, Failure};
+use crate::invocation::Invocation;
+use crate::output::Output;
+use crate::process::runtime;
+
+/// Topics that are promoted at the same time.
+const TOPICS_MAX: usize = 16;
+
+/// Arguments of `topic promote`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Names of copies, or patterns such as '*'
+    #[arg(value_name = "PATTERN", required = true)]
+    patterns: Vec<String>,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    private_key: PrivateKey,
+    #[command(flatten)]
+    options: ChangeOptions,
+}
+
+#[derive(Serialize)]
+struct PromoteOutput<'a> {
+    topic: &'a str,
+    /// False for a dry run, and for a topic that was promoted before.
+    promoted: bool,
+    /// For each partition, the offset below which it has the records of its source. Null for a topic that was promoted before.
+    ends: Option<Vec<u64>>,
+}
+
+pub(super) fn run(arguments: &Arguments, invocation: &Invocation) -> Result<Exit, Failure> {
+    let patterns = TopicPatterns::new(arguments.patterns.iter().map(String::as_str));
+    let patterns = patterns.map_err(Failure::usage)?;
+    let settings = invocation.settings(
+        arguments.target.clone(),
+        Some(arguments.private_key.clone()),
+    )?;
+    let work = async |client: &Client| {
+        promote(client, &patterns, &arguments.options, &invocation.output).await
+    };
+    runtime::run(settings.with_client(work))
+}
+
+async fn promote(
+    client: &Client,
+    patterns: &TopicPatterns,
+    options: &ChangeOptions,
+    output: &Output,
+) -> Result<Exit, Failure> {
+    let mut copies = client.copies().list().await?;
+    copies.retain(|copy| patterns.match_topic(&copy.name));
+    let is_unused = |pattern: &&String| {
+        !copies
+            .iter()
+            .any(|copy| matches_pattern(pattern, &copy.name))
+    };
+    if let Some(pattern) = patterns.as_slice().iter().find(is_unused) {
+        let failure = Failure::new(
+            ErrorCode::UNKNOWN_TOPIC,
+            Exit::Failed,
+            format!("no copy matches {pattern}"),
+        );
+        return Err(failure.with_help(
+            "name the standby with --context; `quorate topic describe` shows `copy_of` for a copy",
+        ));
+    }
+    let read_only = copies.iter().filter(|copy| copy.read_only);
+    let checks = stream::iter(read_only).map(|copy| expiring(client, copy));
+    let expiring: Vec<_> = checks.buffered(TOPICS_MAX).collect().await;
+    for warning in expiring.iter().flatten() {
+        output.remark(
+            warning,
+            "to keep them, first raise it with `quorate topic set NAME --retention-time TIME`",
+        );
+    }
+    let asks = expiring.iter().any(Option::is_some) && !options.yes && !options.dry_run;
+    if asks && !output.confirm("promote the topics, so that retention deletes these records?")? {
+        return Err(Failure::silent(Exit::Failed));
+    }
+    let promotions = stream::iter(&copies)
+        .map(|copy| async move { (copy, ends(client, copy, options.dry_run).await) });
+    let mut promotions = promotions.buffered(TOPICS_MAX);
+    let mut failed = 0;
+    while let Some((copy, ends)) = promotions.next().await {
+        match ends {
+            Ok(ends) => print(copy, ends, options.dry_run, output)?,
+            Err(error) => {
+                failed += 1;
+                output.failure(&error.into());
+            }
+        }
+    }
+    Ok(match failed {
+        0 => Exit::Done,
+        all if all == copies.len() => Exit::Failed,
+        _ => Exit::Partly,
+    })
+}
+
+/// A warning if retention would delete records of a copy at once. A partition that does not answer delays no failover.
+async fn expiring(client: &Client, copy: &CopyOf) -> Option<String> {
+    let described = client.admin().topic(&copy.name).await.ok()?;
+    let settings = &described.summary.settings;
+    let expires = |time: &Duration| !time.is_zero() && settings.storage != Storage::Compacted;
+    let retention = Some(settings.retention_time).filter(expires)?;
+    for partition in described
+        .partitions
+        .iter()
+        .filter(|one| one.leader.is_some())
+    {
+        let stored = client
+            .copies()
+            .partition(&copy.name, copy.id, partition.partition.get());
+        let page = stored
+            .read(partition.start_offset, partition.high_watermark, 1)
+            .await
+            .ok()?;
+        let age = page
+            .batches
+            .first()
+            .map(|oldest| clock::age_of(oldest.append_time().micros()));
+        if age.is_some_and(|age| age > retention) {
+            return Some(format!(
+                "{} has records that are older than its retention time of {retention:?}",
+                copy.name
+            ));
+        }
+    }
+    None
+}
+
+async fn ends(client: &Client, copy: &CopyOf, dry_run: bool) -> quorate::Result<Vec<u64>> {
+    if dry_run {
+        let partitions = client.admin().topic(&copy.name).await?.partitions;
+        return Ok(partitions
+            .iter()
+            .map(|one| one.high_watermark.get())
+            .collect());
+    }
+    // Also for a promoted topic, which waits for partitions that had no leader.
+    let ends = client.copies().promote(&copy.name, copy.id).await?;
+    Ok(ends.iter().map(|end| end.get()).collect())
+}
+
+fn print(copy: &CopyOf, ends: Vec<u64>, dry_run: bool, output: &Output) -> Result<(), Failure> {
+    let topic = &copy.name;
+    if output.is_json() {
+        return output.object(&PromoteOutput {
+            topic,
+            promoted: copy.read_only && !dry_run,
+            ends: copy.read_only.then_some(ends),
+        });
+    }
+    let ends: Vec<_> = ends.iter().map(ToString::to_string).collect();
+    let ends = ends.join(", ");
+    match (copy.read_only, dry_run) {
+        (false, _) => output.line(format_args!("{topic} was promoted before")),
+        (true, true) => output.line(format_args!(
+            "{topic} would be promoted; its partitions end at {ends}"
+        )),
+        (true, false) => output.line(format_args!(
+            "{topic} promoted; its partitions end at {ends}"
+        )),
+    }
+}

@@ -1,0 +1,535 @@
+//! `quorate mirror` and `quorate topic promote`: a standby takes over, and what a mirror does on a bad day.
+
+use std::collections::BTreeSet;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use quorate::{Client, Message};
+use quorate_tests::{Brokers, ClusterPlan, eventually, within};
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::{Child, ChildStdout};
+use tokio::task::JoinSet;
+
+use crate::operator::{Operator, Publishers, assert_stored_once, contents, rounds, stored};
+use crate::topic;
+
+const MIRROR: &str = "mirror --from prod --to standby --replicas 1";
+const ONCE: &str = "mirror --from prod --to standby --replicas 1 --once";
+
+/// Two clusters, with the contexts `prod`, which is selected, and `standby`.
+struct Pair {
+    operator: Operator,
+    prod: Brokers,
+    standby: Brokers,
+    source: Client,
+    target: Client,
+}
+
+impl Pair {
+    async fn start(brokers: u16) -> Self {
+        let (prod, standby) =
+            tokio::join!(ClusterPlan::of(brokers).start(), ClusterPlan::of(1).start());
+        let operator = Operator::new();
+        operator.add_context("prod", &prod).await;
+        operator.add_context("standby", &standby).await;
+        let (source, target) = (prod.client().await, standby.client().await);
+        Self {
+            operator,
+            prod,
+            standby,
+            source,
+            target,
+        }
+    }
+
+    async fn all_ok(&self, lines: &[&str]) {
+        for line in lines {
+            self.operator.ok(line).await;
+        }
+    }
+
+    async fn assert_equal(&self, topic: &str) {
+        assert_eq!(
+            contents(&self.target, topic).await,
+            contents(&self.source, topic).await
+        );
+    }
+
+    fn run_mirror(&self, options: &str) -> RunningMirror {
+        let mut command = self
+            .operator
+            .command(&format!("{MIRROR} --every 100ms --json {options}"));
+        let mut process = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let rounds = BufReader::new(process.stdout.take().unwrap()).lines();
+        RunningMirror { process, rounds }
+    }
+}
+
+struct RunningMirror {
+    process: Child,
+    rounds: Lines<BufReader<ChildStdout>>,
+}
+
+impl RunningMirror {
+    /// The first round that begins from now on and is as wanted.
+    async fn round(&mut self, wanted: impl Fn(&Value) -> bool) -> Value {
+        let now = quorate_tests::now();
+        within(async {
+            loop {
+                let line = self
+                    .rounds
+                    .next_line()
+                    .await
+                    .unwrap()
+                    .expect("the mirror runs");
+                let round: Value = serde_json::from_str(&line).unwrap();
+                if began(&round) >= now && wanted(&round) {
+                    return round;
+                }
+            }
+        })
+        .await
+    }
+
+    async fn complete_round(&mut self) -> Value {
+        self.round(|round| round["complete"] == true).await
+    }
+}
+
+fn began(round: &Value) -> SystemTime {
+    quorate_json::parse_time(round["began"].as_str().unwrap()).unwrap()
+}
+
+/// Runs a member of the work queue `workers` until it is dropped, and collects the values that it gets.
+async fn work(client: &Client, handled: &Arc<Mutex<BTreeSet<String>>>) -> JoinSet<()> {
+    let joining = client
+        .group("workers")
+        .topics(["orders"])
+        .set("group.order", "none");
+    let (mut group, handled) = (within(joining).await.unwrap(), Arc::clone(handled));
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        while let Some(Ok(record)) = group.next().await {
+            handled.lock().insert(record.text().unwrap().to_owned());
+            record.ack();
+        }
+    });
+    task
+}
+
+async fn fail_over_under_load() {
+    let mut pair = Pair::start(3).await;
+    topic::create(&pair.source, 4).await;
+    let (before, after) = (Arc::default(), Arc::default());
+    let mut worker = work(&pair.source, &before).await;
+    let publishers = Publishers::start(&pair.source, 4).await;
+    let mut killed = pair.run_mirror("");
+    killed.complete_round().await;
+    publishers.progress(50).await;
+    killed.process.kill().await.unwrap();
+    let mut mirror = pair.run_mirror("");
+    let leader = pair.prod.leader(&pair.source, "orders", 0).await;
+    pair.prod.kill(leader).await;
+    publishers.progress(200).await;
+    let round = mirror.complete_round().await;
+    publishers.progress(20).await;
+    pair.prod.kill_all().await;
+    worker.shutdown().await;
+    let mut receipts = publishers.stop().await;
+
+    pair.operator.ok("topic promote * --context standby").await;
+    receipts.retain(|(_, _, arrived)| *arrived < began(&round));
+    assert!(receipts.len() >= 250);
+    assert_stored_once(&pair.target, &receipts).await;
+    let records = stored(&pair.target, "orders").await;
+    let _worker = work(&pair.target, &after).await;
+    eventually("the group has handled every record", async || {
+        let (before, after) = (before.lock(), after.lock());
+        let mut values = records.values().map(|record| record.text().unwrap());
+        values
+            .all(|value| before.contains(value) || after.contains(value))
+            .then_some(())
+    })
+    .await;
+    let described = within(pair.target.admin().group("workers")).await.unwrap();
+    assert_eq!(described.partitions.len(), 4);
+    assert!(
+        after.lock().len() < records.len(),
+        "the group has begun again"
+    );
+}
+
+/// The mirror is killed once too, and so is a leader.
+#[tokio::test]
+async fn failover_loses_only_what_follows_the_last_round() {
+    for _ in 0..rounds() {
+        fail_over_under_load().await;
+    }
+}
+
+/// `QUORATE_RELEASED_BIN` names an earlier release, whose client is then used on the standby.
+#[tokio::test]
+async fn planned_switch_and_failback_lose_nothing() {
+    let pair = Pair::start(1).await;
+    let operator = &pair.operator;
+    let program =
+        std::env::var_os("QUORATE_RELEASED_BIN").map_or_else(quorate_tests::program, Into::into);
+    let client = async |line: &str| {
+        let mut command =
+            operator.command_of(program.clone(), &format!("{line} --context standby"));
+        let output = within(command.output()).await.unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    topic::create(&pair.source, 2).await;
+    topic::publish(&pair.source, 0, 0..10, 0).await;
+    pair.all_ok(&[
+        "sub orders --group billing --count 4",
+        "acl allow client/billing consume orders",
+        ONCE,
+    ])
+    .await;
+    assert!(
+        !operator
+            .ok("acl list --context standby")
+            .await
+            .contains("client/billing")
+    );
+    operator.ok(&format!("{ONCE} --rules")).await;
+    assert!(
+        operator
+            .ok("acl list --context standby")
+            .await
+            .contains("client/billing")
+    );
+    pair.assert_equal("orders").await;
+    let id = operator.json("topic describe orders").await["id"].clone();
+    let copy = operator
+        .json("topic describe orders --context standby")
+        .await;
+    assert_eq!(
+        (&copy["copy_of"], &copy["read_only"]),
+        (&id, &Value::Bool(true))
+    );
+    assert!(
+        client("sub orders --from earliest --count 1")
+            .await
+            .contains(&topic::text(0))
+    );
+    assert!(client("pub orders early").await.contains("QRT-0411"));
+
+    operator
+        .expect(
+            "topic promote other --context standby",
+            1,
+            &["no copy matches"],
+        )
+        .await;
+    operator
+        .expect(
+            "topic promote * --context standby --dry-run",
+            0,
+            &["would be"],
+        )
+        .await;
+    operator
+        .expect("topic promote * --context standby", 0, &["end at 10, 0"])
+        .await;
+    operator
+        .expect("topic promote * --context standby", 0, &["before"])
+        .await;
+    assert!(
+        client("sub orders --group billing --count 1")
+            .await
+            .contains(&topic::text(4))
+    );
+    assert!(client("pub orders late --partition 0").await.contains("10"));
+    let again = topic::publish(&pair.target, 0, 9..10, 0).await;
+    assert!(again[0].duplicate);
+
+    let back = "mirror --from standby --to prod --once";
+    operator
+        .expect(back, 3, &["orders exists in the standby"])
+        .await;
+    pair.all_ok(&["topic delete orders", back, "topic promote orders"])
+        .await;
+    pair.assert_equal("orders").await;
+    assert_eq!(stored(&pair.source, "orders").await.len(), 11);
+    assert_eq!(
+        operator
+            .ok("sub orders --group billing --count 1")
+            .await
+            .trim(),
+        topic::text(5)
+    );
+}
+
+#[tokio::test]
+async fn mirror_follows_changes_and_stops_at_promotion() {
+    let pair = Pair::start(1).await;
+    let operator = &pair.operator;
+    let address = TcpListener::bind("127.0.0.1:0")
+        .await
+        .unwrap()
+        .local_addr()
+        .unwrap();
+    let mut mirror = pair.run_mirror(&format!("--topics orders,users --metrics-listen {address}"));
+    pair.all_ok(&[
+        "topic create orders",
+        "topic create users --storage compacted",
+        "topic create other",
+    ])
+    .await;
+    topic::publish(&pair.source, 0, 0..10, 0).await;
+    mirror.complete_round().await;
+    pair.all_ok(&[
+        "topic set orders --partitions 3 --retention-time 2d --ack leader --dedup-ids-max 500",
+        "pub orders third --partition 2",
+        "pub users Ada --key one",
+        "topic delete-records orders --partition 0 --before offset:4",
+    ])
+    .await;
+    mirror.complete_round().await;
+    pair.assert_equal("orders").await;
+    assert_eq!(
+        operator.ok("get users one --context standby").await,
+        "Ada\n"
+    );
+    let (source, copy) = (pair.source.admin(), pair.target.admin());
+    let (source, copy) = (
+        within(source.topic("orders")).await,
+        within(copy.topic("orders")).await,
+    );
+    assert_eq!(
+        copy.unwrap().summary.settings,
+        source.unwrap().summary.settings
+    );
+    assert!(
+        !operator
+            .ok("topic list --context standby")
+            .await
+            .contains("other")
+    );
+
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream
+        .write_all(b"GET /metrics HTTP/1.1\r\n\r\n")
+        .await
+        .unwrap();
+    let mut metrics = String::new();
+    within(stream.read_to_string(&mut metrics)).await.unwrap();
+    assert!(
+        metrics.contains("quorate_copy_records_total{kind=\"mirror\"} 12\n"),
+        "{metrics}"
+    );
+
+    operator.ok("topic promote users --context standby").await;
+    let round = mirror.complete_round().await;
+    assert!(
+        round["ended"][0]
+            .as_str()
+            .unwrap()
+            .contains("users was promoted")
+    );
+    operator.ok("topic promote orders --context standby").await;
+    let ended = within(mirror.process.wait_with_output()).await.unwrap();
+    assert_eq!(ended.status.code(), Some(3));
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("QRT-040E"));
+    operator.expect(ONCE, 3, &["QRT-040E"]).await;
+    operator.ok("pub orders unfenced").await;
+}
+
+#[tokio::test]
+async fn mirror_names_what_it_cannot_copy_and_deletes_no_topic() {
+    let pair = Pair::start(1).await;
+    let operator = &pair.operator;
+    operator
+        .expect("mirror --from prod --to prod", 1, &["the same cluster"])
+        .await;
+    operator
+        .expect(&format!("{ONCE} --topics none"), 1, &["no topic matches"])
+        .await;
+    topic::create(&pair.source, 1).await;
+    topic::publish(&pair.source, 0, 0..5, 0).await;
+    operator.ok(ONCE).await;
+    topic::publish(&pair.source, 0, 5..12, 0).await;
+    operator
+        .ok("topic delete-records orders --before offset:8")
+        .await;
+    operator
+        .expect(ONCE, 3, &["offsets 5 to 7 were deleted"])
+        .await;
+    pair.assert_equal("orders").await;
+
+    operator.ok("topic delete orders").await;
+    operator
+        .expect(ONCE, 0, &["orders is not in the source"])
+        .await;
+    pair.all_ok(&[
+        "topic create orders",
+        "pub orders new",
+        "topic create taken",
+        "topic create taken --context standby",
+    ])
+    .await;
+    pair.all_ok(&["topic create fine", "pub fine copied"]).await;
+    operator
+        .expect(
+            ONCE,
+            3,
+            &[
+                "orders was deleted and created again",
+                "taken exists in the standby",
+            ],
+        )
+        .await;
+    assert_eq!(stored(&pair.target, "orders").await.len(), 4);
+    pair.assert_equal("fine").await;
+    pair.all_ok(&[
+        "topic delete orders --context standby",
+        "topic delete taken",
+        ONCE,
+    ])
+    .await;
+    pair.assert_equal("orders").await;
+}
+
+#[tokio::test]
+async fn weak_topic_stops_when_its_history_differs() {
+    let mut pair = Pair::start(1).await;
+    topic::create_with(&pair.source, 1, &[("topic.storage", "memory")]).await;
+    topic::publish(&pair.source, 0, 0..5, 0).await;
+    let mut mirror = pair.run_mirror("");
+    mirror.complete_round().await;
+    pair.standby.kill(1).await;
+    pair.standby.restart(1).await;
+    topic::publish(&pair.source, 0, 5..6, 0).await;
+    mirror.complete_round().await;
+    pair.target = pair.standby.client().await;
+    pair.assert_equal("orders").await;
+
+    let copied = contents(&pair.target, "orders").await;
+    pair.prod.kill(1).await;
+    pair.prod.restart(1).await;
+    pair.source = pair.prod.client().await;
+    topic::publish(&pair.source, 0, 10..20, 0).await;
+    mirror
+        .round(|round| round["lacks"].to_string().contains("delete the copy"))
+        .await;
+    pair.operator
+        .expect(ONCE, 3, &["another record at offset 5"])
+        .await;
+    assert_eq!(contents(&pair.target, "orders").await, copied);
+    pair.operator
+        .ok("topic delete orders --context standby")
+        .await;
+    mirror.complete_round().await;
+    pair.assert_equal("orders").await;
+}
+
+#[tokio::test]
+async fn compacted_copy_stops_if_it_may_have_missed_deletions() {
+    let pair = Pair::start(1).await;
+    pair.all_ok(&[
+        "topic create users --storage compacted --retention-time 1s",
+        "pub users old --key gone",
+        ONCE,
+    ])
+    .await;
+    let copied = tokio::time::sleep(Duration::from_secs(1));
+    within(pair.source.publish("users", Message::empty().key("gone")))
+        .await
+        .unwrap();
+    pair.operator
+        .ok(&format!(
+            "pub users {} --key same --count 3000",
+            "x".repeat(1000)
+        ))
+        .await;
+    let has_pass = async || {
+        pair.prod
+            .stderr(1)
+            .contains("compacted a log")
+            .then_some(())
+    };
+    eventually("a pass of compaction", has_pass).await;
+    // The time for which tombstones are kept.
+    copied.await;
+    for _ in 0..2 {
+        pair.operator
+            .expect(ONCE, 3, &["deletions of keys may be missing"])
+            .await;
+    }
+    pair.all_ok(&[
+        "topic delete users --context standby",
+        "topic set users --retention-time 1d",
+        ONCE,
+    ])
+    .await;
+    pair.operator
+        .expect("get users gone --context standby", 1, &[])
+        .await;
+    pair.operator.ok("get users same --context standby").await;
+}
+
+#[tokio::test]
+async fn positions_wait_for_a_partition_without_a_leader() {
+    let mut pair = Pair::start(3).await;
+    topic::create(&pair.source, 1).await;
+    topic::publish(&pair.source, 0, 0..10, 0).await;
+    pair.all_ok(&[
+        "topic create results --replicas 1",
+        "sub orders --group billing --count 2",
+        ONCE,
+    ])
+    .await;
+    pair.all_ok(&[
+        "sub orders --group billing --count 3",
+        "pub orders eleventh",
+    ])
+    .await;
+    let holder = pair.prod.leader(&pair.source, "results", 0).await;
+    pair.prod.kill(holder).await;
+    pair.prod
+        .leader_other_than(&pair.source, "orders", 0, holder)
+        .await;
+    let impatient = format!("{ONCE} --set client.request_timeout_ms=2000");
+    pair.operator
+        .expect(
+            &impatient,
+            3,
+            &["results/0 is incomplete", "positions of all groups wait"],
+        )
+        .await;
+    pair.assert_equal("orders").await;
+    let target = pair.target.clone();
+    let lag = async || {
+        within(target.admin().group("billing"))
+            .await
+            .unwrap()
+            .partitions[0]
+            .lag
+    };
+    assert_eq!(lag().await, 9);
+    pair.prod.restart(holder).await;
+    pair.operator.ok(ONCE).await;
+    assert_eq!(lag().await, 6);
+    pair.all_ok(&[
+        "group delete billing",
+        ONCE,
+        "topic promote * --context standby",
+    ])
+    .await;
+    let first = pair
+        .operator
+        .ok("sub orders --group billing --count 1 --context standby")
+        .await;
+    assert_eq!(first.trim(), topic::text(0));
+}
