@@ -147,9 +147,9 @@ async fn recovered_cluster_has_groups_rules_and_compacted_topics() {
     ] {
         operator.ok(line).await;
     }
-    let padding = "x".repeat(1000);
+    let padding = "x".repeat(100_000);
     operator
-        .ok(&format!("pub users {padding} --key same --count 3000"))
+        .ok(&format!("pub users {padding} --key same --count 100"))
         .await;
     let has_pass = async || old.stderr(1).contains("compacted a log").then_some(());
     eventually("a pass of compaction", has_pass).await;
@@ -194,7 +194,7 @@ async fn recovered_cluster_has_groups_rules_and_compacted_topics() {
     operator.ok("backup restore rescue --yes").await;
     assert_eq!(contents(&client, "orders").await, orders);
     assert_eq!(operator.ok("get users same").await, "newest\n");
-    assert!(stored(&client, "users").await.len() < 3000);
+    assert!(stored(&client, "users").await.len() < 100);
     let next = operator.ok("sub orders --group billing --count 1").await;
     assert_eq!(next.trim(), topic::text(8));
     assert_eq!(

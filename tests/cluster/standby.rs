@@ -449,8 +449,8 @@ async fn compacted_copy_stops_if_it_may_have_missed_deletions() {
         .unwrap();
     pair.operator
         .ok(&format!(
-            "pub users {} --key same --count 3000",
-            "x".repeat(1000)
+            "pub users {} --key same --count 100",
+            "x".repeat(100_000)
         ))
         .await;
     let has_pass = async || {

@@ -14,6 +14,8 @@ use crate::source::{PAGES_MAX, Sink, SourceCluster};
 
 /// How often the end of a compacted partition is moved in one round.
 const CATCH_UPS_MAX: u32 = 32;
+/// How long brokers keep the tombstones of a topic without `retention_time_ms`.
+const TOMBSTONE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// How the reading of a topic has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,22 +187,25 @@ impl Reading<'_> {
 
     /// A gap may have held the tombstone of a key that the copy has, if the tombstone had time to expire.
     fn check_tombstones(&self, is_new: bool) -> Result<(), Unfinished> {
-        let retention = Duration::from_millis(self.settings.retention_time_ms);
+        let retention = match self.settings.retention_time_ms {
+            0 => TOMBSTONE_RETENTION,
+            millis => Duration::from_millis(millis),
+        };
         let since = if is_new {
             self.round_us
         } else {
             self.held.read_us
         };
-        if retention.is_zero() || clock::age_of(since) < retention {
+        if clock::age_of(since) < retention {
             return Ok(());
         }
         Err(match is_new {
             true => Unfinished::Failed(
-                "reading took longer than retention_time_ms, so deletions of keys may be missing"
+                "reading took longer than tombstones are kept, so deletions of keys may be missing"
                     .to_owned(),
             ),
             false => anew(format!(
-                "partition {} was not read for longer than retention_time_ms, so deletions of keys may be missing",
+                "partition {} was not read for longer than tombstones are kept (retention_time_ms, or a day), so deletions of keys may be missing",
                 self.number
             )),
         })
