@@ -41,3 +41,13 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 19m, exp_samples: [{labels: '{}', value: 0}]}
       - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 26m, exp_samples: [{labels: '{}', value: 2}]}
+  - name: the balancer's gauges of the metadata leader raise their alerts
+    interval: 1m
+    input_series:
+      - {series: 'quorate_balancer_full_brokers{job="quorate",instance="a"}', values: 0x9 1x20}
+      - {series: 'quorate_balancer_full_brokers{job="quorate",instance="b"}', values: 0x30}
+      - {series: 'quorate_balancer_stalled_moves{job="quorate",instance="a"}', values: 0x9 2x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 9m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 11m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: 'count(ALERTS{alertstate="firing"}) or vector(0)', eval_time: 16m, exp_samples: [{labels: '{}', value: 2}]}

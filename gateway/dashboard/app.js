@@ -1,4 +1,5 @@
 // The page: the header, and the view that the URL fragment selects.
+import { Balance } from "./balance.js";
 import { Brokers } from "./brokers.js";
 import { Group } from "./group.js";
 import { Groups } from "./groups.js";
@@ -15,7 +16,7 @@ import { titleOf } from "./health.js";
 import { Topic } from "./topic.js";
 import { Topics } from "./topics.js";
 
-const VIEWS = { brokers: Brokers, groups: Groups, history: History, quotas: Quotas, rules: Rules, topics: Topics };
+const VIEWS = { balance: Balance, brokers: Brokers, groups: Groups, history: History, quotas: Quotas, rules: Rules, topics: Topics };
 
 /** Views of one object, whose name follows in the path. */
 const DETAILS = { groups: Group, topics: Topic };

@@ -36,7 +36,7 @@ function unevenLeaders({ brokers }) {
   return uneven && html`
     <b>Leaders are uneven:</b> ${most.name} leads ${count(most.leaders)} of ${plural(all, "partition")},${" "}
     ${least.name} leads ${count(least.leaders)}.${" "}
-    <span class="quiet">See the <a href=${link(["brokers"])}>leaders</a>; <code>quorate cluster transfer</code> moves one.</span>`;
+    <span class="quiet">See what the <a href=${link(["balance"])}>balancer</a> does about it.</span>`;
 }
 
 /** The groups that are furthest behind. */

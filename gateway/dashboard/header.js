@@ -10,6 +10,7 @@ const VIEWS = [
   ["Topics", ["topics"]],
   ["Groups", ["groups"], "may_see_groups"],
   ["Brokers", ["brokers"], "may_monitor"],
+  ["Balance", ["balance"], "may_monitor"],
   ["Rules", ["rules"], "may_administer"],
   ["Quotas", ["quotas"], "may_administer"],
   ["History", ["history"], "may_administer"],

@@ -62,6 +62,14 @@ wire_code! {
         CHECK_START = 11,
         /// Move a partition, also if one zone then has too many of its replicas.
         FORCED_MOVE = 12,
+        /// Give a broker no new replicas.
+        CORDON = 20,
+        /// Let a cordoned broker get replicas again.
+        UNCORDON = 21,
+        /// Return a moving partition to its present replicas.
+        CANCEL_MOVE = 22,
+        /// Let the balancer change a partition that was placed by hand.
+        UNPIN = 23,
     }
 }
 

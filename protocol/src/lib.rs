@@ -7,6 +7,7 @@
 
 mod access;
 mod admin;
+mod balance;
 mod batch;
 mod bounded;
 mod certificate;
@@ -62,6 +63,10 @@ pub use admin::{
     AlterTopic, CreateTopic, DedupWindow, DeleteRecords, DeleteTopic, DeletedRange, DescribeTopic,
     ListTopics, PartitionDescription, RecordsDeleted, TopicAltered, TopicCreated, TopicDeleted,
     TopicDescription, TopicList, TopicSummary,
+};
+pub use balance::{
+    BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, ChangeBalancing, LedTraffic,
+    MoveProgress, MoveReason, PeerLoad, PeerLoadReply, ShowBalance,
 };
 pub use batch::{
     Attributes, BATCH_BYTES_MAX, BATCH_HEADER_LEN, BROKER_HEADER_LEN, BatchBuilder, BatchError,

@@ -49,14 +49,15 @@ mod topology;
 
 pub use admin::{
     AccessRule, AccessRules, AccessTest, Admin, Alarm, AlterTopic, AlteredTopic, AsideRecord,
-    AsideRecords, Broker, BrokerState, BrokerStatus, ChangeAccess, ChangeCluster, Cluster,
-    ClusterChanged, ClusterHealth, ClusterMember, ClusterStatus, ConfigureGroup, ConfiguredGroup,
-    CreateJoinToken, CreateTopic, CreatedTopic, DebugReport, DeleteRecords, DeleteTopic,
-    DeletedRecords, GatewayTokenKind, GatewayTokenSummary, GroupDescription, GroupMember,
-    GroupPartition, GroupSummary, HistoryEntry, JobCounts, JoinTokenSummary, JoinedBroker,
-    JoinedCluster, MetadataStatus, MovedPosition, NewGatewayToken, NewJoinToken, Partial,
-    PartitionCounts, PartitionDescription, PartitionHealth, Quota, QuotaReport, QuotaUse,
-    RecordAddress, RedriveDeadLetters, ResetGroup, Revocation, RevocationReport, Revoke, SetQuota,
+    AsideRecords, BalanceReport, BalanceSettings, BalanceStep, Broker, BrokerBalance, BrokerState,
+    BrokerStatus, ChangeAccess, ChangeCluster, Cluster, ClusterChanged, ClusterHealth,
+    ClusterMember, ClusterStatus, ConfigureGroup, ConfiguredGroup, CreateJoinToken, CreateTopic,
+    CreatedTopic, DebugReport, DeleteRecords, DeleteTopic, DeletedRecords, GatewayTokenKind,
+    GatewayTokenSummary, GroupDescription, GroupMember, GroupPartition, GroupSummary, HistoryEntry,
+    JobCounts, JoinTokenSummary, JoinedBroker, JoinedCluster, MetadataStatus, MoveProgress,
+    MoveReason, MovedPosition, NewGatewayToken, NewJoinToken, Partial, PartitionCounts,
+    PartitionDescription, PartitionHealth, Quota, QuotaReport, QuotaUse, RecordAddress,
+    RedriveDeadLetters, ResetGroup, Revocation, RevocationReport, Revoke, SetBalancing, SetQuota,
     TopicDescription, TopicSummary, UsedAccess, UsedAccessReport, ZoneStatus,
 };
 pub use client::{Client, ClientBuilder};

@@ -8,6 +8,7 @@
 )]
 
 mod bad_input;
+mod balancer;
 mod cluster_gone;
 mod compaction;
 mod conditions;

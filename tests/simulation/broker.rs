@@ -15,6 +15,7 @@ use quorate_broker::{Broker, Environment, Exit, InitMode};
 use quorate_protocol::ByteSize;
 use tokio::sync::Notify;
 
+use crate::balancer;
 use crate::certificates::{CLUSTER, Identity};
 use crate::clock::HostClock;
 use crate::disk::{Disk, Mounted, Power};
@@ -118,6 +119,7 @@ impl BrokerHost {
     /// Starts the broker.
     pub(crate) fn start(&mut self) {
         let power = self.host.start();
+        balancer::note_running(self.config.node.id.get(), true);
         let environment = self.environment(&power);
         self.control = Arc::default();
         let running = run_broker(
@@ -145,6 +147,7 @@ impl BrokerHost {
     /// Kills the broker. After a power cut, only a random part of the unflushed data remains.
     pub(crate) fn kill(&mut self, power_cut: bool) {
         self.host.kill();
+        balancer::note_running(self.config.node.id.get(), false);
         self.disk.crash(power_cut);
     }
 
@@ -203,6 +206,7 @@ async fn run_broker(
             *control.phase.lock() = Phase::Ready;
             tokio::select! {
                 exit = broker.failed() => End::Failed(exit),
+                never = balancer::observe(broker.watch_topology()) => match never {},
                 () = control.drain.notified() => {
                     broker.drain(DRAIN).await;
                     End::Drained

@@ -16,6 +16,7 @@
     reason = "a simulation that cannot continue should panic with the reason"
 )]
 
+mod balancer;
 mod batch;
 mod broker;
 mod certificates;

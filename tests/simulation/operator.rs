@@ -154,10 +154,19 @@ impl Operator {
         let changed = admin.move_partition(TOPIC, partition, to.clone()).await?;
         let text = format!("{TOPIC} {partition}: {}", changed.detail);
         trace::log("operator", &text);
-        while !self.is_held_by(partition, &to).await {
+        while !self.is_held_by(partition, &to).await && !self.has_no_moves().await {
             tokio::time::sleep(PAUSE).await;
         }
+        if self.shared.plan.balancing {
+            admin.unpin_partition(TOPIC, partition).await?;
+        }
         Ok(())
+    }
+
+    /// Whether an impatient balancer reports no move. It may have replaced a lost broker in the operator's plan.
+    async fn has_no_moves(&self) -> bool {
+        let report = async { self.client.admin().balance().await };
+        self.shared.plan.balancing && report.await.is_ok_and(|report| report.moves_total == 0)
     }
 
     /// Whether exactly these brokers have replicas of a partition, all in sync.

@@ -3,6 +3,7 @@
 //! They are edits of a copy of the source, so that the product does not contain them. One build contains all of
 //! them; the environment variable `PLANTED` activates one.
 
+mod balancer;
 mod groups;
 mod spools;
 mod tested;
@@ -318,6 +319,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Planted> {
 /// The bugs that simulated histories detect.
 pub(crate) fn simulated() -> impl Iterator<Item = &'static Planted> {
     CORE.iter()
+        .chain(balancer::ALL)
         .chain(groups::ALL)
         .chain(spools::ALL)
         .chain(zones::ALL)
@@ -392,6 +394,7 @@ pub(crate) fn scenario_of(name: &str) -> Option<&'static str> {
     match name {
         "clock-unchecked" => Some("yugabyte-31160"),
         "full-disk-acked" => Some("redpanda-3036"),
+        _ if name.starts_with("balancer-") => Some("lost-broker"),
         _ if name.starts_with("journal-") => Some("journal-power-cuts"),
         _ => None,
     }

@@ -26,8 +26,8 @@ use crate::trace::Summary;
 use crate::workload::{Plan, Shared, TOPIC};
 use crate::world::World;
 use crate::{
-    clock, copies, counters, coverage, large_topic, members, merged, spools, tombstones, trace,
-    workload, zones,
+    balancer, clock, copies, counters, coverage, large_topic, members, merged, spools, tombstones,
+    trace, workload, zones,
 };
 
 /// Limit for the first start of a cluster, and for the creation of its first topic.
@@ -119,6 +119,8 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
         (plan.replicas, plan.spares, plan.tasks, plan.flushed) = (3, 0, &[], true);
         plan.zones = 0;
         (scenario.prepare)(&mut plan);
+    } else {
+        plan = balancer::draw(plan);
     }
     trace::log("plan", &format!("{plan:?}"));
     let hosts = (plan.brokers, plan.spares, plan.zones);
@@ -144,6 +146,8 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
     run.violations.extend(violations.collect::<Vec<_>>());
     run.violations.append(&mut run.verdict.violations);
     run.violations.append(&mut run.comparison.differences);
+    let (mut unsafe_steps, moves) = balancer::findings();
+    run.violations.append(&mut unsafe_steps);
     let operated = run.operated.lock().clone();
     let faults = Fault::ALL.map(|fault| {
         let count = run.nemesis.done.get(&fault);
@@ -153,7 +157,7 @@ pub(crate) fn run(options: &Options, dir: &Path) -> Outcome {
         let count = operated.get(&task);
         (format!("{task:?}"), count.copied().unwrap_or(0))
     });
-    let mut reached: Vec<_> = faults.into_iter().chain(tasks).collect();
+    let mut reached: Vec<_> = faults.into_iter().chain(tasks).chain(moves).collect();
     reached.push((
         "checkpoints-compared".to_owned(),
         run.comparison.checkpoints,
@@ -274,6 +278,7 @@ impl Run {
                 let created = async {
                     topic.if_not_exists().await?;
                     spools::create_topic(&client, &plan).await?;
+                    balancer::configure(&client, &plan).await?;
                     let window = "topic.dedup_window_ms";
                     copies.set(window, copies::REMEMBERED).await?;
                     let counters =
@@ -411,6 +416,11 @@ impl Run {
                 Step::Wait(seconds) => self.world.run_for(Duration::from_secs(seconds)),
                 Step::Served => drop(self.serve()?),
                 Step::Refused => self.refuse()?,
+                Step::Balanced => {
+                    let client = self.serve()?;
+                    let balanced = balancer::wait_until_balanced(&mut self.world, client);
+                    balanced.map_err(|what| self.violated(what)).ok()?;
+                }
                 Step::LargeTopic | Step::ManyElections => {
                     let client = self.serve()?;
                     let checked = large_topic::check(step, &mut self.world, client);

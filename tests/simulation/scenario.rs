@@ -68,6 +68,8 @@ pub(crate) enum Step {
     LargeTopic,
     /// Kill a broker that leads hundreds of partitions, and start it again.
     ManyElections,
+    /// Check that the balancer comes to rest, with all replicas in sync.
+    Balanced,
 }
 
 impl Step {
@@ -105,6 +107,7 @@ impl Step {
             Self::Wait(_)
             | Self::Served
             | Self::Refused
+            | Self::Balanced
             | Self::LargeTopic
             | Self::ManyElections => {}
             _ => self.apply_to_disk(world),

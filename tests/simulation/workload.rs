@@ -64,6 +64,8 @@ pub(crate) struct Plan {
     pub(crate) retention_bytes: Option<u64>,
     /// The delivery timeout of the producers, after which the outcome is unknown.
     pub(crate) delivery_timeout: Duration,
+    /// Whether the balancer acts within seconds. Otherwise it has its default settings.
+    pub(crate) balancing: bool,
 }
 
 impl Plan {
@@ -81,6 +83,7 @@ impl Plan {
             tasks: random.pick(&[&[], &Task::ALL]),
             flushed: true,
             weak_ack: None,
+            balancing: false,
             replicas: random.pick(&[brokers.into(), 3, 3, 1]),
             retention_bytes: random.pick(&[None, None, Some(2 << 20)]),
             delivery_timeout: Duration::from_secs(random.pick(&[1, 3, 30])),

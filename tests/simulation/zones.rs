@@ -108,7 +108,14 @@ async fn check_partitions(client: &Client, shared: &Shared, all: bool) -> quorat
         _ => {}
     }
     admin.create_topic(PAIRS).partitions(3).replicas(2).await?;
-    for one in admin.cluster_partitions().await? {
+    for mut one in admin.cluster_partitions().await? {
+        // The target of a cancelled move is listed last, until it has left the group.
+        let count = if one.topic == PAIRS {
+            2
+        } else {
+            shared.plan.replicas
+        };
+        one.replicas.truncate(count as usize);
         if (all || one.topic == PAIRS) && is_crowded(&status, &one.replicas) {
             let (topic, partition, replicas) = (one.topic, one.partition, one.replicas);
             shared.violated(format!(

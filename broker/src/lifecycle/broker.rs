@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 use crate::config::{Config, ReloadReport};
 use crate::environment::Environment;
 use crate::lifecycle::reload::Reloader;
-use crate::metadata::{LocalStatus, Metadata, Reload};
+use crate::metadata::{LocalStatus, Metadata, Reload, Topology};
 use crate::monitor::Monitor;
 use crate::monitor::failures::Exit;
 use crate::monitor::raft_groups::RaftGroups;
@@ -73,6 +73,12 @@ impl Broker {
     #[must_use]
     pub fn monitor(&self) -> Monitor {
         self.monitor.clone()
+    }
+
+    /// Notifies of each topology that this broker applies.
+    #[must_use]
+    pub fn watch_topology(&self) -> Receiver<Arc<Topology>> {
+        self.metadata.watch()
     }
 
     /// Sets the source of this broker's reports for debug bundles. Only the first call has an

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
+use crate::metadata::state::balancing::BALANCING_LEVEL;
 use crate::metadata::state::command::Command;
 
 /// How long a request that needs a higher level waits for it: another broker may have applied the change a
@@ -53,16 +54,24 @@ impl Metadata {
         if changed {
             self.shared.proposer.directory().check_support(level)?;
         }
+        let stays_still =
+            changed && level >= BALANCING_LEVEL && self.topology().topics().next().is_some();
         if changed && !dry_run {
             self.propose(Command::RaiseLevel { level }).await?;
             self.reaches_level(level, APPLY_TIME_MAX).await;
         }
-        let detail = match changed {
+        let mut detail = match changed {
             true => format!(
                 "the cluster gets feature level {level}, and brokers of an earlier version can no longer join"
             ),
             false => format!("the cluster has feature level {level}, the newest of this version"),
         };
+        if stays_still {
+            detail.push_str(
+                "; the balancer evens out preferred leaders, but moves no replica until you run `quorate cluster balance \
+                 set replicas=on` (`quorate cluster balance --dry-run` shows what it would move)",
+            );
+        }
         Ok(ClusterChanged {
             changed,
             detail: Text::clipped(&detail),

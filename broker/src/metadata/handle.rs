@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use crate::auth::PrincipalKey;
 use crate::clock::Clock;
+use crate::metadata::balancer::task::Balancer;
 use crate::metadata::error::MetadataError;
 use crate::metadata::quorum::propose::Proposer;
 use crate::metadata::reconciler::context::ReconcilerContext;
@@ -81,6 +82,7 @@ pub(super) struct MetadataInner {
     pub(super) context: ReconcilerContext,
     pub(super) zones: Arc<ZoneWatch>,
     pub(super) follower_reads: Arc<FollowerReads>,
+    pub(super) balancer: Balancer,
     /// Answers requests of other brokers for as long as this handle lives.
     pub(super) _peer_requests: Arc<PeerRequestHandler>,
 }
@@ -211,6 +213,9 @@ impl Metadata {
         }
         if change.kind == ClusterChangeKind::RELOAD {
             return self.reload(change.broker, change.dry_run).await;
+        }
+        if let Some(changed) = self.steer_balancer(change).await? {
+            return Ok(changed);
         }
         let entry = self.entry.as_deref();
         self.shared.context.change_cluster(change, entry).await

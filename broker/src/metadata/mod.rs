@@ -5,12 +5,14 @@
 //! to match.
 //!
 //! Files import downward only, in this order: `start`, `alter_topic`, `feature_level`, `handle`,
-//! `reconciler`, `reports`, `quorum`, `settings`, `state`, `error`.
+//! `balancer`, `reconciler`, `reports`, `quorum`, `settings`, `state`, `error`.
 
 mod access_rules;
 mod access_trial;
 mod alter_topic;
 mod auto_create;
+mod balancer;
+mod balancing;
 mod consumer_groups;
 mod copies;
 mod error;
@@ -34,6 +36,8 @@ mod start;
 mod state;
 mod zones;
 
+#[doc(hidden)]
+pub use balancer::planner;
 pub use copies::definition as group_definition;
 pub use error::MetadataError;
 pub use handle::{Metadata, MetadataHealth};

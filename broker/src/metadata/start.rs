@@ -1,7 +1,7 @@
 //! Starts the metadata: opens group 0, registers this broker, and starts the background tasks.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use quorate_protocol::ClusterId;
@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
 use crate::metadata::access_trial::end_expired_trials;
+use crate::metadata::balancer::task::Balancer;
 use crate::metadata::handle::{Metadata, MetadataInner};
 use crate::metadata::quorum::bootstrap::{group_spec, register_and_catch_up, start_failure};
 use crate::metadata::quorum::cluster_id::{assign_cluster_id, assign_cluster_id_later};
@@ -113,8 +114,9 @@ impl Metadata {
             current,
             preferred_leader: config.preferred_leader,
         };
-        tracker.spawn(watch_removal(context.clone(), stop.clone()));
-        tracker.spawn(Reconciler::new(context.clone()).run(stop));
+        let (storage, metrics) = (environment.storage, environment.metrics);
+        let balancer = Balancer::new(context.clone(), Arc::clone(&clock), storage, metrics);
+        start_controllers(&context, &balancer, &handler, (&tracker, stop));
         let metadata = Self::of(MetadataInner {
             limits: RwLock::new(config.limits),
             config,
@@ -131,12 +133,26 @@ impl Metadata {
             context,
             zones,
             follower_reads: Arc::clone(&handler.follower_reads),
+            balancer,
             _peer_requests: handler,
         });
         let epoch = metadata.topology().epoch();
         metadata.wait_for_local_replicas(epoch).await;
         Ok(metadata)
     }
+}
+
+/// Starts the tasks that move replicas, and the one that notices this broker's removal.
+fn start_controllers(
+    context: &ReconcilerContext,
+    balancer: &Balancer,
+    handler: &PeerRequestHandler,
+    (tracker, stop): (&TaskTracker, CancellationToken),
+) {
+    handler.balancer.get_or_init(|| Box::new(balancer.clone()));
+    tracker.spawn(watch_removal(context.clone(), stop.clone()));
+    tracker.spawn(Reconciler::new(context.clone()).run(stop.clone()));
+    tracker.spawn(stop.run_until_cancelled_owned(balancer.clone().run()));
 }
 
 /// Starts the tasks that the leader of group 0 runs for the cluster.
@@ -291,6 +307,7 @@ fn handle_peer_requests(
         delayed: Arc::default(),
         reload: ReloadSlot::default(),
         follower_reads: FollowerReads::new(leaders.clone(), Arc::clone(&environment.clock)),
+        balancer: OnceLock::new(),
     });
     let checks = Arc::clone(&handler.follower_reads).run();
     let stop = environment.stop.clone();

@@ -128,6 +128,15 @@ catalogue! {
     /// Memory in use or reserved, by `pool`: producers, memory_topics.
     memory_bytes: Labelled<Gauge> = Labelled::default(),
 
+    /// Steps that the balancer has proposed on this broker, by `reason`: repair, zones, disk, replicas, leaders, cancelled.
+    balancer_steps: Labelled<Counter> = Labelled::default(),
+    /// Partitions that are moving. 0 except on the leader of the metadata, like the next two.
+    balancer_moves: Gauge = Gauge::default(),
+    /// Moves that have made no progress for five times the balancer's `settle`.
+    balancer_stalled_moves: Gauge = Gauge::default(),
+    /// Brokers whose disk is nearly full, and whose replicas no other broker can take.
+    balancer_full_brokers: Gauge = Gauge::default(),
+
     /// Partitions that this broker leads.
     raft_groups_led: Gauge = Gauge::default(),
     /// Partitions whose leadership this broker took over from another one.

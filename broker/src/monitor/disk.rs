@@ -116,6 +116,8 @@ impl DiskWatch {
         if state == DiskState::Ample {
             self.disk.storage.refill();
         }
+        let reports = service.metadata().registry().space();
+        reports.set_own_disk(space, self.alarm.warn);
         self.metrics.disk_free_bytes.set(float(space.free));
         self.metrics.disk_total_bytes.set(float(space.total));
         self.metrics.disk_state.set(f64::from(state.level()));

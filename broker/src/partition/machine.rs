@@ -436,6 +436,7 @@ impl StateMachine for PartitionMachine {
             EntryKind::Data => {
                 self.apply_data(entry.index, &entry.batch);
                 self.cache.push(&entry.batch);
+                self.progress.count_written(entry.batch.len());
                 None
             }
             EntryKind::Control => self.apply_control(entry.index, &entry.batch),

@@ -93,6 +93,9 @@ pub(crate) struct Progress {
     pub(crate) ids: Arc<SharedIds>,
     /// Whether other replicas serve subscribers.
     pub(crate) followers_have_readers: AtomicBool,
+    /// Bytes of the batches that were applied, and of those that were read, since the replica was opened.
+    written: AtomicU64,
+    delivered: AtomicU64,
     high_watermark: watch::Sender<Offset>,
     log_start: watch::Sender<Offset>,
     leadership: watch::Sender<Leadership>,
@@ -120,6 +123,8 @@ impl Progress {
             damage: OnceLock::new(),
             ids: Arc::default(),
             followers_have_readers: AtomicBool::new(false),
+            written: AtomicU64::new(0),
+            delivered: AtomicU64::new(0),
             high_watermark: watch::Sender::new(Offset::ZERO),
             log_start: watch::Sender::new(Offset::ZERO),
             leadership: watch::Sender::new(leadership),
@@ -138,6 +143,19 @@ impl Progress {
             let changed = std::mem::replace(current, high_watermark) != high_watermark;
             changed && self.high_watermark.receiver_count() > 0
         });
+    }
+
+    pub(crate) fn count_written(&self, bytes: usize) {
+        self.written.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_delivered(&self, bytes: usize) {
+        self.delivered.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// The bytes written and the bytes delivered.
+    pub(crate) fn traffic(&self) -> [u64; 2] {
+        [&self.written, &self.delivered].map(|count| count.load(Ordering::Relaxed))
     }
 
     /// Hides the records below an offset from readers.

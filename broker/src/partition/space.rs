@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use quorate_protocol::BrokerId;
+use quorate_protocol::{Alarm, BrokerId};
+use quorate_storage::Space;
 
 use crate::partition::handle::Partition;
 use crate::partition::machine::PartitionMachine;
-use crate::replication::Replication;
+use crate::replication::{CopyThrottle, Replication};
 
 /// The longest pause of a task that frees space while a disk is low.
 const URGENT_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,6 +21,9 @@ pub(crate) struct SpaceReports {
     replication: Replication<PartitionMachine>,
     low_disks: RwLock<BTreeSet<BrokerId>>,
     release_alarms: RwLock<Vec<String>>,
+    /// This broker's disk, and its `storage.disk_warn_percent`.
+    own_disk: RwLock<Option<(Space, u8)>>,
+    balancer_alarms: RwLock<Vec<Alarm>>,
 }
 
 impl SpaceReports {
@@ -28,6 +32,8 @@ impl SpaceReports {
             replication,
             low_disks: RwLock::default(),
             release_alarms: RwLock::default(),
+            own_disk: RwLock::default(),
+            balancer_alarms: RwLock::default(),
         }
     }
 
@@ -35,6 +41,28 @@ impl SpaceReports {
     pub(crate) fn set_low_disks(&self, own_id: BrokerId, brokers: BTreeSet<BrokerId>) {
         self.replication.set_disk_low(brokers.contains(&own_id));
         *self.low_disks.write() = brokers;
+    }
+
+    pub(crate) fn set_own_disk(&self, space: Space, warn_percent: u8) {
+        *self.own_disk.write() = Some((space, warn_percent));
+    }
+
+    pub(crate) fn own_disk(&self) -> Option<(Space, u8)> {
+        *self.own_disk.read()
+    }
+
+    /// The limit on what this broker copies to new replicas.
+    pub(crate) fn copy_throttle(&self) -> &CopyThrottle {
+        self.replication.copy_throttle()
+    }
+
+    /// Replaces the alarms about replicas that cannot be moved. Only the leader of the metadata has any.
+    pub(crate) fn set_balancer_alarms(&self, alarms: Vec<Alarm>) {
+        *self.balancer_alarms.write() = alarms;
+    }
+
+    pub(crate) fn balancer_alarms(&self) -> Vec<Alarm> {
+        self.balancer_alarms.read().clone()
     }
 
     /// Whether the disk of a broker is low or full.

@@ -6,6 +6,7 @@
 //! "group" means a Raft group, "member" one of its replicas, and "the engine" the `raft` crate.
 
 mod config;
+mod copy_throttle;
 mod engine;
 mod flush_timer;
 mod group;
@@ -39,6 +40,7 @@ mod ticket;
 mod volumes;
 
 pub use config::{Durability, ElectionWindow, GroupSpec, ReplicationConfig};
+pub(crate) use copy_throttle::CopyThrottle;
 pub use group::Group;
 pub use machine::{Admission, Applied, EntrySlot, RaftRole, RestoreError, StateMachine};
 pub use membership::{Change, Membership};

@@ -18,6 +18,7 @@ use crate::clock::ticker;
 use crate::metrics::Metrics;
 use crate::peers::{Channel, MessageReceiver, Peers};
 use crate::replication::config::{Durability, ElectionWindow, GroupSpec, ReplicationConfig};
+use crate::replication::copy_throttle::CopyThrottle;
 use crate::replication::group::{Group, ProposalBudget};
 use crate::replication::inbox::Inbox;
 use crate::replication::io_scheduler::IoScheduler;
@@ -196,7 +197,7 @@ impl<M: StateMachine> Replication<M> {
             config: config.clone(),
         });
         let task = ShardTask::new(ShardTaskParts {
-            shard: Shard::new(config.clone()),
+            shard: Shard::new(config.clone()).throttled_by(Arc::clone(transfers.throttle())),
             inbox,
             io,
             peer_inbox: Arc::clone(&core.peer_inbox),
@@ -275,6 +276,11 @@ impl<M: StateMachine> Replication<M> {
     /// Sets whether the disk is low on space. While it is, logs keep no files of removed segments.
     pub fn set_disk_low(&self, low: bool) {
         self.0.io.set_disk_low(low);
+    }
+
+    /// The limit on what this broker copies to learners.
+    pub(crate) fn copy_throttle(&self) -> &CopyThrottle {
+        self.0.transfers.throttle()
     }
 
     /// Lets small writes of several groups share one flush of the journal, which only feature level 3 can read.

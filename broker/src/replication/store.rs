@@ -19,6 +19,8 @@ use crate::replication::term_runs::TermRuns;
 
 /// Limit on the pages that one group holds for its followers.
 const PAGES_MAX: usize = 8;
+/// The engine repeats a request with every append and heartbeat, also while a read waits for the throttle.
+const REQUESTS_PER_PAGE_MAX: usize = 64;
 
 /// The retention point: the entry before the log's first one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -350,7 +352,10 @@ impl raft::Storage for Store {
         if !fetches.wanted.contains_key(&from) {
             fetches.unread.insert(from);
         }
-        fetches.wanted.entry(from).or_default().push(context);
+        let requests = fetches.wanted.entry(from).or_default();
+        if requests.len() < REQUESTS_PER_PAGE_MAX {
+            requests.push(context);
+        }
         Err(Error::Store(StorageError::LogTemporarilyUnavailable))
     }
 

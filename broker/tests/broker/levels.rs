@@ -107,6 +107,29 @@ async fn upgrade_can_be_undone_until_it_is_finalized() {
 }
 
 #[tokio::test]
+async fn upgraded_cluster_keeps_its_replicas_and_finalize_says_so() {
+    let mut upgrade = Upgrade::start().await;
+    upgrade.client(1).await.create_topic("orders").await;
+    for id in 1..=3 {
+        upgrade.restart(id, 3).await.unwrap();
+    }
+    status_when(&mut upgrade.client(1).await, all_up).await;
+    let runs: Vec<_> = upgrade.runs.into_values().collect();
+    let admin = upgrade.brokers.application(&runs[..1]).await.admin();
+    let refused = within(admin.balance()).await.unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::FEATURE_NOT_FINALIZED);
+    let detail = within(admin.finalize()).await.unwrap().detail;
+    assert!(detail.contains("balance set replicas=on"), "{detail}");
+    let report = within(admin.balance()).await.unwrap();
+    assert!(!report.settings.replicas && report.settings.leaders);
+    assert!(
+        report.blocked[0].contains("no replica is moved"),
+        "{report:?}"
+    );
+    runs.into_iter().for_each(BrokerRun::kill);
+}
+
+#[tokio::test]
 async fn cluster_without_topics_finalizes_its_upgrade_itself() {
     let mut upgrade = Upgrade::start().await;
     for id in 1..=3 {

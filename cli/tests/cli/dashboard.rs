@@ -228,6 +228,7 @@ fn dashboard_shows_a_team_only_its_own() {
     for path in [
         "/dashboard/rules",
         "/dashboard/quotas",
+        "/dashboard/balance",
         "/dashboard/history",
     ] {
         assert!(browser.fetch(path).starts_with("403"), "{path}");
@@ -260,6 +261,9 @@ fn dashboard_shows_an_administrator_everything() {
     home.json(&["acl", "allow", "*", "all", "--trial", "1h"]);
     browser.see(".notes", "The cluster is open: rule 4");
     browser.see(".notes", "on trial until");
+    browser.click("nav a", "Balance");
+    browser.see(".listing", "broker-3");
+    browser.see(".notes", "6 partitions are pinned");
     browser.click("nav a", "Quotas");
     browser.see(".empty", "There are no quotas");
     home.json(&["quota", "set", "client/a", "--publish", "20MiB/s"]);

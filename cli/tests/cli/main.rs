@@ -10,6 +10,7 @@ mod access;
 mod access_walk;
 mod arguments;
 #[cfg(feature = "tools")]
+mod balance;
 mod bench;
 mod broker;
 mod browser;

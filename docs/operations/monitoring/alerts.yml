@@ -67,6 +67,19 @@ groups:
         annotations:
           summary: "{{ $labels.topic }} remembers message ids for only {{ $value | humanizeDuration }}"
           description: "A later duplicate is stored again. quorate cluster status names the cause and the next step."
+      - alert: QuorateClusterFull
+        expr: max by (job) (quorate_balancer_full_brokers) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Brokers with a nearly full disk whose replicas no other broker can take: {{ $value }}"
+          description: "Add a broker, enlarge the disks, or lower the retention of topics. quorate cluster balance names the brokers."
+      - alert: QuorateMoveStalled
+        expr: max by (job) (quorate_balancer_stalled_moves) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Moves of partitions without progress: {{ $value }}"
+          description: "quorate cluster balance lists them. Start the brokers that are down, or run quorate cluster move TOPIC PARTITION --cancel."
       - alert: QuorateCertificateExpires
         expr: quorate_tls_not_after_seconds - time() < 7 * 86400
         labels: {severity: warning}

@@ -1,11 +1,11 @@
-//! `GET /dashboard/rules`, `/dashboard/quotas` and `/dashboard/history`: what the administrators'
-//! pages show.
+//! `GET /dashboard/rules`, `/dashboard/quotas`, `/dashboard/balance` and `/dashboard/history`: what the
+//! administrators' pages show.
 
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodFilter;
-use quorate_json::{HistoryView, QuotaListView, RuleView};
+use quorate_json::{BalanceView, HistoryView, QuotaListView, RuleView};
 use quorate_protocol::rpc;
 use serde::Serialize;
 
@@ -23,6 +23,12 @@ struct RulesResponse<'a> {
 
 pub(super) fn routes() -> Routes {
     Routes::default()
+        .undocumented(
+            MethodFilter::GET,
+            "/dashboard/balance",
+            Guard::request(rpc::SHOW_BALANCE),
+            balance,
+        )
         .undocumented(
             MethodFilter::GET,
             "/dashboard/quotas",
@@ -56,6 +62,11 @@ async fn rules(State(app): State<App>, caller: Caller) -> Result<Response, Probl
 async fn quotas(State(app): State<App>, caller: Caller) -> Result<Json<QuotaListView>, Problem> {
     let report = app.admin_for(&caller).quotas().await?;
     Ok(Json(QuotaListView::from(&report)))
+}
+
+async fn balance(State(app): State<App>, caller: Caller) -> Result<Json<BalanceView>, Problem> {
+    let report = app.admin_for(&caller).balance().await?;
+    Ok(Json(BalanceView::from(&report)))
 }
 
 async fn history(State(app): State<App>, caller: Caller) -> Result<Json<HistoryView>, Problem> {

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod balance;
 mod cluster;
 mod event;
 mod group;
@@ -19,6 +20,7 @@ mod topic;
 mod zones;
 
 pub use access::{ChangeView, HistoryView, RuleView};
+pub use balance::{BalanceSettingsView, BalanceView};
 pub use cluster::{
     AlarmView, BrokerView, ClusterView, LagView, MetadataView, PartitionCountsView,
     PartitionHealthView,

@@ -5,8 +5,8 @@ use crate::bounded::Text;
 use crate::operation::declare::operations;
 use crate::permission::Resource;
 use crate::{
-    access, admin, certificate, cluster, copy, debug, gateway, group_admin, history, join, leases,
-    quota, revocation, session, spool, stream, zones,
+    access, admin, balance, certificate, cluster, copy, debug, gateway, group_admin, history, join,
+    leases, quota, revocation, session, spool, stream, zones,
 };
 
 operations! {
@@ -74,6 +74,12 @@ operations! {
         /// Change the cluster.
         CLUSTER_CHANGE = 33: ClusterChange(cluster::ClusterChange) -> cluster::ClusterChanged,
             Change, ManageCluster, "cluster.change", |_r| Resource::NONE;
+        /// The load of the brokers, the running moves, and the steps that would balance the cluster.
+        SHOW_BALANCE = 100: ShowBalance(balance::ShowBalance) -> balance::BalanceReport,
+            Read, DescribeCluster, "show_balance", |_r| Resource::NONE;
+        /// Pause or resume the balancer, or change its settings.
+        CHANGE_BALANCING = 101: ChangeBalancing(balance::ChangeBalancing) -> balance::BalanceSettings,
+            Change, ManageCluster, "balance.set", |_r| Resource::NONE;
         /// The newest changes of the cluster, with their authors.
         CLUSTER_HISTORY = 34: ClusterHistory(history::ListHistory) -> history::HistoryList,
             Read, DescribeCluster, "cluster_history", |_r| Resource::NONE;
@@ -219,6 +225,10 @@ operations! {
         PEER_CHECK_START = 78;
         /// Between brokers: as `PEER_RANGES`, for partitions that the sender serves to subscribers as a follower.
         PEER_FOLLOWED = 79;
+        /// Between brokers: the disk space of the receiver, and the traffic of the partitions that it leads.
+        PEER_LOAD = 80;
+        /// Between brokers: `SHOW_BALANCE` for the leader of the metadata group.
+        PEER_BALANCE = 81;
         /// Between brokers: the sender has an empty data directory, and asks whether the receiver is in a cluster.
         PEER_BOOTSTRAP = 92;
     }

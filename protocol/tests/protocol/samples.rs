@@ -119,7 +119,7 @@ numbers! {
     ConsumerGroupId: u32,
     LogIndex: u64, GroupTag: u64, ReplicaId: u64, StorageId: u128, ClusterId: u128, PeerPurpose: u16,
     Generation: u32, MemberId: u128, GroupChangeKind: u16,
-    DebugPart: u16,
+    DebugPart: u16, MoveReason: u16,
     SnapshotFileKind: u16, ClusterHealth: u16, BrokerState: u16, ClusterChangeKind: u16,
 }
 
@@ -275,6 +275,16 @@ structs! {
     RevocationChanged { revocation withdrawn left_open }
     ListRevocations { principal }
     RevocationList { revocations }
+    BalanceSettings { paused replicas leaders replace_after_ms settle_ms rate leader_zones }
+    ChangeBalancing { paused replicas leaders replace_after_ms settle_ms rate leader_zones }
+    ShowBalance { dry_run }
+    BalanceReport { settings balanced brokers moves moves_total steps steps_total steps_bytes pinned pinned_total blocked }
+    BrokerBalance { id name zone up lost cordoned replicas leaders bytes written led copying disk_percent }
+    BalanceStep { topic partition reason from to bytes }
+    MoveProgress { step bytes_left seconds_left queued stalled }
+    PeerLoad { after }
+    PeerLoadReply { disk_bytes disk_free_bytes disk_warn_percent copied led }
+    LedTraffic { group written delivered copied }
     QuotaText { principals publish deliver connections }
     ChangeQuota { principals publish deliver connections remove }
     ListQuotas { principals }
@@ -569,6 +579,12 @@ wire_types! {
         RevocationChanged: "revocation_changed",
         ListRevocations: "list_revocations",
         RevocationList: "revocation_list",
+        BalanceSettings: "balance_settings",
+        ChangeBalancing: "change_balancing",
+        ShowBalance: "show_balance",
+        BalanceReport: "balance_report",
+        PeerLoad: "peer_load",
+        PeerLoadReply: "peer_load_reply",
         QuotaText: "quota",
         ChangeQuota: "change_quota",
         ListQuotas: "list_quotas",

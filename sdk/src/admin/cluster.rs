@@ -292,6 +292,28 @@ impl Admin {
         change
     }
 
+    /// Gives a broker no new replicas, except those of new partitions that no other broker can take. It keeps the ones it has.
+    pub fn cordon_broker(&self, broker: BrokerId) -> ChangeCluster {
+        ChangeCluster::of_broker(self, ClusterChangeKind::CORDON, broker)
+    }
+
+    /// Lets a cordoned broker get replicas again.
+    pub fn uncordon_broker(&self, broker: BrokerId) -> ChangeCluster {
+        ChangeCluster::of_broker(self, ClusterChangeKind::UNCORDON, broker)
+    }
+
+    /// Cancels the move of a partition, which keeps its present replicas and is pinned.
+    pub fn cancel_move(&self, topic: &str, partition: PartitionId) -> ChangeCluster {
+        ChangeCluster::of_broker(self, ClusterChangeKind::CANCEL_MOVE, BrokerId::new(0))
+            .of_partition(topic, partition)
+    }
+
+    /// Lets the balancer change a partition again that a move, a transfer or a cancellation has pinned.
+    pub fn unpin_partition(&self, topic: &str, partition: PartitionId) -> ChangeCluster {
+        ChangeCluster::of_broker(self, ClusterChangeKind::UNPIN, BrokerId::new(0))
+            .of_partition(topic, partition)
+    }
+
     /// Stops a broker gracefully, with exit code 75, so that its supervisor starts it again. The
     /// broker refuses if [`Self::check_broker_start`] fails.
     pub fn restart_broker(&self, broker: BrokerId) -> ChangeCluster {

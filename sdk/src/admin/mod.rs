@@ -2,6 +2,7 @@
 
 mod access;
 mod alter_topic;
+mod balance;
 mod cluster;
 mod dead_letters;
 mod debug_report;
@@ -24,6 +25,10 @@ mod zones;
 
 pub use access::{AccessRule, AccessRules, AccessTest, ChangeAccess, UsedAccess, UsedAccessReport};
 pub use alter_topic::{AlterTopic, AlteredTopic};
+pub use balance::{
+    BalanceReport, BalanceSettings, BalanceStep, BrokerBalance, MoveProgress, MoveReason,
+    SetBalancing,
+};
 pub use cluster::{
     Alarm, BrokerState, BrokerStatus, ChangeCluster, ClusterChanged, ClusterHealth, ClusterStatus,
     MetadataStatus, PartitionCounts, PartitionHealth,

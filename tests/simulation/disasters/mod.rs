@@ -13,12 +13,12 @@ mod tigerbeetle;
 
 use quorate::AckLevel;
 
-use crate::large_topic;
 use crate::operator::Task;
 use crate::scenario::{Scenario, Step};
 use crate::workload::Plan;
+use crate::{balancer, large_topic};
 
-const FAMILIES: [&[Scenario]; 9] = [
+const FAMILIES: [&[Scenario]; 10] = [
     nats::ALL,
     redpanda::ALL,
     kafka::ALL,
@@ -28,6 +28,7 @@ const FAMILIES: [&[Scenario]; 9] = [
     raft::ALL,
     clocks::ALL,
     large_topic::SCENARIOS,
+    balancer::SCENARIOS,
 ];
 
 /// All scenarios, and those of failures that Quorate had.

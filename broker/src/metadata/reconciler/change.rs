@@ -75,7 +75,10 @@ impl ReconcilerContext {
     }
 
     /// The topology now, and after a command.
-    fn simulate(&self, command: Command) -> Result<(Arc<Topology>, Arc<Topology>), MetadataError> {
+    pub(crate) fn simulate(
+        &self,
+        command: Command,
+    ) -> Result<(Arc<Topology>, Arc<Topology>), MetadataError> {
         let mut state: State = self.applied.state.read().clone();
         let before = Arc::clone(&state.topology);
         state.apply(command)?;
@@ -177,7 +180,7 @@ fn add_command(change: &ClusterChange) -> Result<PlanCommand, MetadataError> {
     })
 }
 
-fn partition_named(
+pub(crate) fn partition_named(
     change: &ClusterChange,
     topology: &Topology,
 ) -> Result<PartitionRef, MetadataError> {

@@ -198,15 +198,23 @@ impl Reconciler {
             match next_step(&target, &view) {
                 Step::Transfer(next) if may_transfer => partition.transfer(next),
                 Step::Wait | Step::Transfer(_) => {}
-                Step::Change(step) => changes.push((partition.clone(), step)),
-                Step::Done => done.push(pending_move.clone()),
+                Step::Change(step) => changes.push((partition.clone(), step, pending_move)),
+                Step::Done => done.push((partition, now, pending_move.clone())),
             }
         }
+        if !changes.is_empty() && !self.context.confirm_plans().await {
+            return false;
+        }
+        changes.retain(|(_, _, pending_move)| self.context.is_planned(pending_move));
         let changes = changes
             .into_iter()
-            .map(|(partition, step)| change(partition, step));
+            .map(|(partition, step, _)| change(partition, step));
         let mut succeeded = !join_all(changes).await.contains(&false);
-        for PendingMove { partition, to } in done {
+        for (led, seen, PendingMove { partition, to }) in done {
+            if !self.context.confirm_done(led, seen).await {
+                succeeded = false;
+                continue;
+            }
             let label = self.context.topology().label(partition);
             let report = Command::Plan(PlanCommand::CompleteMove { partition, to });
             match self.context.proposer.propose(&report).await {

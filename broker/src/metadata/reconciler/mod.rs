@@ -5,7 +5,8 @@
 //! membership.
 
 mod catch_up;
-mod change;
+pub(super) mod change;
+mod confirm;
 pub(super) mod context;
 pub(super) mod controller;
 mod first_elections;

@@ -15,13 +15,18 @@ const BYTES_PER_BROKER_MAX: u64 = 1 << 30;
 
 /// The moves that one broker is receiving.
 #[derive(Debug, Clone, Copy, Default)]
-struct Inflow {
+pub(crate) struct Inflow {
     moves: usize,
     bytes: u64,
 }
 
 impl Inflow {
-    const fn has_room_for(self, bytes: u64) -> bool {
+    pub(crate) const fn add(&mut self, bytes: u64) {
+        self.moves += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
+
+    pub(crate) const fn has_room_for(self, bytes: u64) -> bool {
         self.moves < LARGE_MOVES_PER_BROKER_MAX
             || (self.moves < MOVES_PER_BROKER_MAX
                 && self.bytes.saturating_add(bytes) <= BYTES_PER_BROKER_MAX)
@@ -59,8 +64,7 @@ pub(crate) fn pending_moves(
             continue;
         };
         for broker in receiving_brokers(assignment) {
-            let inflow = inflows.entry(broker).or_default();
-            (inflow.moves, inflow.bytes) = (inflow.moves + 1, inflow.bytes.saturating_add(bytes));
+            inflows.entry(broker).or_default().add(bytes);
         }
         let to = assignment
             .planned()

@@ -62,6 +62,7 @@ pub(crate) fn own_alarms(
     for text in registry.space().release_alarms() {
         alarms.push(alarm("release_blocked", own_id, &text));
     }
+    alarms.extend(registry.space().balancer_alarms());
     let short = registry.short_dedup_windows(clock.now_micros());
     for (partition, window) in short.iter().take(TOPIC_ALARMS_MAX) {
         alarms.push(alarm(

@@ -1,7 +1,7 @@
 //! Handles the requests of other brokers about metadata, status and leadership.
 
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,6 +46,8 @@ pub(crate) struct PeerRequestHandler {
     pub(crate) delayed: Arc<watch::Sender<Option<PrincipalKey>>>,
     pub(crate) reload: ReloadSlot,
     pub(crate) follower_reads: Arc<FollowerReads>,
+    /// Set at the end of the start.
+    pub(crate) balancer: OnceLock<Box<dyn RequestHandler>>,
 }
 
 impl fmt::Debug for PeerRequestHandler {
@@ -87,6 +89,13 @@ impl RequestHandler for WeakPeerRequestHandler {
                 Op::PEER_FOLLOWED => handler.handle_followed(&body),
                 Op::PEER_CONSUMERS => handler.handle_consumers(&body),
                 Op::PEER_DELAYED => handler.handle_delayed(&body),
+                Op::PEER_LOAD | Op::PEER_BALANCE => match handler.balancer.get() {
+                    Some(balancer) => balancer.answer(from, op, body).await,
+                    None => Err(refusal(
+                        ErrorCode::LEADER_NOT_READY,
+                        "the broker is starting".to_owned(),
+                    )),
+                },
                 Op::PEER_FIGURES => Ok(handler.metrics.figures().to_bytes()),
                 _ => Err(refusal(
                     ErrorCode::UNKNOWN_FRAME,

@@ -188,6 +188,7 @@ impl State {
                 Ok(self.mark_removed(broker, &replicas))
             }
             Command::Plan(command) => self.apply_plan(command, conditions),
+            Command::Balance(command) => self.apply_balance(command),
             Command::RaiseLevel { level } => Ok(self.raise_level(level)),
             Command::Group(command) => self.apply_group(command),
             Command::Access(change) => self.change_access(change),
@@ -219,6 +220,7 @@ impl State {
     }
 
     fn raise_level(&mut self, level: u16) -> Effect {
+        self.enable_balancing(level);
         self.feature_level = self.feature_level.max(level);
         self.upgrade_groups();
         self.unchanged()
@@ -467,6 +469,7 @@ impl State {
                 });
             deleted.holders.extend(holders);
         }
+        self.forget_partitions(&topic.partitions);
         let epoch = self.update_topology(|topology| {
             topology.names.remove(name);
             topology.topics.remove(&topic.id);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_protocol::quantity::counted;
-use quorate_protocol::{BrokerId, ErrorCode, ReplicaId};
+use quorate_protocol::{BrokerId, ErrorCode, MoveReason, ReplicaId};
 
 use crate::metadata::error::MetadataError;
 use crate::metadata::state::apply::{DeletedGroup, State, initial_replica, not_member};
@@ -48,9 +48,16 @@ impl State {
             PlanCommand::RemoveBroker { id } => self.remove_broker(id, conditions),
             PlanCommand::ReplaceBroker { id } => self.replace_broker(id),
             PlanCommand::DrainBroker { id, draining } => self.drain_broker(id, draining),
-            PlanCommand::MovePartition { partition, to } => self.move_partition(partition, &to),
+            PlanCommand::MovePartition { partition, to } => self
+                .move_partition(partition, &to)
+                .inspect(|_| self.pin(partition.group)),
             PlanCommand::PreferLeader { partition, broker } => {
-                self.prefer_leader(partition, broker)
+                let unchanged = self.unchanged();
+                let effect = self.prefer_leader(partition, broker)?;
+                if effect != unchanged {
+                    self.pin(partition.group);
+                }
+                Ok(effect)
             }
             PlanCommand::RebuildReplica { partition, replica } => {
                 self.rebuild_replica(partition, replica)
@@ -232,7 +239,7 @@ impl State {
         let label = self.topology.label(partition);
         if assignment.moving.is_some() {
             return Err(refused(format!(
-                "{label} is already moving: wait until the move is complete"
+                "{label} is already moving: wait until the move is complete, or cancel it with --cancel"
             )));
         }
         let distinct: BTreeSet<_> = brokers.iter().collect();
@@ -255,6 +262,11 @@ impl State {
                 None if !available.contains(broker) => {
                     return Err(cannot_take_replica(*broker));
                 }
+                None if self.topology.balancing.cordoned.contains(broker) => {
+                    return Err(refused(format!(
+                        "broker {broker} is cordoned: run `quorate cluster uncordon {broker}` first"
+                    )));
+                }
                 None if self.is_deleting(&assignment, *broker) => {
                     return Err(refused(format!(
                         "broker {broker} has not removed its earlier replica of {label} yet"
@@ -270,7 +282,7 @@ impl State {
         Ok(Effect::Applied { epoch })
     }
 
-    fn prefer_leader(&mut self, partition: PartitionRef, broker: BrokerId) -> Applied {
+    pub(super) fn prefer_leader(&mut self, partition: PartitionRef, broker: BrokerId) -> Applied {
         let assignment = self.assignment_of(partition)?;
         if !assignment.holds(broker) {
             return Err(MetadataError::invalid(format!(
@@ -312,7 +324,10 @@ impl State {
                 self.topology.label(partition)
             )));
         }
-        if settled && assignment.moving.is_some() {
+        // A cancelled move may wait for this very replica.
+        let is_cancelled =
+            self.topology.move_reason(partition.group) == Some(MoveReason::CANCELLED);
+        if settled && assignment.moving.is_some() && !is_cancelled {
             return Err(refused(format!(
                 "{} is moving: its replica {replica} can be rebuilt after the move",
                 self.topology.label(partition)
@@ -350,6 +365,7 @@ impl State {
                 .or_insert(DeletedGroup { tag, holders });
             deleted.holders.extend(gone);
         }
+        self.forget_move(group);
         Ok(self.update_partition(partition, |assignment| {
             assignment.replicas = to;
             assignment.moving = None;
@@ -366,6 +382,7 @@ impl State {
         }
         self.proposers.remove(&id);
         self.forget_deletions_of(id);
+        self.forget_cordon(id);
         let epoch = self.update_topology(|topology| {
             topology.brokers.remove(&id);
             topology.zones.remove(&id);
@@ -485,7 +502,7 @@ impl State {
     }
 
     /// Changes what clients see of one partition.
-    fn update_partition(
+    pub(super) fn update_partition(
         &mut self,
         partition: PartitionRef,
         edit: impl FnOnce(&mut Assignment),

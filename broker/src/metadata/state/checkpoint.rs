@@ -12,6 +12,7 @@ use quorate_protocol::{BrokerId, ByteSize, ClusterId, GroupId, GroupTag, Replica
 use crate::metadata::state::access_rules::{decode_rules, encode_rules};
 use crate::metadata::state::access_trial::AccessTrial;
 use crate::metadata::state::apply::{DeletedGroup, LastCommand, State};
+use crate::metadata::state::balancing::Balancing;
 use crate::metadata::state::command::decode_level;
 use crate::metadata::state::consumer_groups::{
     decode_groups, decode_later_fields, encode_groups, encode_later_fields,
@@ -24,7 +25,7 @@ use crate::metadata::state::gateway_tokens::GatewayTokens;
 use crate::metadata::state::history::History;
 use crate::metadata::state::join_tokens::JoinTokens;
 use crate::metadata::state::limits::{
-    BROKERS_MAX, DELETED_MAX, PARTITIONS_MAX, PROPOSERS_MAX, REPLICAS_MAX, TOPICS_MAX, to_usize,
+    BROKERS_MAX, DELETED_MAX, PARTITIONS_MAX, PROPOSERS_MAX, TOPICS_MAX, to_usize,
 };
 use crate::metadata::state::producers::ProducerIds;
 use crate::metadata::state::quotas::{decode_quotas, encode_quotas};
@@ -60,6 +61,8 @@ const PRODUCER_RANGES: u8 = 12;
 const COPIES: u8 = 13;
 /// The zones of brokers. Feature level 3.
 const ZONES: u8 = 14;
+/// The settings of the balancer, cordons, pins and the reasons of moves. Feature level 3.
+const BALANCING: u8 = 15;
 
 pub(crate) fn encode(state: &State) -> Bytes {
     let mut writer = Writer::default();
@@ -160,6 +163,10 @@ fn encode_parts(writer: &mut Writer, state: &State) {
     if !state.topology.zones.is_empty() {
         writer.u8(ZONES);
         encode_zones(writer, &state.topology.zones);
+    }
+    if *state.topology.balancing != Balancing::default() {
+        writer.u8(BALANCING);
+        state.topology.balancing.encode(writer);
     }
     writer.u8(END_OF_PARTS);
 }
@@ -286,6 +293,15 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
         }
         part = reader.u8()?;
     }
+    decode_later_parts(part, reader, state)
+}
+
+/// Continues with `part`, whose number has been read.
+fn decode_later_parts(
+    mut part: u8,
+    reader: &mut Reader<'_>,
+    state: &mut State,
+) -> Result<(), CodecError> {
     if part == GATEWAY_TOKENS {
         Arc::make_mut(&mut state.topology).gateway_tokens =
             Arc::new(GatewayTokens::decode(reader)?);
@@ -301,6 +317,10 @@ fn decode_parts(reader: &mut Reader<'_>, state: &mut State) -> Result<(), CodecE
     }
     if part == ZONES {
         Arc::make_mut(&mut state.topology).zones = decode_zones(reader)?;
+        part = reader.u8()?;
+    }
+    if part == BALANCING {
+        Arc::make_mut(&mut state.topology).balancing = Arc::new(Balancing::decode(reader)?);
         part = reader.u8()?;
     }
     match part {
@@ -408,7 +428,7 @@ fn decode_deleted(reader: &mut Reader<'_>) -> Result<(GroupId, DeletedGroup), Co
     let group = GroupId::new(reader.u32()?);
     let tag = GroupTag::new(reader.u64()?);
     let mut holders = BTreeMap::new();
-    for _ in 0..reader.count("replicas", to_usize(REPLICAS_MAX))? {
+    for _ in 0..reader.count("replicas", BROKERS_MAX)? {
         holders.insert(BrokerId::new(reader.u16()?), ReplicaId::new(reader.u64()?));
     }
     Ok((group, DeletedGroup { tag, holders }))

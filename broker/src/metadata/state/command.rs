@@ -12,6 +12,7 @@ use crate::auth::PrincipalKey;
 use crate::config::PeerSeed;
 use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::access_trial::TrialCommand;
+use crate::metadata::state::balance_command::BalanceCommand;
 use crate::metadata::state::conditions::{BrokerConditions, decode_brokers, encode_brokers};
 use crate::metadata::state::consumer_groups::GroupCommand;
 use crate::metadata::state::credentials::CredentialCommand;
@@ -55,6 +56,7 @@ const PLACED: u8 = 23;
 const GATEWAY: u8 = 27;
 const CREATE_COPY: u8 = 30;
 const PROMOTE_COPY: u8 = 31;
+const BALANCE: u8 = 34;
 
 /// Identifies a command. A command that is sent again keeps its id, so it is applied once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,6 +159,8 @@ pub(crate) enum Command {
     },
     /// Changes members, or plans moves of replicas.
     Plan(PlanCommand),
+    /// Steers the balancer, or takes its steps. Needs feature level 3.
+    Balance(BalanceCommand),
     /// Raises the cluster's feature level. Does nothing if the level is not lower.
     RaiseLevel { level: u16 },
     /// Creates, changes or deletes a consumer group.
@@ -222,6 +226,7 @@ impl Command {
             Self::ClaimProducerName { .. } => CLAIM_PRODUCER_NAME,
             Self::ResumeProducer { .. } => RESUME_PRODUCER,
             Self::Plan(_) => PLAN,
+            Self::Balance(_) => BALANCE,
             Self::RaiseLevel { .. } => RAISE_LEVEL,
             Self::AlterTopic { .. } => ALTER_TOPIC,
             Self::Group(_) => GROUP,
@@ -278,6 +283,7 @@ impl Command {
             | Self::ClaimProducerName { .. }
             | Self::ResumeProducer { .. } => self.encode_producer_fields(writer),
             Self::Plan(change) => change.encode(writer),
+            Self::Balance(change) => change.encode(writer),
             Self::RaiseLevel { level } => writer.u16(*level),
             Self::Group(change) => change.encode(writer),
             Self::Access(change) => change.encode(writer),
@@ -412,6 +418,7 @@ impl Command {
                 epoch: ProducerEpoch::new(reader.u32()?),
             },
             PLAN => Self::Plan(PlanCommand::decode(reader)?),
+            BALANCE => Self::Balance(BalanceCommand::decode(reader)?),
             RAISE_LEVEL => Self::RaiseLevel {
                 level: decode_level(reader)?,
             },

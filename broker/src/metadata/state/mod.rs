@@ -3,12 +3,15 @@
 pub(super) mod access_rules;
 pub(super) mod access_trial;
 pub(super) mod apply;
+mod apply_balance;
 pub(super) mod apply_copy;
 mod apply_group;
 mod apply_plan;
 mod apply_security;
 mod apply_topic;
 mod apply_zone;
+pub(super) mod balance_command;
+pub(super) mod balancing;
 pub(super) mod checkpoint;
 pub(super) mod command;
 pub(super) mod conditions;

@@ -154,7 +154,7 @@ fn put_broker(writer: &mut Writer, kind: u8, id: BrokerId) {
     writer.u16(id.get());
 }
 
-fn put_partition(writer: &mut Writer, kind: u8, partition: &PartitionRef) {
+pub(super) fn put_partition(writer: &mut Writer, kind: u8, partition: &PartitionRef) {
     writer.u8(kind);
     writer.u128(partition.topic.get());
     writer.u32(partition.id.get());
@@ -170,7 +170,7 @@ fn text(reader: &mut Reader<'_>) -> Result<String, CodecError> {
     Ok(text.to_owned())
 }
 
-fn partition(reader: &mut Reader<'_>) -> Result<PartitionRef, CodecError> {
+pub(super) fn partition(reader: &mut Reader<'_>) -> Result<PartitionRef, CodecError> {
     Ok(PartitionRef {
         topic: TopicId::new(reader.u128()?),
         id: PartitionId::new(reader.u32()?),

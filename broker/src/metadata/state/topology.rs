@@ -12,6 +12,7 @@ use quorate_protocol::{
 };
 
 use crate::auth::{AccessRules, Revocations};
+use crate::metadata::state::balancing::Balancing;
 use crate::metadata::state::consumer_groups::ConsumerGroup;
 use crate::metadata::state::gateway_tokens::GatewayTokens;
 use crate::metadata::state::limits::{REPLICAS_DEFAULT, to_usize};
@@ -34,6 +35,7 @@ pub struct Topology {
     /// The topics that were created as copies. Feature level 3.
     pub(in crate::metadata) copies: Arc<TopicCopies>,
     pub(in crate::metadata) consumer_groups: BTreeMap<String, Arc<ConsumerGroup>>,
+    pub(in crate::metadata) balancing: Arc<Balancing>,
     pub(in crate::metadata) access_rules: Arc<AccessRules>,
     pub(in crate::metadata) revocations: Arc<Revocations>,
     pub(in crate::metadata) gateway_tokens: Arc<GatewayTokens>,

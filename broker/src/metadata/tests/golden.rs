@@ -6,8 +6,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use quorate_protocol::{
-    BrokerId, ByteSize, GroupSetting, ProducerId, StorageId, Text, TopicId, TopicName,
-    TopicSettings,
+    BrokerId, ByteSize, ChangeBalancing, GroupSetting, MoveReason, ProducerId, StorageId, Text,
+    TopicId, TopicName, TopicSettings,
 };
 
 use crate::auth::{AccessRule, Actions, PrincipalKey, Revocation};
@@ -16,6 +16,7 @@ use crate::metadata::Registration;
 use crate::metadata::state::access_rules::AccessCommand;
 use crate::metadata::state::access_trial::TrialCommand;
 use crate::metadata::state::apply::{State, initial_replica};
+use crate::metadata::state::balance_command::BalanceCommand;
 use crate::metadata::state::checkpoint;
 use crate::metadata::state::command::{Command, CommandId, LoggedCommand};
 use crate::metadata::state::conditions::BrokerConditions;
@@ -28,6 +29,7 @@ use crate::metadata::state::plan_command::PlanCommand;
 use crate::metadata::state::quotas::QuotaCommand;
 use crate::metadata::state::revocations::RevocationCommand;
 use crate::metadata::state::topic_change::TopicChange;
+use crate::metadata::tests::balancing::Balanced;
 
 fn stored(name: &str, bytes: &[u8]) -> Vec<u8> {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/metadata/tests/golden");
@@ -380,6 +382,38 @@ fn quotas_have_stable_bytes() {
     state.apply(command).unwrap();
     let bytes = checkpoint::encode(&state);
     assert!(stored("checkpoint.v2.quotas", &bytes) == bytes);
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+}
+
+#[test]
+fn commands_of_the_balancer_have_stable_bytes() {
+    let cluster = Balanced::new(false);
+    let (partition, step) = (
+        cluster.partition(),
+        cluster.step(MoveReason::REPLICAS, 1, 4),
+    );
+    let change = ChangeBalancing {
+        rate: Some(5 << 20),
+        ..ChangeBalancing::default()
+    };
+    let id = BrokerId::new(5);
+    let commands = [
+        ("set", BalanceCommand::Set(change)),
+        ("cordon", BalanceCommand::Cordon { id, cordoned: true }),
+        ("unpin", BalanceCommand::Unpin(partition)),
+        ("steps", BalanceCommand::Steps(vec![step])),
+        ("cancel", BalanceCommand::Cancel(partition)),
+    ];
+    let mut state = cluster.0;
+    for (name, command) in commands {
+        let logged = logged(70, Command::Balance(command));
+        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+        assert_eq!(stored(&format!("command.balance_{name}"), &bytes), bytes);
+        assert_eq!(LoggedCommand::decode(&bytes).as_ref(), Ok(&logged));
+        state.apply(logged.command).unwrap();
+    }
+    let bytes = checkpoint::encode(&state);
+    assert!(stored("checkpoint.v2.balancing", &bytes) == bytes);
     assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
 }
 

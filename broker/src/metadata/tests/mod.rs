@@ -1,5 +1,6 @@
 //! Tests of one broker's metadata together with its partitions.
 
+mod balancing;
 mod clocks;
 mod commands;
 mod credentials;

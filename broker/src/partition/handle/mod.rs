@@ -337,7 +337,20 @@ impl Partition {
         bytes_max: usize,
     ) -> Result<Vec<RecordBatch>, PartitionReadError> {
         let read = self.shared.reads.read(from, bytes_max).await;
-        read.map_err(|error| self.report_damage(error))
+        let batches = read.map_err(|error| self.report_damage(error))?;
+        let bytes = batches.iter().map(RecordBatch::len).sum();
+        self.shared.progress.count_delivered(bytes);
+        Ok(batches)
+    }
+
+    /// The bytes that were committed and the bytes that were read since this replica was opened.
+    pub(crate) fn traffic(&self) -> [u64; 2] {
+        self.shared.progress.traffic()
+    }
+
+    /// Succeeds once a majority has confirmed that this replica leads.
+    pub(crate) async fn confirm_leadership(&self) -> Result<(), GroupError> {
+        self.shared.group.read_barrier().await
     }
 
     /// Whether only the newest record of each key is kept.

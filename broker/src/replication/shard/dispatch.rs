@@ -90,9 +90,14 @@ impl<M: StateMachine> Shard<M> {
                 epoch,
                 from,
                 entries,
-            } => self.drive_epoch(group, epoch, out, |replica, out| {
-                replica.fetched(from, entries, out)
-            }),
+            } => {
+                let read = entries.as_deref().unwrap_or_default();
+                self.learner_reads.handle_read(group, read);
+                self.resume_learner_reads(out);
+                self.drive_epoch(group, epoch, out, |replica, out| {
+                    replica.fetched(from, entries, out)
+                });
+            }
             Completion::Checkpointed {
                 group,
                 epoch,

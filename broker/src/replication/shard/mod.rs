@@ -15,6 +15,7 @@ pub mod input;
 pub mod inspect;
 mod install;
 mod leadership;
+mod learner_reads;
 mod limits;
 mod pause;
 mod peer_activity;
@@ -45,6 +46,7 @@ use crate::replication::shard::halt::Halt;
 use crate::replication::shard::idle::IdleReplicas;
 use crate::replication::shard::input::{Input, ReplicaSetup};
 use crate::replication::shard::inspect::ReplicaView;
+use crate::replication::shard::learner_reads::LearnerReads;
 use crate::replication::shard::replica::Replica;
 use crate::replication::ticket::GroupError;
 
@@ -80,6 +82,7 @@ pub struct Shard<M: StateMachine> {
     backlogged: bool,
     /// The longest round trip to another broker.
     round_trip: Duration,
+    learner_reads: LearnerReads,
 }
 
 impl<M: StateMachine> Shard<M> {
@@ -100,6 +103,7 @@ impl<M: StateMachine> Shard<M> {
             panics: 0,
             backlogged: false,
             round_trip: Duration::ZERO,
+            learner_reads: LearnerReads::default(),
         }
     }
 
@@ -164,6 +168,7 @@ impl<M: StateMachine> Shard<M> {
         while let free @ 1.. = max.saturating_sub(self.pages())
             && let Some(group) = self.awaiting_pages.pop_front()
         {
+            let free = self.admit_reads(group, free);
             self.paging.insert(group);
             self.call(group, out, |replica, out| {
                 replica.awaits_pages = false;
@@ -300,6 +305,7 @@ impl<M: StateMachine> Shard<M> {
         for (group, may_campaign) in campaigns.admit() {
             self.tick_replica(group, may_campaign, out);
         }
+        self.tick_learner_reads(out);
         self.shrink_tails();
     }
 

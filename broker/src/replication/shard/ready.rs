@@ -126,6 +126,7 @@ impl<M: StateMachine> Replica<M> {
         out: &mut Vec<Action<M>>,
     ) {
         self.persistence.write(number, hard.as_ref());
+        self.earn_reads(&entries);
         out.push(Action::Write(WriteJob {
             group: self.group(),
             replica: self.identity.replica,

@@ -64,6 +64,8 @@ pub(super) struct Replica<M: StateMachine> {
     /// Commit index, high watermark and log start as last reported to the state machine.
     pub(super) published: (LogIndex, Offset, Offset),
     pub(super) repaired_progress: u64,
+    /// Bytes that were appended while there was a learner, and that may be read for it without the throttle.
+    pub(super) earned_bytes: usize,
     pub(super) status: watch::Sender<GroupStatus>,
 }
 
@@ -109,6 +111,7 @@ impl<M: StateMachine> Replica<M> {
             may_have_lost: recovered.may_have_lost,
             published: (LogIndex::ZERO, Offset::ZERO, Offset::ZERO),
             repaired_progress: 0,
+            earned_bytes: 0,
             status,
         })
     }

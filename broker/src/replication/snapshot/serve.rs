@@ -1,16 +1,18 @@
 //! The sending side of one transfer. The next chunk is read from disk while one is sent.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_protocol::{
-    Bounded, DecodeError, ErrorCode, LogIndex, Message, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotChunk,
-    SnapshotDone, SnapshotManifest, SnapshotOpen, SnapshotResume,
+    Bounded, DecodeError, ErrorCode, GroupId, LogIndex, Message, SNAPSHOT_CHUNK_BYTES_MAX,
+    SnapshotChunk, SnapshotDone, SnapshotManifest, SnapshotOpen, SnapshotResume,
 };
 use quorate_storage::{IoPool, SnapshotExport, SnapshotExportError, Storage};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::metrics;
+use crate::replication::copy_throttle::CopyThrottle;
 use crate::replication::snapshot::disk_task::WorkerPanicked;
 use crate::replication::snapshot::group_transfer::GroupTransfer;
 use crate::replication::snapshot::rate_limiter::RateLimiter;
@@ -39,6 +41,7 @@ pub(super) enum ServeError {
 #[derive(Debug)]
 pub(super) struct OutgoingTransfers {
     pub(super) rate: RateLimiter,
+    pub(super) throttle: Arc<CopyThrottle>,
     pub(super) slots: Semaphore,
     pub(super) sent_bytes: metrics::Counter,
 }
@@ -47,11 +50,12 @@ pub(super) struct OutgoingTransfers {
 type ReadChunk = (SnapshotExport, std::io::Result<Bytes>);
 
 impl OutgoingTransfers {
-    /// Sends the files for a valid request.
+    /// Sends the files for a valid request. `throttled`: the group, if the receiver is one of its learners.
     pub(super) async fn serve(
         &self,
         transfer: &GroupTransfer,
         open: &SnapshotOpen,
+        throttled: Option<GroupId>,
         stream: &mut dyn SnapshotStream,
     ) -> Result<(), ServeError> {
         let queued = tokio::time::timeout(QUEUE_TIMEOUT, self.slots.acquire());
@@ -81,7 +85,9 @@ impl OutgoingTransfers {
         if !fits {
             return Err(ServeError::Resume);
         }
-        let bytes = self.send_chunks((storage, shipment), &have, stream).await?;
+        let bytes = self
+            .send_chunks((storage, shipment), &have, throttled, stream)
+            .await?;
         stream::send(stream, vec![SnapshotDone { bytes }.to_frame()]).await?;
         // Keep the stream until the receiver has read everything. The receiver reports the outcome to the leader.
         match tokio::time::timeout(stream::PROGRESS_TIMEOUT, stream.receive()).await {
@@ -110,6 +116,7 @@ impl OutgoingTransfers {
         &self,
         (storage, shipment): (&dyn Storage, SnapshotExport),
         have: &[u64],
+        throttled: Option<GroupId>,
         stream: &mut dyn SnapshotStream,
     ) -> Result<u64, ServeError> {
         let mut sent = 0;
@@ -121,6 +128,9 @@ impl OutgoingTransfers {
             let bytes = bytes?;
             coming = positions.next().map(|at| (at, read(storage, shipment, at)));
             self.rate.wait_for(bytes.len()).await;
+            if let Some(group) = throttled {
+                self.throttle.wait_for(group, bytes.len()).await;
+            }
             sent += bytes.len() as u64;
             self.sent_bytes.add(bytes.len() as u64);
             let file = u32::try_from(file).unwrap_or(u32::MAX);

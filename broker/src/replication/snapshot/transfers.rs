@@ -18,6 +18,7 @@ use tokio_util::task::TaskTracker;
 use crate::metrics;
 use crate::peers::{BoxFuture, SnapshotServer};
 use crate::replication::config::ReplicationConfig;
+use crate::replication::copy_throttle::CopyThrottle;
 use crate::replication::inbox::Inbox;
 use crate::replication::io_scheduler::IoScheduler;
 use crate::replication::machine::StateMachine;
@@ -72,6 +73,7 @@ impl<M: StateMachine> SnapshotTransfers<M> {
         let outgoing = OutgoingTransfers {
             sent_bytes: bytes("out"),
             rate: RateLimiter::new(Arc::clone(&parts.now), config.snapshot_bytes_per_second),
+            throttle: Arc::default(),
             slots: Semaphore::new(config.snapshots_served_max),
         };
         Arc::new(Self {
@@ -82,6 +84,20 @@ impl<M: StateMachine> SnapshotTransfers<M> {
             tail_bytes_max: usize::try_from(config.tail_bytes_max.get()).unwrap_or(usize::MAX),
             parts,
         })
+    }
+
+    pub(in crate::replication) const fn throttle(&self) -> &Arc<CopyThrottle> {
+        &self.outgoing.throttle
+    }
+
+    /// Whether the receiver of a snapshot is a learner. A voter's is not throttled: the group may need it for its majority.
+    async fn is_for_learner(&self, open: &SnapshotOpen) -> bool {
+        let (reply, inspection) = tokio::sync::oneshot::channel();
+        let group = open.group;
+        let inspect = GroupRequest::Inspect { group, reply };
+        self.parts.inbox.put(Input::Request(inspect));
+        let inspection = inspection.await.ok().flatten();
+        inspection.is_some_and(|now| now.membership.learners.contains(&open.from))
     }
 
     /// Adds an open group.
@@ -182,7 +198,12 @@ impl<M: StateMachine> SnapshotTransfers<M> {
             return Ok(stream::reject(stream, ErrorCode::AUTHORIZATION_FAILED, why).await?);
         }
         tracing::info!(group = %open.group, broker = %from, index = %open.index, "sending a snapshot");
-        let serving = self.outgoing.serve(&transfer, &open, stream);
+        let serving = async {
+            let throttled = self.is_for_learner(&open).await.then_some(open.group);
+            self.outgoing
+                .serve(&transfer, &open, throttled, stream)
+                .await
+        };
         transfer
             .stop
             .run_until_cancelled(serving)

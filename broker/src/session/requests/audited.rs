@@ -2,7 +2,8 @@
 
 use quorate_protocol::quantity::counted;
 use quorate_protocol::{
-    Access, ChangeAccessRules, ClientRequest, ClusterChange, ClusterChangeKind, OpEffect, rpc,
+    Access, ChangeAccessRules, ChangeBalancing, ClientRequest, ClusterChange, ClusterChangeKind,
+    OpEffect, Text, rpc,
 };
 
 use crate::audit::AuditedAction;
@@ -99,9 +100,34 @@ pub(super) fn action(request: &ClientRequest, access: Access<'_>) -> AuditedActi
             }
             (*on, *detail) = (wanted.principals.to_string(), quotas::limits(wanted));
         }
+        ClientRequest::ChangeBalancing(wanted, _) => describe_balancing(wanted, &mut action),
         _ => describe_token(request, &mut action),
     }
     action
+}
+
+fn describe_balancing(wanted: &ChangeBalancing, action: &mut AuditedAction) {
+    match wanted.paused {
+        Some(true) => "balance.pause".clone_into(&mut action.name),
+        Some(false) => "balance.resume".clone_into(&mut action.name),
+        None => {}
+    }
+    let switch = |on| if on { "on" } else { "off" };
+    let zones = |zones: &[Text<64>]| zones.iter().map(Text::as_str).collect::<Vec<_>>().join(",");
+    let settings = [
+        wanted.replicas.map(|on| format!("replicas={}", switch(on))),
+        wanted.leaders.map(|on| format!("leaders={}", switch(on))),
+        wanted
+            .replace_after_ms
+            .map(|ms| format!("replace_after={ms}ms")),
+        wanted.settle_ms.map(|ms| format!("settle={ms}ms")),
+        wanted.rate.map(|rate| format!("rate={rate}")),
+        wanted
+            .leader_zones
+            .as_ref()
+            .map(|all| format!("leader_zones={}", zones(all))),
+    ];
+    action.detail = settings.into_iter().flatten().collect::<Vec<_>>().join(" ");
 }
 
 fn describe_token(request: &ClientRequest, action: &mut AuditedAction) {
@@ -134,6 +160,12 @@ fn cluster_change(wanted: &ClusterChange) -> (String, String) {
     let broker = format!("broker/{}", wanted.broker);
     let to = match wanted.kind {
         ClusterChangeKind::FINALIZE => return (String::new(), String::new()),
+        ClusterChangeKind::CANCEL_MOVE | ClusterChangeKind::UNPIN => {
+            return (
+                wanted.topic.to_string(),
+                format!("partition {}", wanted.partition),
+            );
+        }
         ClusterChangeKind::TRANSFER => broker,
         ClusterChangeKind::MOVE | ClusterChangeKind::FORCED_MOVE => {
             let brokers: Vec<_> = wanted.replicas.iter().map(ToString::to_string).collect();

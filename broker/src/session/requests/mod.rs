@@ -177,6 +177,8 @@ async fn execute(running: &Running<'_>, request: &ClientRequest) -> Result<Bytes
         R::ListZones(r, rpc) => rpc.reply(&at.metadata.zones(*r).await?),
         R::FindReplica(r, rpc) => rpc.reply(&zones::find_replica(session, r).await?),
         R::ClusterChange(r, rpc) => rpc.reply(&cluster::change(at, r).await?),
+        R::ShowBalance(r, rpc) => rpc.reply(&at.metadata.balance(*r).await?),
+        R::ChangeBalancing(r, rpc) => rpc.reply(&at.metadata.change_balancing(r).await?),
         R::DebugReport(r, rpc) => rpc.reply(&cluster::debug_report(session, *r).await?),
         R::ClusterHistory(r, rpc) => rpc.reply(&cluster::history(session, r)),
         R::ListAccessRules(r, rpc) => rpc.reply(&access::list(session, r)),

@@ -293,7 +293,7 @@ impl Service {
     }
 
     /// Topics, brokers and producer ids.
-    pub(super) fn metadata(&self) -> &Metadata {
+    pub(crate) fn metadata(&self) -> &Metadata {
         &self.parts.metadata
     }
 

@@ -84,11 +84,18 @@ pub(crate) struct Move {
     /// The partition
     partition: u32,
     /// Ids or names of the brokers for the replicas, the preferred leader first
-    #[arg(required = true, value_delimiter = ',', value_name = "BROKER,..")]
+    #[arg(value_delimiter = ',', value_name = "BROKER,..")]
+    #[arg(required_unless_present_any = ["cancel", "unpin"], conflicts_with_all = ["cancel", "unpin"])]
     brokers: Vec<String>,
     /// Move it even if one zone then has too many of its replicas
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["cancel", "unpin"])]
     force: bool,
+    /// Cancel the running move; the partition keeps its present replicas, and is pinned
+    #[arg(long, conflicts_with = "unpin")]
+    cancel: bool,
+    /// Let the balancer change the partition again after `move`, `move --cancel` or `transfer`
+    #[arg(long)]
+    unpin: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -105,6 +112,8 @@ pub(crate) struct Finalize {
 pub(super) enum Change {
     Drain(BrokerOrZone),
     Undrain(BrokerOrZone),
+    Cordon(BrokerArguments),
+    Uncordon(BrokerArguments),
     Add(Add),
     Remove(BrokerArguments),
     Replace(BrokerArguments),
@@ -176,6 +185,7 @@ impl Change {
         match self {
             Self::Drain(of) | Self::Undrain(of) => &of.options,
             Self::Remove(of) | Self::Replace(of) => &of.options,
+            Self::Cordon(of) | Self::Uncordon(of) => &of.options,
             Self::Add(add) => &add.options,
             Self::Transfer(transfer) => &transfer.options,
             Self::Move(moving) => &moving.options,
@@ -210,6 +220,14 @@ impl Change {
             }
             Self::Remove(of) => admin.remove_broker(find(&of.broker).await?),
             Self::Replace(of) => admin.replace_broker(find(&of.broker).await?),
+            Self::Cordon(of) => admin.cordon_broker(find(&of.broker).await?),
+            Self::Uncordon(of) => admin.uncordon_broker(find(&of.broker).await?),
+            Self::Move(of) if of.cancel => {
+                admin.cancel_move(&of.topic, PartitionId::new(of.partition))
+            }
+            Self::Move(of) if of.unpin => {
+                admin.unpin_partition(&of.topic, PartitionId::new(of.partition))
+            }
             Self::Add(add) => {
                 let name = add
                     .name

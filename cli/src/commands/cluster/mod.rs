@@ -1,5 +1,7 @@
 //! `quorate cluster`: creates, shows and changes a cluster.
 
+mod balance;
+mod balance_report;
 mod change;
 mod create;
 mod drain_zone;
@@ -33,6 +35,12 @@ pub(crate) enum Command {
     Drain(change::BrokerOrZone),
     /// Let a drained broker or zone lead partitions again
     Undrain(change::BrokerOrZone),
+    /// Show the load of the brokers and the running moves; pause or configure the balancer
+    Balance(balance::Arguments),
+    /// Give a broker no new replicas until `uncordon`
+    Cordon(change::BrokerArguments),
+    /// Let a cordoned broker get replicas again
+    Uncordon(change::BrokerArguments),
     /// Add a new broker to the cluster
     Add(change::Add),
     /// Move all replicas away from a broker and remove it from the cluster
@@ -45,7 +53,7 @@ pub(crate) enum Command {
     Recover(recover::Arguments),
     /// Transfer the leadership of a partition to another broker
     Transfer(change::Transfer),
-    /// Move a partition to other brokers
+    /// Move a partition to other brokers and pin it there, cancel its move, or unpin it
     Move(change::Move),
     /// Restart one broker, or all of them in turn with --rolling
     Restart(restart::Arguments),
@@ -71,6 +79,9 @@ pub(crate) fn run(command: Command, invocation: &Invocation) -> Result<Exit, Fai
         Command::Reload(arguments) => return reload::run(arguments, invocation),
         Command::Drain(of) => Change::Drain(of),
         Command::Undrain(of) => Change::Undrain(of),
+        Command::Balance(arguments) => return balance::run(arguments, invocation),
+        Command::Cordon(of) => Change::Cordon(of),
+        Command::Uncordon(of) => Change::Uncordon(of),
         Command::Add(add) => Change::Add(add),
         Command::Remove(of) => Change::Remove(of),
         Command::Replace(of) => Change::Replace(of),

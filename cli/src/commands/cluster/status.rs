@@ -37,7 +37,10 @@ pub(super) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
     let settings = invocation.settings(arguments.target, Some(arguments.private_key))?;
     let output = &invocation.output;
     match arguments.watch {
-        true => runtime::run(watch(arguments.interval, &settings, output)),
+        true => {
+            let show = |report: &StatusReport| report.show(output);
+            runtime::run(watch(arguments.interval, &settings, output, fetch, show))
+        }
         false => runtime::run(once(&settings, output)),
     }
 }
@@ -66,7 +69,13 @@ async fn fetch(client: &Client) -> Result<StatusReport, Failure> {
 }
 
 /// A failed request is printed as a warning and repeated after the interval.
-async fn watch(interval: Duration, settings: &Settings, output: &Output) -> Result<Exit, Failure> {
+pub(super) async fn watch<R>(
+    interval: Duration,
+    settings: &Settings,
+    output: &Output,
+    fetch: impl AsyncFn(&Client) -> Result<R, Failure>,
+    show: impl Fn(&R) -> Result<(), Failure>,
+) -> Result<Exit, Failure> {
     let mut stop = Stop::listen()?;
     let client = settings.connect().await?;
     let watching = async {
@@ -79,7 +88,7 @@ async fn watch(interval: Duration, settings: &Settings, output: &Output) -> Resu
                 output.clear()?;
             }
             match report {
-                Ok(report) => report.show(output)?,
+                Ok(report) => show(&report)?,
                 Err(failure) => output.warning(&failure),
             }
             if !output.is_json() && !output.is_terminal() {

@@ -1,6 +1,7 @@
 //! `quorate torture`: kills, pauses and isolates brokers under load, and checks that no message is lost.
 
 mod arguments;
+mod balancing;
 mod consumers;
 mod copies;
 mod fault_injector;
@@ -163,6 +164,7 @@ async fn run_rounds(
         left -= time;
         summary.add(&runner.run(&client, layout, number, time).await?);
         let violations = std::mem::take(&mut runner.group_violations);
+        summary.balancer_rounds = runner.balancer_rounds;
         summary.add_groups(runner.group_counts, violations);
     }
     Ok(())

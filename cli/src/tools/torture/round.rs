@@ -14,6 +14,7 @@ use crate::local::Layout;
 use crate::process::clock;
 use crate::tools::step_reporter::StepReporter;
 use crate::tools::torture::arguments::Arguments;
+use crate::tools::torture::balancing::MovingTopic;
 use crate::tools::torture::consumers::{RECONNECTING_SUBSCRIBER, STEADY_SUBSCRIBER};
 use crate::tools::torture::fault_injector::FaultInjector;
 use crate::tools::torture::fault_plan::{FaultPlan, InjectedFault};
@@ -48,6 +49,8 @@ pub(super) struct RoundRunner<'a> {
     /// The violations of consumer groups, over all rounds.
     pub(super) group_violations: Vec<String>,
     pub(super) group_counts: HandledCounts,
+    moving: Option<MovingTopic>,
+    pub(super) balancer_rounds: usize,
 }
 
 impl<'a> RoundRunner<'a> {
@@ -69,6 +72,8 @@ impl<'a> RoundRunner<'a> {
             fault_counts: BTreeMap::new(),
             group_violations: Vec::new(),
             group_counts: HandledCounts::default(),
+            moving: None,
+            balancer_rounds: 0,
         }
     }
 
@@ -125,7 +130,7 @@ impl<'a> RoundRunner<'a> {
         }
         let reading = consumers::read_ranges(topic.clone(), seed);
         consumers.tasks.spawn(reading);
-        // The other version may not support consumer groups.
+        // The other version may support neither consumer groups nor the balancer.
         let knows_groups = self.other.is_none() || self.part == VersionPart::Finalized;
         let mut producers = ClientTasks::default();
         let calm = producers.stop.subscribe();
@@ -153,6 +158,9 @@ impl<'a> RoundRunner<'a> {
             producers.tasks.spawn(producer.run());
         }
         let copies = self.copy_data().await?;
+        if knows_groups && self.arguments.brokers > 1 {
+            self.moving = Some(MovingTopic::create(&topic, self.arguments.brokers).await?);
+        }
         self.inject_faults([&mut producers, &mut consumers], group.as_ref(), time)
             .await?;
         self.steps.step(
@@ -218,6 +226,9 @@ impl<'a> RoundRunner<'a> {
         let begin = clock::now();
         while clock::since(begin) < time {
             self.change_version().await?;
+            if let Some(moving) = &mut self.moving {
+                moving.unbalance().await;
+            }
             let step = self.plan.step();
             let since = clock::since_boot();
             for fault in &step.faults {
@@ -238,6 +249,9 @@ impl<'a> RoundRunner<'a> {
             }
         }
         while self.change_version().await? {}
+        if let Some(moving) = self.moving.take() {
+            self.balancer_rounds = moving.finish().await?;
+        }
         Ok(())
     }
 

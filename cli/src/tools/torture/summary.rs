@@ -36,6 +36,8 @@ pub(super) struct Summary {
     wrong: usize,
     /// What the consumer groups did.
     group: HandledCounts,
+    /// The rounds in which the balancer has taken steps.
+    pub(super) balancer_rounds: usize,
     violations: Vec<String>,
     /// The error that stopped the test, if one did.
     failure: Option<String>,
@@ -140,6 +142,8 @@ impl Summary {
             "consumer groups handled {} messages; again: {} of killed members, {} of paused ones, {} after all brokers were down, {} of members that reached no leader otherwise",
             group.handled, group.again_after_kill, group.again_after_pause, group.again_after_outage, group.again_without_leader
         ))?;
+        let rounds = encoding::counted(self.balancer_rounds, "round");
+        output.line(format_args!("the balancer took steps in {rounds}"))?;
         for violation in self.violations.iter().take(SHOWN_MAX) {
             output.line(format_args!("  {violation}"))?;
         }

@@ -1,0 +1,12 @@
+//! The balancer: on the leader of group 0, it replaces the replicas of lost brokers and evens out the load.
+//!
+//! It only writes plans and preferred leaders; the reconciler carries them out. Its timers and rates are in memory, so a new
+//! leader starts them again. Files import downward only, in this order: `task`, `report`, `survey`, `observations`, `load`,
+//! `planner`.
+
+mod load;
+mod observations;
+pub mod planner;
+mod report;
+mod survey;
+pub(super) mod task;

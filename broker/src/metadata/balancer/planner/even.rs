@@ -1,0 +1,178 @@
+//! Evens out the load of the brokers, by moving replicas and by choosing preferred leaders.
+//!
+//! A step takes a weight `w` from one broker to another whose load is lower by `gap`. It is taken only if the length of `gap` in
+//! the direction of `w` exceeds that of `w` by a margin. Each step then lowers the sum of the squared loads, so at constant load
+//! the steps end, and a step is undone only after the gap has changed by twice the margin.
+
+use quorate_protocol::MoveReason;
+
+use crate::metadata::balancer::planner::model::{PartitionInput, PlannedStep};
+use crate::metadata::balancer::planner::round::{
+    PlanningRound, RATE_FLOOR, Weight, combine, dot, weigh,
+};
+use crate::metadata::state::origin::mix;
+
+/// As a fraction of the mean load of a broker.
+const MARGIN: f64 = 0.05;
+/// Preferred leaders that change in one round. Each transfer makes the partition's producers wait for a moment.
+const LEADERS_PER_ROUND_MAX: usize = 256;
+
+impl PlanningRound<'_> {
+    pub(super) fn even_replicas(&mut self) {
+        let is_source = |at| self.broker(at).is_some_and(|one| one.member && one.up);
+        let pairs = self.pairs(|from, to| is_source(from) && self.accepts(to));
+        self.even_out(MoveReason::REPLICAS, pairs, usize::MAX);
+    }
+
+    pub(super) fn even_leaders(&mut self) {
+        let raw = |one: &PartitionInput| [1.0, 0.0, one.written + one.delivered];
+        (self.weights, self.loads) =
+            weigh(self.cluster, raw, [f64::MIN_POSITIVE, 1.0, RATE_FLOOR], 1);
+        self.return_to_leader_zones();
+        // A drained broker keeps its partitions, so that it gets the same ones back.
+        let leads = |at| self.broker(at).filter(|one| one.up && one.may_lead);
+        let pairs = self.pairs(|from, to| match (leads(from), leads(to)) {
+            (Some(from), Some(to)) => from.outside_leader_zones == to.outside_leader_zones,
+            _ => false,
+        });
+        self.even_out(MoveReason::LEADERS, pairs, 1);
+    }
+
+    fn return_to_leader_zones(&mut self) {
+        for number in 0..self.cluster.partitions.len() {
+            let partition = self.unchanged(number).filter(|one| one.is_free());
+            let Some([from, others @ ..]) = partition.map(|one| one.replicas.as_slice()) else {
+                continue;
+            };
+            let is_outside = self
+                .broker(*from)
+                .is_some_and(|one| one.outside_leader_zones);
+            let inside = others.iter().copied().filter(|at| {
+                self.broker(*at)
+                    .is_some_and(|one| one.up && one.may_lead && !one.outside_leader_zones)
+            });
+            if is_outside
+                && !self.has_enough_transfers()
+                && let Some(to) = self.lightest(number, inside)
+            {
+                self.take(PlannedStep {
+                    partition: number,
+                    reason: MoveReason::LEADERS,
+                    from: *from,
+                    to,
+                });
+            }
+        }
+    }
+
+    fn has_enough_transfers(&self) -> bool {
+        self.limited && self.plan.steps.len() >= LEADERS_PER_ROUND_MAX
+    }
+
+    fn pairs(&self, is_possible: impl Fn(usize, usize) -> bool) -> Vec<(usize, usize)> {
+        let count = self.cluster.brokers.len();
+        let all = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
+        all.filter(|(from, to)| from != to && is_possible(*from, *to))
+            .collect()
+    }
+
+    /// Takes steps between the pair with the largest gap, as long as there is one. The first `holders` replicas carry the weight.
+    fn even_out(&mut self, reason: MoveReason, mut pairs: Vec<(usize, usize)>, holders: usize) {
+        pairs.retain(|pair| self.excess(*pair) > MARGIN);
+        if pairs.is_empty() {
+            return;
+        }
+        let held = self.free_partitions(holders);
+        let mut smallest = MARGIN;
+        while reason != MoveReason::LEADERS || !self.has_enough_transfers() {
+            let excesses = pairs.iter().map(|pair| self.excess(*pair)).enumerate();
+            let widest = excesses.max_by(|one, other| one.1.total_cmp(&other.1));
+            let Some((position, excess)) = widest.filter(|(_, excess)| *excess > smallest) else {
+                return;
+            };
+            let (from, to) = pairs.swap_remove(position);
+            let candidates = held.get(from).map(Vec::as_slice).unwrap_or_default();
+            let Some((number, bytes)) = self.best(candidates, (from, to), reason) else {
+                continue;
+            };
+            if reason != MoveReason::LEADERS && !self.can_receive(to, bytes) {
+                // The moves to this broker will close much smaller gaps too.
+                smallest = smallest.max(excess / 2.0);
+                pairs.retain(|(_, other)| *other != to);
+                continue;
+            }
+            self.take(PlannedStep {
+                partition: number,
+                reason,
+                from,
+                to,
+            });
+            pairs.push((from, to));
+        }
+    }
+
+    /// For each broker, the partitions that it could give up.
+    fn free_partitions(&self, holders: usize) -> Vec<Vec<usize>> {
+        let mut held = vec![Vec::new(); self.cluster.brokers.len()];
+        let partitions = self.cluster.partitions.iter().enumerate();
+        for (number, partition) in partitions.filter(|(_, one)| one.is_free()) {
+            for at in partition.replicas.iter().take(holders) {
+                if let Some(held) = held.get_mut(*at) {
+                    held.push(number);
+                }
+            }
+        }
+        held
+    }
+
+    fn gap(&self, (from, to): (usize, usize)) -> Weight {
+        match (self.loads.get(from), self.loads.get(to)) {
+            (Some(from), Some(to)) => combine(from, to, |from, to| from - to),
+            _ => [0.0; 3],
+        }
+    }
+
+    /// The length of the gap, without the components in which the target has more.
+    fn excess(&self, pair: (usize, usize)) -> f64 {
+        let positive = self.gap(pair).map(|part| part.max(0.0));
+        dot(&positive, &positive).sqrt()
+    }
+
+    /// The partition whose step lowers the squared loads most, and its bytes.
+    fn best(
+        &self,
+        candidates: &[usize],
+        (from, to): (usize, usize),
+        reason: MoveReason,
+    ) -> Option<(usize, u64)> {
+        let gap = self.gap((from, to));
+        let mut best = None;
+        for number in candidates {
+            let (Some(partition), Some(weight)) =
+                (self.unchanged(*number), self.weights.get(*number))
+            else {
+                continue;
+            };
+            let squared = dot(weight, weight);
+            let gain = dot(&gap, weight) - squared;
+            // Among equal partitions a hash chooses, so that a topic does not move as a whole.
+            let rank = (gain, mix((*number as u64) << 16 | to as u64));
+            if gain <= MARGIN * squared.sqrt() || best.is_some_and(|(other, _)| rank <= other) {
+                continue;
+            }
+            let is_possible = match reason {
+                MoveReason::LEADERS => {
+                    partition.replicas.contains(&to) && !partition.recent_leaders.contains(&to)
+                }
+                _ => {
+                    !partition.recent_holders.contains(&to)
+                        && self.may_move(partition, (from, to), reason)
+                }
+            };
+            if is_possible {
+                best = Some((rank, (*number, partition.bytes)));
+            }
+        }
+        best.map(|(_, found)| found)
+    }
+}

@@ -1,0 +1,25 @@
+//! Planted bugs of the balancer.
+
+use crate::planted::Planted;
+
+pub(super) const ALL: &[Planted] = &[
+    Planted {
+        name: "balancer-margin-below-zero",
+        file: "broker/src/metadata/balancer/planner/even.rs",
+        right: "gain <= MARGIN * squared.sqrt()",
+        wrong: "gain <= (if PLANTED { -MARGIN } else { MARGIN }) * squared.sqrt()",
+    },
+    Planted {
+        name: "balancer-fills-dead-broker",
+        file: "broker/src/metadata/balancer/planner/round.rs",
+        right: "target.member && target.up",
+        wrong: "target.member && (PLANTED || target.up)",
+    },
+    Planted {
+        name: "balancer-drops-lost-replica",
+        file: "broker/src/metadata/state/apply_balance.rs",
+        right: "        self.replan(step.partition, to, step.reason);",
+        wrong: "        to.retain(|held| !PLANTED || held.broker != step.to);
+        self.replan(step.partition, to, step.reason);",
+    },
+];
