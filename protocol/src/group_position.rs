@@ -279,3 +279,89 @@ fn take_ranges(bytes: &mut &[u8], reach: Offset) -> Option<Vec<(Offset, Offset)>
     };
     (0..count).map(range).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::iter::empty;
+
+    use super::*;
+
+    const VERSION_1: &[u8] =
+        b"\x01\x14\x02\x03\x02\x04\x03\x01\x0f\x01\x01\x0a\x02\x07\x08\x01\x0f\x05\x03bad";
+
+    fn range(from: u64, to: u64) -> (Offset, Offset) {
+        (Offset::new(from), Offset::new(to))
+    }
+
+    fn sample() -> GroupPosition {
+        let failed = FailedPosition {
+            attempts: 2,
+            since_us: 7,
+            delay_ms: 8,
+        };
+        let why = ParkedReason {
+            attempts: 5,
+            reason: "bad".to_owned(),
+        };
+        GroupPosition::new(
+            Offset::new(20),
+            [range(3, 5), range(9, 12)].into_iter(),
+            [range(15, 16)].into_iter(),
+            [(Offset::new(10), failed)].into_iter(),
+            [(Offset::new(15), why)].into_iter(),
+        )
+    }
+
+    #[test]
+    fn version_1_keeps_its_bytes() {
+        assert_eq!(sample().to_bytes(), VERSION_1);
+        assert_eq!(GroupPosition::from_bytes(VERSION_1), Ok(sample()));
+    }
+
+    #[test]
+    fn other_bytes_are_refused() {
+        for length in 0..VERSION_1.len() {
+            GroupPosition::from_bytes(&VERSION_1[..length]).unwrap_err();
+        }
+        GroupPosition::from_bytes(&[VERSION_1, b"\0"].concat()).unwrap_err();
+        // The range ends behind the reach.
+        GroupPosition::from_bytes(b"\x01\x04\x01\x03\x02\0\0\0").unwrap_err();
+        assert_eq!(
+            GroupPosition::from_bytes(b"\x02"),
+            Err(PositionError::Version(2))
+        );
+    }
+
+    #[test]
+    fn clamped_position_forgets_what_is_behind_the_end() {
+        assert_eq!(
+            (sample().next().get(), sample().lag(Offset::new(22))),
+            (3, 7)
+        );
+        let clamped = sample().clamp(Offset::new(10));
+        assert_eq!(clamped.open(), [range(3, 5), range(9, 10)]);
+        assert_eq!(
+            (clamped.parked_count(), clamped.lag(Offset::new(22))),
+            (0, 15)
+        );
+        assert!(clamped.failed().is_empty() && clamped.reasons().is_empty());
+    }
+
+    #[test]
+    fn position_beyond_the_limits_ends_early() {
+        let reach = Offset::new(1 << 40);
+        let of =
+            |open: Vec<_>| GroupPosition::new(reach, open.into_iter(), empty(), empty(), empty());
+        let ranges = |count: u64| (0..count).map(|at| range(at * 2, at * 2 + 1)).collect();
+        for (open, reach) in [
+            (ranges(200_000), reach.get()),
+            (ranges(200_001), 400_000),
+            (vec![range(7, 7 + RECORDS_MAX)], reach.get()),
+            (vec![range(7, 8 + RECORDS_MAX)], 7),
+        ] {
+            let position = of(open);
+            assert_eq!(position.reach().get(), reach);
+            assert!(GroupPosition::from_bytes(&position.to_bytes()) == Ok(position));
+        }
+    }
+}

@@ -51,6 +51,7 @@ mod spool_disk;
 mod spools;
 mod tests;
 mod tombstones;
+mod topic_copies;
 mod trace;
 mod traffic;
 mod turn;

@@ -7,6 +7,7 @@ mod balancer;
 mod groups;
 mod spools;
 mod tested;
+mod topic_copies;
 mod zones;
 
 use std::fs;
@@ -323,6 +324,7 @@ pub(crate) fn simulated() -> impl Iterator<Item = &'static Planted> {
         .chain(groups::ALL)
         .chain(spools::ALL)
         .chain(zones::ALL)
+        .chain(topic_copies::ALL)
 }
 
 /// The function that the edits call; it is added to the crate on which all others depend.

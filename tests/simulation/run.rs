@@ -27,7 +27,7 @@ use crate::workload::{Plan, Shared, TOPIC};
 use crate::world::World;
 use crate::{
     balancer, clock, copies, counters, coverage, large_topic, members, merged, spools, tombstones,
-    trace, workload, zones,
+    topic_copies, trace, workload, zones,
 };
 
 /// Limit for the first start of a cluster, and for the creation of its first topic.
@@ -321,8 +321,9 @@ impl Run {
                 tombstones::write(client.clone(), format!("writer {life}"), shared.clone());
             let producing = workload::produce_all(&client, life, &shared);
             let spooling = spools::write(client.clone(), life, shared.clone());
+            let restoring = topic_copies::write(client.clone(), format!("p{life}"), true, shared.clone());
             tokio::select! {
-                ((), (), (), ()) = async { tokio::join!(producing, counting, deleting, spooling) } => {}
+                ((), (), (), (), ()) = async { tokio::join!(producing, counting, deleting, spooling, restoring) } => {}
                 () = member => {}
             }
             workload::close(&client, &shared).await;
@@ -350,7 +351,11 @@ impl Run {
             let merged = merged::follow(client.clone(), shared.clone());
             let replaying =
                 tombstones::replay(client.clone(), format!("replay {life}"), shared.clone());
-            tokio::join!(following, merged, reading, members, counting, replaying);
+            let restoring =
+                topic_copies::write(client.clone(), format!("c{life}"), false, shared.clone());
+            tokio::join!(
+                following, merged, reading, members, counting, replaying, restoring
+            );
         });
         drop(consuming);
     }
@@ -561,6 +566,9 @@ impl Run {
             CALM,
             &checked,
         )?;
+        let checking = topic_copies::check(client.clone(), self.shared.clone()?);
+        let checked = self.world.clients[PROBING].host.spawn(checking);
+        self.expect("Y1 the copies of topics cannot be read", CALM, &checked)?;
         self.compare_orders(client)
     }
 

@@ -18,6 +18,7 @@ use crate::operator::Task;
 use crate::random::Random;
 use crate::spools::SpoolRecord;
 use crate::tombstones::KeyChanges;
+use crate::topic_copies::Restored;
 use crate::{clock, trace};
 
 pub(crate) const TOPIC: &str = "orders";
@@ -122,6 +123,7 @@ pub(crate) struct Shared {
     pub(crate) keys: Arc<Mutex<KeyChanges>>,
     /// The spool of the producing machine.
     pub(crate) spool: Arc<Mutex<SpoolRecord>>,
+    pub(crate) restored: Arc<Mutex<Restored>>,
     /// The number of messages that each producer has started to send.
     sent: Arc<Mutex<BTreeMap<u32, u64>>>,
 }
@@ -140,6 +142,7 @@ impl Shared {
             followed: Arc::default(),
             merged: Arc::default(),
             keys: Arc::default(),
+            restored: Arc::default(),
             counters: Counters::default(),
             spool: Arc::default(),
             sent: Arc::default(),

@@ -47,7 +47,7 @@ impl CopyStatus {
         }
     }
 
-    pub(crate) fn is_copy(&self) -> bool {
+    fn is_copy(&self) -> bool {
         self.is_copy.load(Ordering::Relaxed)
     }
 

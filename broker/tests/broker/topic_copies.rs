@@ -385,6 +385,85 @@ async fn group_continues_in_the_copy_after_promotion() {
 }
 
 #[tokio::test]
+async fn restored_group_without_a_position_begins_at_its_creation() {
+    let site = CopySite::new(1, &[]).await;
+    let group = GroupDefinition {
+        name: "late".to_owned(),
+        // Groups begin one second early, and the second batch has the time 2,001,000.
+        created_us: 3_000_000,
+        settings: [("from".to_owned(), "latest".to_owned())].into(),
+        ..GroupDefinition::default()
+    };
+    within(site.client.copies().restore_group(&group, false))
+        .await
+        .unwrap();
+    let settings = TopicSettings {
+        storage: StorageMode::COMPACTED,
+        ..TopicSettings::default()
+    };
+    let mut writer = site.empty_copy("users", settings).await;
+    for first in [0, 2_000_000] {
+        within(writer.append(&batch(first..first + 1, 1, 1)))
+            .await
+            .unwrap();
+    }
+    within(writer.flush()).await.unwrap();
+    site.promote("users").await;
+    let mut group = within(site.client.group("late").topics(["users"]))
+        .await
+        .unwrap();
+    assert_eq!(
+        within(group.next()).await.unwrap().unwrap().offset.get(),
+        2_000_000
+    );
+}
+
+#[tokio::test]
+async fn record_is_parked_if_its_dead_letter_topic_is_read_only() {
+    let site = CopySite::new(1, &[]).await;
+    drop(site.empty_copy("failed", TopicSettings::default()).await);
+    within(site.client.admin().create_topic("jobs"))
+        .await
+        .unwrap();
+    site.publish("jobs", 0..1).await;
+    let joining = site
+        .client
+        .group("crew")
+        .topics(["jobs"])
+        .set("group.dead_letter", "failed");
+    let mut group = within(joining).await.unwrap();
+    within(group.next()).await.unwrap().unwrap().reject("bad");
+    let parked = async || {
+        site.client
+            .admin()
+            .list_aside("crew", None)
+            .await
+            .ok()?
+            .records
+            .pop()
+    };
+    let reason = eventually("a parked record", parked).await.reason.unwrap();
+    assert!(reason.contains("read-only"), "{reason}");
+    assert!(site.offsets("failed").await.is_empty());
+}
+
+#[tokio::test]
+async fn promotion_is_kept_in_checkpoints() {
+    let mut site = CopySite::new(1, &[("storage.segment_bytes", "1MiB")]).await;
+    let mut writer = site.empty_copy("orders", TopicSettings::default()).await;
+    within(writer.append(&batch(0..3, 1, 1))).await.unwrap();
+    within(writer.flush()).await.unwrap();
+    site.promote("orders").await;
+    for _ in 0..8 {
+        within(site.client.publish("orders", vec![7; 600_000]))
+            .await
+            .unwrap();
+    }
+    site.restart().await;
+    assert_eq!(site.promote("orders").await, 3);
+}
+
+#[tokio::test]
 async fn long_position_is_stored_whole_and_can_be_removed() {
     let site = CopySite::new(1, &[]).await;
     let mut writer = site.empty_copy("jobs", TopicSettings::default()).await;

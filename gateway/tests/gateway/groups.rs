@@ -262,3 +262,29 @@ async fn name_that_begins_like_a_group_does_not_delete_it() {
         200
     );
 }
+
+#[tokio::test]
+async fn read_only_copy_is_not_changed_over_http() {
+    let server = TestServer::start().await;
+    let mut admin = HttpClient::admin(&server).await;
+    admin.put("/v1/topics/orders", r#"{"partitions":1}"#).await;
+    let copies = client(&server).await.copies();
+    let source = within(copies.topics()).await.unwrap().remove(0);
+    within(copies.create("copy", &source)).await.unwrap();
+    admin.put("/v1/groups/billing", "{}").await;
+    for (path, body) in [
+        ("/v1/topics/copy/records", r#"{"records":[{"value":1}]}"#),
+        (
+            "/v1/groups/billing/reset",
+            r#"{"to":"latest","topic":"copy"}"#,
+        ),
+    ] {
+        let refused = admin.post(path, body.to_owned()).await;
+        let problem = refused.json();
+        assert_eq!(
+            (refused.status, &problem["code"]),
+            (409, &json!("QRT-0411")),
+            "{problem}"
+        );
+    }
+}

@@ -282,6 +282,28 @@ mod tests {
     }
 
     #[test]
+    fn copy_of_the_topic_is_continued_at_its_position() {
+        for (found, lost, repeated) in [(position(7, 20), 0, 0), (SpoolPosition::default(), 10, 0)]
+        {
+            let (mut state, topic) = (interrupted(), TopicId::new(2));
+            let plan = state.reconcile(
+                PositionSurvey {
+                    topic,
+                    ..survey(found, false)
+                },
+                50,
+                9,
+            );
+            assert_eq!(plan.unwrap().binding.positions, [found]);
+            let counted = state.exceptions;
+            assert_eq!(
+                (counted.lost_by_cluster, counted.maybe_repeated),
+                (lost, repeated)
+            );
+        }
+    }
+
+    #[test]
     fn state_is_decoded_as_encoded() {
         let mut state = interrupted();
         state.skipped.extend([10, 300]);

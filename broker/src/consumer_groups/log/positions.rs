@@ -93,7 +93,8 @@ async fn first_offset(partition: &Partition, group: &ConsumerGroup) -> Result<Of
     let starts_later =
         matches!(group.settings.from, GroupStart::Time(micros) if micros > group.created_us);
     // A copy has records from before it was created.
-    if is_younger && !starts_later && !partition.copy_status().is_copy() {
+    let is_copied = partition.copy_status().promoted_at() > Some(Offset::ZERO);
+    if is_younger && !starts_later && !is_copied {
         return Ok(Offset::ZERO);
     }
     let next = partition.resolve_start(first_record(group)).await;

@@ -463,6 +463,40 @@ fn zones_have_stable_bytes() {
 }
 
 #[test]
+fn copies_have_stable_bytes() {
+    let (id, name) = (TopicId::new(15 << 90), TopicName::try_from("copy").unwrap());
+    let create = Command::CreateCopy {
+        source: TopicId::new(16 << 90),
+        topic: Box::new(Command::CreateTopic {
+            id,
+            name: name.clone(),
+            partitions: 1,
+            replicas: 1,
+            settings: capped(),
+            segment_bytes: ByteSize::new(1 << 30),
+        }),
+    };
+    let mut state = state_of_level_1();
+    state.apply(create.clone()).unwrap_err();
+    state.apply(Command::RaiseLevel { level: 3 }).unwrap();
+    for (file, command) in [
+        ("create_copy", create),
+        ("promote_copy", Command::PromoteCopy(id)),
+    ] {
+        let logged = logged(62, command.clone());
+        let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
+        assert_eq!(stored(&format!("command.{file}"), &bytes), bytes);
+        assert_eq!(LoggedCommand::decode(&bytes), Ok(logged));
+        state.apply(command).unwrap();
+    }
+    let bytes = checkpoint::encode(&state);
+    assert!(stored("checkpoint.v2.copies", &bytes) == bytes);
+    assert_eq!(checkpoint::decode(&bytes).as_ref(), Ok(&state));
+    state.apply(Command::DeleteTopic { name }).unwrap();
+    assert!(state.topology.copies.is_empty());
+}
+
+#[test]
 fn unsupported_level_is_refused_with_advice() {
     let logged = logged(40, Command::RaiseLevel { level: 4 });
     let bytes = LoggedCommand::encode(logged.command_id, &logged.command);
