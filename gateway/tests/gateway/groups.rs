@@ -282,7 +282,7 @@ async fn read_only_copy_is_not_changed_over_http() {
         let refused = admin.post(path, body.to_owned()).await;
         let problem = refused.json();
         assert_eq!(
-            (refused.status, &problem["code"]),
+            (refused.status.as_u16(), &problem["code"]),
             (409, &json!("QRT-0411")),
             "{problem}"
         );

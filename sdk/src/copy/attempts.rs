@@ -47,7 +47,7 @@ impl<'a> LeaderAttempts<'a> {
     pub(super) async fn leader(&mut self) -> Result<BrokerId> {
         loop {
             let (executor, left) = (&self.of.core().executor, self.left());
-            let found = executor.timeout(left, self.find_leader()).await;
+            let found = executor.timeout(left, Box::pin(self.find_leader())).await;
             match found {
                 Ok(Ok(leader)) => return Ok(leader),
                 Ok(Err(error)) => self.failed(error.into()).await?,
@@ -87,7 +87,7 @@ impl<'a> LeaderAttempts<'a> {
     ) -> Result<Option<T>> {
         let core = self.of.core();
         let _pending = core.pool.begin_request();
-        let work = core.while_leader_unchanged(self.of.place(), leader, work);
+        let work = Box::pin(core.while_leader_unchanged(self.of.place(), leader, work));
         let time = (core.clock.monotonic(), self.left());
         match within_unthrottled(&core.executor, time, throttled, work).await {
             Some(Ok(done)) => Ok(Some(done)),
@@ -112,7 +112,7 @@ impl<'a> LeaderAttempts<'a> {
             leader,
             &mut self.retry,
         );
-        if core.executor.timeout(left, wait).await.is_err() {
+        if core.executor.timeout(left, Box::pin(wait)).await.is_err() {
             return Err(error);
         }
         self.failure = Some(error);

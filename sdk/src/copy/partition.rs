@@ -125,7 +125,7 @@ impl StoredPartition {
         loop {
             let leader = attempts.leader().await?;
             if let Some(state) = attempts
-                .run(leader, &throttled, self.ask_state(leader, params))
+                .run(leader, &throttled, Box::pin(self.ask_state(leader, params)))
                 .await?
             {
                 return Ok(state);
@@ -187,7 +187,7 @@ impl StoredPartition {
         let mut log_start = Offset::ZERO;
         while from < until {
             let leader = attempts.leader().await?;
-            let reading = self.read_from(leader, from..until, bytes_max, &throttled);
+            let reading = Box::pin(self.read_from(leader, from..until, bytes_max, &throttled));
             match attempts.run(leader, &throttled, reading).await {
                 Ok(Some(page)) => return Ok(page),
                 Ok(None) => {}

@@ -210,7 +210,7 @@ impl CopyWriter {
         let (mut attempts, throttled) = (LeaderAttempts::new(&self.partition), Mutex::default());
         loop {
             let leader = attempts.leader().await?;
-            let work = self.window.exchange(&self.partition, leader, awaits);
+            let work = Box::pin(self.window.exchange(&self.partition, leader, awaits));
             if attempts.run(leader, &throttled, work).await?.is_some() {
                 return Ok(());
             }

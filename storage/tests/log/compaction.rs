@@ -34,7 +34,7 @@ fn history(seed: u64, batches: usize, keys: u64) -> Vec<Entry> {
         if number % 11 == 10 {
             return place.blank();
         }
-        if seed % 2 == 1 && number % 5 == 0 {
+        if seed % 2 == 1 && number.is_multiple_of(5) {
             return place.skip(if number % 4 == 3 { 1 << 33 } else { 3 });
         }
         let records: Vec<_> = (0..=random(4))
