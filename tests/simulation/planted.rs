@@ -112,8 +112,8 @@ const CORE: &[Planted] = &[
     Planted {
         name: "time-moves-back",
         file: PROPOSE,
-        right: "append_time: self.time.next(now, end.time),",
-        wrong: "append_time: if PLANTED { now } else { self.time.next(now, end.time) },",
+        right: "append_time: self.append_time(now, end.time),",
+        wrong: "append_time: if PLANTED { now } else { self.append_time(now, end.time) },",
     },
     Planted {
         name: "clock-unchecked",
