@@ -113,3 +113,11 @@ fn state_log_of_version_2_is_read_and_written_unchanged() {
         .unwrap();
     assert_eq!(fresh.contents(path), Some(std::fs::read(kept).unwrap()));
 }
+
+#[test]
+fn files_of_version_1_can_be_salvaged() {
+    let (_, storage) = load();
+    let (entries, damage) = crate::salvage::salvaged(&storage, &dir());
+    assert!(same(&entries, &golden_entries()));
+    assert_eq!(damage, [""; 0]);
+}
