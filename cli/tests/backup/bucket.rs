@@ -6,13 +6,13 @@ use std::time::Duration;
 use quorate_tests::{could_not_run, within};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::site::{Ran, Site, assert_same, size};
+use crate::site::{Ran, Site, assert_same, line_with, size};
 
 const SECRET: &str = "secret-key-of-this-test";
 const DEST: &str = "s3://backups/prod";
@@ -23,15 +23,6 @@ struct Server {
     _tasks: JoinSet<()>,
     endpoint: String,
     reachable: watch::Sender<bool>,
-}
-
-async fn line_with(lines: &mut Lines<impl AsyncBufRead + Unpin>, text: &str) -> String {
-    loop {
-        let line = within(lines.next_line()).await.unwrap().unwrap();
-        if line.contains(text) {
-            return line;
-        }
-    }
 }
 
 impl Server {

@@ -6,8 +6,9 @@ use std::time::Duration;
 use quorate::Start;
 use quorate_tests::{ClusterPlan, SmallDisk, could_not_run, within};
 use serde_json::json;
+use tokio::io::{AsyncBufReadExt, BufReader};
 
-use crate::site::{Site, assert_same, files};
+use crate::site::{Site, assert_same, files, line_with};
 
 async fn with_orders(brokers: u16, options: &str) -> (Site, String) {
     let site = Site::start(brokers).await;
@@ -275,4 +276,30 @@ async fn wrong_arguments_are_refused_with_the_reason() {
             .says(code, reason);
     }
     assert!(files(&dest).is_empty());
+}
+
+#[tokio::test]
+async fn follower_outlasts_a_cluster_that_is_down() {
+    let (mut site, dest) = with_orders(1, "").await;
+    let follow =
+        format!("backup create {dest} --follow --every 100ms --set client.request_timeout_ms=500");
+    let mut follower = site.command(&follow).spawn().unwrap();
+    let mut points = BufReader::new(follower.stdout.take().unwrap()).lines();
+    let mut warnings = BufReader::new(follower.stderr.take().unwrap()).lines();
+    line_with(&mut points, "point 1,").await;
+    site.run(&format!("backup create {dest}"))
+        .await
+        .says(1, "another process writes");
+    site.brokers.kill(1).await;
+    line_with(&mut warnings, "trying again").await;
+    site.brokers.restart(1).await;
+    site.client = site.brokers.client().await;
+    site.publish("orders", 1, 0..1).await;
+    while line_with(&mut points, " new").await.ends_with(" 0 B new") {}
+    site.json(
+        0,
+        &format!("backup restore {dest} --topics orders --as again"),
+    )
+    .await;
+    assert_same(&site.records("again").await, &site.records("orders").await);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate::{Message, MessageId, Start};
 use quorate_copy::AccessPoint;
-use quorate_tests::{eventually, within};
+use quorate_tests::{ClusterPlan, eventually, within};
 
 use crate::site::{Ran, Site, assert_same, files, size};
 
@@ -183,7 +183,7 @@ async fn rewrite(site: &Site, rounds: std::ops::Range<u64>, changes: &mut Vec<Ch
         let mut sent = Vec::new();
         for number in (0..100).filter(|number| round % (number % 7 + 1) == 0) {
             let key = format!("user-{number}");
-            let value = ((number + round) % 5 > 0).then(|| format!("{round:06000}"));
+            let value = ((number + round) % 5 > 0).then(|| format!("{round:03000}"));
             let message = value.clone().map_or_else(Message::empty, Message::new);
             sent.push((
                 producer.send(message.key(key.clone())).await.unwrap(),
@@ -221,6 +221,11 @@ async fn check_table(site: &Site, dest: &str, point: u64, changes: &[Change]) {
     assert!(!model.is_empty() && table == model, "point {point}");
 }
 
+/// A broker whose small segments are compacted soon.
+async fn compacting_site() -> Site {
+    Site::of(ClusterPlan::of(1).with("storage.segment_bytes", "1MiB")).await
+}
+
 async fn compacted(site: &Site, more_than: usize) -> usize {
     let passes = || site.brokers.stderr(1).matches("compacted a log").count();
     eventually("a pass", async || {
@@ -231,7 +236,7 @@ async fn compacted(site: &Site, more_than: usize) -> usize {
 
 #[tokio::test]
 async fn compacted_topic_equals_its_model_at_each_point() {
-    let site = Site::start(1).await;
+    let site = compacting_site().await;
     let (dest, points) = (site.path("backup"), size(3, 10));
     site.json(0, "topic create users --storage compacted").await;
     let mut changes = Vec::new();
@@ -251,7 +256,7 @@ async fn compacted_topic_equals_its_model_at_each_point() {
 
 #[tokio::test]
 async fn compacted_topic_is_copied_anew_after_missed_deletions() {
-    let site = Site::start(1).await;
+    let site = compacting_site().await;
     let dest = site.path("backup");
     site.json(0, "topic create users --storage compacted").await;
     let mut changes = Vec::new();

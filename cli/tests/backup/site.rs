@@ -9,6 +9,7 @@ use bytes::Bytes;
 use quorate::{Client, End, Headers, HybridTime, Message, MessageId, Start};
 use quorate_tests::{Brokers, ClusterPlan, within};
 use serde_json::Value;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, Lines};
 use tokio::process::Command;
 
 /// The size of a test: short for CI, or in full.
@@ -178,4 +179,14 @@ pub(crate) fn files(directory: impl AsRef<Path>) -> Vec<PathBuf> {
     });
     found.sort();
     found
+}
+
+/// The next line that contains `text`.
+pub(crate) async fn line_with(lines: &mut Lines<impl AsyncBufRead + Unpin>, text: &str) -> String {
+    loop {
+        let line = within(lines.next_line()).await.unwrap().unwrap();
+        if line.contains(text) {
+            return line;
+        }
+    }
 }
