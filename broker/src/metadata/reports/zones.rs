@@ -162,10 +162,10 @@ impl ZoneWatch {
             return Some(ZoneList { zones });
         }
         let voters = self.voters().await?;
-        let survey = wanted
-            .partitions
-            .then(|| self.survey(&topology))
-            .unwrap_or_default();
+        let survey = match wanted.partitions {
+            true => self.survey(&topology),
+            false => Arc::default(),
+        };
         let mut members: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for id in topology.brokers.keys() {
             members.entry(topology.zone_of(*id)).or_default().push(*id);
