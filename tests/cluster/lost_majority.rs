@@ -296,7 +296,13 @@ async fn logs_without_metadata_become_topics_of_their_own() {
         )
         .await;
     let (_new, client) = new_cluster(&operator).await;
-    operator.ok("backup restore rescue --yes").await;
+    operator
+        .expect(
+            "backup restore rescue --yes",
+            3,
+            &["no backup has the access rules"],
+        )
+        .await;
     assert_eq!(stored(&client, "unnamed.1").await.len(), 30);
 }
 

@@ -404,7 +404,15 @@ async fn mirror_names_what_it_cannot_copy_and_deletes_no_topic() {
 #[tokio::test]
 async fn weak_topic_stops_when_its_history_differs() {
     let mut pair = Pair::start(1).await;
-    topic::create_with(&pair.source, 1, &[("topic.storage", "memory")]).await;
+    topic::create_with(
+        &pair.source,
+        1,
+        &[
+            ("topic.storage", "memory"),
+            ("topic.retention_bytes", "16MiB"),
+        ],
+    )
+    .await;
     topic::publish(&pair.source, 0, 0..5, 0).await;
     let mut mirror = pair.run_mirror("");
     mirror.complete_round().await;
@@ -486,6 +494,7 @@ async fn positions_wait_for_a_partition_without_a_leader() {
     topic::publish(&pair.source, 0, 0..10, 0).await;
     pair.all_ok(&[
         "topic create results --replicas 1",
+        "pub results first",
         "sub orders --group billing --count 2",
         ONCE,
     ])

@@ -209,7 +209,9 @@ impl PlannedTopic {
 fn check_same_cluster(backups: &[Backup]) -> Result<()> {
     let mut known = backups
         .iter()
-        .filter_map(|backup| Some((backup.location(), backup.cluster()?.1)));
+        .filter_map(|backup| Some((backup.location(), backup.cluster()?.1)))
+        // A data directory without its metadata, or of an earlier version, has no id.
+        .filter(|(_, id)| id.get() != 0);
     let first = known.next();
     match first.and_then(|(one, id)| Some((one, known.find(|(_, other)| *other != id)?.0))) {
         Some((one, other)) => Err(Error::refused(
