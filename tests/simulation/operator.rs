@@ -16,7 +16,7 @@ use crate::trace;
 use crate::workload::{PAUSE, Plan, Shared, TOPIC};
 
 /// A topic that is repeatedly created and deleted.
-const TEMPORARY: &str = "passing";
+pub(crate) const TEMPORARY: &str = "passing";
 /// Its retention limit, which is below the size of its messages.
 const TEMPORARY_BYTES: u64 = 2 << 20;
 /// Messages that are published each time it is created.

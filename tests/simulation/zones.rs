@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use quorate::{BrokerId, Client, ClusterStatus, ErrorKind};
+use quorate::{BrokerId, Client, ClusterStatus};
 
+use crate::operator::TEMPORARY;
 use crate::random::Random;
 use crate::workload::{PAUSE, Plan, Shared};
 use crate::world::World;
 use crate::{clock, trace};
 
-/// A topic with two replicas, so that even three brokers leave placement a choice.
+/// A topic with two replicas, so that even three brokers leave placement a choice. It would not survive a lost disk, so it is
+/// created after the faults.
 const PAIRS: &str = "pairs";
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -100,14 +102,13 @@ fn is_crowded(status: &ClusterStatus, brokers: &[BrokerId]) -> bool {
     most > 0 && fit_below.sum::<usize>() >= brokers.len()
 }
 
-/// Creates the topic `pairs` anew, and checks the replicas of that topic, or of `all`.
-async fn check_partitions(client: &Client, shared: &Shared, all: bool) -> quorate::Result<()> {
+/// Checks the replicas of the topics for which `is_checked` is true.
+async fn check_partitions(
+    client: &Client,
+    shared: &Shared,
+    is_checked: impl Fn(&str) -> bool,
+) -> quorate::Result<()> {
     let (admin, status) = (client.admin(), wait_for_zones(client).await);
-    match admin.delete_topic(PAIRS).await {
-        Err(error) if error.kind() != ErrorKind::UnknownTopic => return Err(error),
-        _ => {}
-    }
-    admin.create_topic(PAIRS).partitions(3).replicas(2).await?;
     for mut one in admin.cluster_partitions().await? {
         // The target of a cancelled move is listed last, until it has left the group.
         let count = if one.topic == PAIRS {
@@ -116,7 +117,7 @@ async fn check_partitions(client: &Client, shared: &Shared, all: bool) -> quorat
             shared.plan.replicas
         };
         one.replicas.truncate(count as usize);
-        if (all || one.topic == PAIRS) && is_crowded(&status, &one.replicas) {
+        if is_checked(&one.topic) && is_crowded(&status, &one.replicas) {
             let (topic, partition, replicas) = (one.topic, one.partition, one.replicas);
             shared.violated(format!(
                 "Z1 one zone has too many replicas of {topic}/{partition}: {replicas:?}"
@@ -130,7 +131,8 @@ async fn check_partitions(client: &Client, shared: &Shared, all: bool) -> quorat
 /// partition may break the rule from the moment at which a broker joins until the balancer has moved it.
 pub(crate) async fn watch(client: Client, shared: Shared) {
     while shared.plan.zones > 0 && shared.plan.spares == 0 && !shared.stopped() {
-        if let Err(error) = check_partitions(&client, &shared, true).await {
+        // A topic that is created while too many brokers are down may break the rule.
+        if let Err(error) = check_partitions(&client, &shared, |topic| topic != TEMPORARY).await {
             trace::log("zones", &error.to_string());
         }
         shared.pause(Duration::from_secs(10)).await;
@@ -142,7 +144,14 @@ pub(crate) async fn check(client: Client, shared: Shared) {
     if shared.plan.zones == 0 {
         return;
     }
-    while let Err(error) = check_partitions(&client, &shared, shared.plan.spares == 0).await {
+    let is_checked =
+        |topic: &str| topic == PAIRS || (shared.plan.spares == 0 && topic != TEMPORARY);
+    let check_new_topic = async || {
+        let create = client.admin().create_topic(PAIRS).partitions(6).replicas(2);
+        create.if_not_exists().await?;
+        check_partitions(&client, &shared, is_checked).await
+    };
+    while let Err(error) = check_new_topic().await {
         trace::log("zones", &error.to_string());
         tokio::time::sleep(PAUSE).await;
     }

@@ -128,7 +128,12 @@ impl Placement {
     ) -> Option<Vec<BrokerId>> {
         let now = brokers_in(now);
         self.count(&now, -1);
-        let mut placed = self.fill(group, slots, excluded, slots.len() < now.len());
+        let up_wanted = match now.len() {
+            0 => slots.len() / 2 + 1,
+            more if more > slots.len() => slots.len(),
+            _ => 0,
+        };
+        let mut placed = self.fill(group, slots, excluded, up_wanted);
         if let (Some(brokers), Some(None)) = (&mut placed, slots.first()) {
             self.order(group, brokers, now.is_empty());
         }
@@ -136,14 +141,14 @@ impl Placement {
         placed
     }
 
-    /// The zone rule goes before all else, unless the partition `shrinks`: then replicas that are up go first, because the
-    /// remaining ones must form a majority.
+    /// The zone rule goes before all else, once `up_wanted` replicas are on brokers that are up. A new partition needs a majority
+    /// of such replicas to work at all, and one that shrinks gives up the others first.
     fn fill(
         &self,
         group: GroupId,
         slots: &[Option<BrokerId>],
         excluded: &BTreeSet<BrokerId>,
-        shrinks: bool,
+        up_wanted: usize,
     ) -> Option<Vec<BrokerId>> {
         let zones = self.zones.as_ref();
         let zones = zones.map(|zones| (zones, zones.allowed(slots.len())));
@@ -152,11 +157,16 @@ impl Placement {
             let candidate = self.candidates.get(id);
             candidate.is_some_and(|one| one.may_lead && one.fitness != Fitness::Down)
         };
+        let is_up = |id: &BrokerId| {
+            let candidate = self.candidates.get(id);
+            candidate.is_some_and(|one| one.fitness != Fitness::Down)
+        };
         let mut fill = |slot: &Option<BrokerId>| {
             if slot.is_some() {
                 return *slot;
             }
             let needs_leader = !taken.iter().any(can_lead);
+            let needs_up = taken.iter().filter(|id| is_up(id)).count() < up_wanted;
             let free = self
                 .candidates
                 .iter()
@@ -171,7 +181,7 @@ impl Placement {
                         (zones.share(**id, &taken) + 1).saturating_sub(allowed)
                     });
                     (
-                        down && shrinks,
+                        down && needs_up,
                         above_limit,
                         down,
                         cannot_lead,

@@ -78,6 +78,14 @@ fn zone_that_is_down_gets_its_replica_but_no_leader() {
 }
 
 #[test]
+fn new_partition_has_a_majority_that_is_up() {
+    let mut placer = cluster("aab");
+    set_down(&mut placer, &[3]);
+    placer.create(1, 3, 2);
+    assert_eq!(spread(&placer), ["aa"; 3]);
+}
+
+#[test]
 fn shrinking_partition_keeps_the_replicas_that_are_up() {
     let mut placer = cluster("aab");
     placer.create(2, 6, 3);
@@ -144,7 +152,8 @@ proptest! {
     fn every_placement_keeps_the_zone_rule(zones in "[abcd]{6,10}", replicas in 1u32..5, down in 1u16..7) {
         let mut placer = cluster(&zones);
         let violations = |placer: &Placer| ZoneSurvey::of(&placer.state.topology).violations;
-        set_down(&mut placer, &[down]);
+        // Of two replicas, both must be up.
+        set_down(&mut placer, &Vec::from_iter((replicas != 2).then_some(down)));
         placer.create(2, 5, replicas);
         placer.alter(0, Some(9), None);
         placer.alter(1, None, Some(replicas + 1));
