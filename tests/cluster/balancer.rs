@@ -59,11 +59,15 @@ async fn actions(client: &Client) -> Vec<String> {
 #[tokio::test]
 async fn new_broker_is_filled_and_restarts_then_move_nothing() {
     let mut brokers = start().await;
-    let traffic = Traffic::start(&brokers).await;
-    let (client, admin) = (&traffic.client, traffic.client.admin());
-    within(admin.create_topic("quiet").partitions(5))
+    let client = &brokers.client().await;
+    let admin = client.admin();
+    within(admin.create_topic("orders").partitions(8))
         .await
         .unwrap();
+    for partition in 0..8 {
+        let message = quorate::Message::new("kept").partition(partition);
+        within(client.publish("orders", message)).await.unwrap();
+    }
     within(admin.set_balancing().paused(true).settle(SETTLE))
         .await
         .unwrap();
@@ -94,12 +98,15 @@ async fn new_broker_is_filled_and_restarts_then_move_nothing() {
 
     for id in brokers.ids() {
         assert_eq!(brokers.terminate(id).await, Some(0));
-        traffic.progress(100).await;
+        let is_down = |report: &BalanceReport| !report.brokers[usize::from(id) - 1].up;
+        report_when(client, "the balancer misses it", is_down).await;
         brokers.restart(id).await;
         report_when(client, "no step is due", is_even).await;
     }
     assert_eq!(actions(client).await, taken);
-    traffic.check(&mut brokers, "growth").await;
+    let read = within(client.read("orders").partition(7)).await.unwrap();
+    assert_eq!(read.records.len(), 1);
+    brokers.compare().await.assert_same();
 }
 
 #[tokio::test]
