@@ -206,11 +206,18 @@ async fn recovered_cluster_has_groups_rules_and_compacted_topics() {
     assert_eq!(operator.ok("cert revoke --list").await, revoked);
 }
 
-/// A stopped broker with 30 batches of one record in each of two partitions.
+/// A stopped broker with 30 batches of one record in each of two partitions, and a topic in memory.
 async fn stopped_broker() -> Brokers {
     let mut old = ClusterPlan::of(1).start().await;
     let client = old.client().await;
     topic::create(&client, 2).await;
+    let cache = client
+        .admin()
+        .create_topic("cache")
+        .set("topic.storage", "memory");
+    within(cache.set("topic.retention_bytes", "16MiB"))
+        .await
+        .unwrap();
     for number in 0..60 {
         topic::publish(&client, u32::from(number >= 30), number..number + 1, 0).await;
     }
@@ -235,6 +242,7 @@ async fn damage_is_named_and_costs_only_its_records() {
         flip(&file, 20);
     }
     let named = [
+        "cache/0: was kept in memory",
         "orders/0: ends at 10",
         "offsets 10 to 10 are lost",
         "19 intact records",

@@ -65,9 +65,15 @@ impl Recovery {
                 *log,
                 topic.settings.is_compacted(),
             );
-            match self.copy(place, &mut files, &mut point.last).await? {
+            // The log that such a topic has on disk is always empty.
+            let is_in_memory = topic.settings.storage == StorageMode::MEMORY;
+            let copied = match is_in_memory {
+                true => Ok(None),
+                false => self.copy(place, &mut files, &mut point.last).await?,
+            };
+            match copied {
                 Ok(Some(summary)) => self.describe(summary, &mut point, &mut report),
-                Ok(None) if topic.settings.storage == StorageMode::MEMORY => {
+                Ok(None) if is_in_memory => {
                     report
                         .lacks
                         .push("was kept in memory, so it is empty".to_owned());
