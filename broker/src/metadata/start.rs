@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use quorate_protocol::ClusterId;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -94,13 +95,6 @@ impl Metadata {
         } = environment;
         let group = (&proposer, &applied);
         start_group_tasks(group, newest_level, &clock, (&tracker, &stop));
-        let (local_replicas, reconciled_epoch) = LocalReplicas::new(
-            config.id,
-            Arc::clone(&proposer),
-            Arc::clone(&applied),
-            registry.clone(),
-        );
-        tracker.spawn(local_replicas.run(stop.clone()));
         let context = ReconcilerContext {
             proposer: Arc::clone(&proposer),
             applied: Arc::clone(&applied),
@@ -116,7 +110,7 @@ impl Metadata {
         };
         let (storage, metrics) = (environment.storage, environment.metrics);
         let balancer = Balancer::new(context.clone(), Arc::clone(&clock), storage, metrics);
-        start_controllers(&context, &balancer, &handler, (&tracker, stop));
+        let reconciled_epoch = start_controllers(&context, &balancer, &handler, (&tracker, stop));
         let metadata = Self::of(MetadataInner {
             limits: RwLock::new(config.limits),
             config,
@@ -142,17 +136,26 @@ impl Metadata {
     }
 }
 
-/// Starts the tasks that move replicas, and the one that notices this broker's removal.
+/// Starts the tasks that open and move replicas, and the one that notices this broker's removal. Returns the epoch that the local
+/// replicas have caught up with.
 fn start_controllers(
     context: &ReconcilerContext,
     balancer: &Balancer,
     handler: &PeerRequestHandler,
     (tracker, stop): (&TaskTracker, CancellationToken),
-) {
+) -> watch::Receiver<u64> {
+    let (local_replicas, reconciled_epoch) = LocalReplicas::new(
+        context.own_id(),
+        Arc::clone(&context.proposer),
+        Arc::clone(&context.applied),
+        context.registry.clone(),
+    );
+    tracker.spawn(local_replicas.run(stop.clone()));
     handler.balancer.get_or_init(|| Box::new(balancer.clone()));
     tracker.spawn(watch_removal(context.clone(), stop.clone()));
     tracker.spawn(Reconciler::new(context.clone()).run(stop.clone()));
     tracker.spawn(stop.run_until_cancelled_owned(balancer.clone().run()));
+    reconciled_epoch
 }
 
 /// Starts the tasks that the leader of group 0 runs for the cluster.
