@@ -264,7 +264,6 @@ impl Metadata {
         self.create_topic_as(request, |command| command).await
     }
 
-    /// `wrap` makes the command to propose from the one that creates the topic.
     pub(super) async fn create_topic_as(
         &self,
         request: &CreateTopic,
