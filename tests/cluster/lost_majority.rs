@@ -128,13 +128,10 @@ async fn survivor_needs_no_vote_in_the_metadata() {
     lose_disks_under_load(6, &[6]).await;
 }
 
-#[tokio::test]
-async fn recovered_cluster_has_groups_rules_and_compacted_topics() {
-    let mut old = ClusterPlan::of(1).start().await;
-    let (operator, client) = (Operator::new(), old.client().await);
-    operator.add_context("old", &old).await;
-    topic::create_with(&client, 2, &[("topic.retention_time_ms", "86400000")]).await;
-    topic::publish(&client, 0, 0..20, 0).await;
+/// Gives a cluster something of everything that a backup holds.
+async fn fill(old: &Brokers, operator: &Operator, client: &Client) {
+    topic::create_with(client, 2, &[("topic.retention_time_ms", "86400000")]).await;
+    topic::publish(client, 0, 0..20, 0).await;
     for line in [
         "sub orders --group billing --count 8",
         "topic delete-records orders --partition 0 --before offset:5",
@@ -154,6 +151,14 @@ async fn recovered_cluster_has_groups_rules_and_compacted_topics() {
     let has_pass = async || old.stderr(1).contains("compacted a log").then_some(());
     eventually("a pass of compaction", has_pass).await;
     operator.ok("pub users newest --key same").await;
+}
+
+#[tokio::test]
+async fn recovered_cluster_has_groups_rules_and_compacted_topics() {
+    let mut old = ClusterPlan::of(1).start().await;
+    let (operator, client) = (Operator::new(), old.client().await);
+    operator.add_context("old", &old).await;
+    fill(&old, &operator, &client).await;
     let orders = contents(&client, "orders").await;
     let quotas = operator.ok("quota list").await;
     let revoked = operator.ok("cert revoke --list").await;

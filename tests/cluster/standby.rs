@@ -175,19 +175,9 @@ async fn failover_loses_only_what_follows_the_last_round() {
     }
 }
 
-/// `QUORATE_RELEASED_BIN` names an earlier release, whose client is then used on the standby.
-#[tokio::test]
-async fn planned_switch_and_failback_lose_nothing() {
-    let pair = Pair::start(1).await;
+/// Mirrors ten records, of which a group has handled four.
+async fn copy_with_rules(pair: &Pair) {
     let operator = &pair.operator;
-    let program =
-        std::env::var_os("QUORATE_RELEASED_BIN").map_or_else(quorate_tests::program, Into::into);
-    let client = async |line: &str| {
-        let mut command =
-            operator.command_of(program.clone(), &format!("{line} --context standby"));
-        let output = within(command.output()).await.unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-    };
     topic::create(&pair.source, 2).await;
     topic::publish(&pair.source, 0, 0..10, 0).await;
     pair.all_ok(&[
@@ -218,6 +208,22 @@ async fn planned_switch_and_failback_lose_nothing() {
         (&copy["copy_of"], &copy["read_only"]),
         (&id, &Value::Bool(true))
     );
+}
+
+/// `QUORATE_RELEASED_BIN` names an earlier release, whose client is then used on the standby.
+#[tokio::test]
+async fn planned_switch_and_failback_lose_nothing() {
+    let pair = Pair::start(1).await;
+    let operator = &pair.operator;
+    let program =
+        std::env::var_os("QUORATE_RELEASED_BIN").map_or_else(quorate_tests::program, Into::into);
+    let client = async |line: &str| {
+        let mut command =
+            operator.command_of(program.clone(), &format!("{line} --context standby"));
+        let output = within(command.output()).await.unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    copy_with_rules(&pair).await;
     assert!(
         client("sub orders --from earliest --count 1")
             .await
@@ -254,6 +260,11 @@ async fn planned_switch_and_failback_lose_nothing() {
     let again = topic::publish(&pair.target, 0, 9..10, 0).await;
     assert!(again[0].duplicate);
 
+    fail_back(&pair).await;
+}
+
+async fn fail_back(pair: &Pair) {
+    let operator = &pair.operator;
     let back = "mirror --from standby --to prod --once";
     operator
         .expect(back, 3, &["orders exists in the standby"])

@@ -29,7 +29,7 @@ impl MirroredTopic {
     /// Whether this knowledge is about the copy with this id.
     pub(super) fn is_of(&self, copy: TopicId) -> bool {
         let open = self.open.as_ref().map(|open| open.writer.id());
-        open.or(self.stopped.as_ref().map(|(id, _)| *id)) == Some(copy)
+        open.or_else(|| self.stopped.as_ref().map(|(id, _)| *id)) == Some(copy)
     }
 
     /// Creates or changes the copy, which is `present`, and writes the records that it lacks. Afterwards, `topic` says what it holds.
@@ -110,7 +110,7 @@ impl OpenCopy {
             // Whatever the copy lacks was appended after its last record.
             let appended_us = held
                 .last
-                .map_or(u64::from(held.end.get() > 0), |last| last.appended_us);
+                .map_or_else(|| u64::from(held.end.get() > 0), |last| last.appended_us);
             let unchanged = before.next().filter(|before| before.end == held.end);
             held.read_us = unchanged.map_or(appended_us, |before| before.read_us);
             if wanted.incomplete.is_none() && wanted.end < held.end {

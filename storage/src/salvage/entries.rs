@@ -116,7 +116,8 @@ impl<'a> SalvagedEntries<'a> {
             path,
             window,
             cursor: LogCursor::start(&header.unwrap_or(unknown), HybridTime::default()),
-            durable: (later.first()).map_or(self.durable.max(marked), |(next, _)| next.prev()),
+            durable: (later.first())
+                .map_or_else(|| self.durable.max(marked), |(next, _)| next.prev()),
             successor,
             lacks_chain: header.is_none(),
         })

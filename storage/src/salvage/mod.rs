@@ -151,7 +151,7 @@ impl SalvagedDir {
         for number in numbers {
             let dir = root.join(number.to_string());
             let identity = log_identity(&storage, &dir).ok().flatten();
-            let tag = tag.or(identity.map(|identity| identity.tag));
+            let tag = tag.or_else(|| identity.map(|identity| identity.tag));
             match SalvagedLog::open(&*storage, &dir, JOURNAL_GROUP, tag.unwrap_or_default()) {
                 Ok(log) => self.read_generation(&log, &dir),
                 Err(error) => self.note_journal(format!("cannot read {}: {error}", dir.display())),
