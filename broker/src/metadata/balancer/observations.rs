@@ -74,6 +74,8 @@ impl SmoothedRate {
 pub(super) struct PartitionTraffic {
     pub(super) written: SmoothedRate,
     pub(super) delivered: SmoothedRate,
+    /// What is written and what is copied to new replicas, over the last few rounds only.
+    pub(super) appending: SmoothedRate,
     pub(super) copying: SmoothedRate,
     pub(super) copied: u64,
     reported: Duration,
@@ -174,6 +176,9 @@ impl Observations {
                 traffic
                     .copying
                     .record(*id, now, led.copied, 2 * times.round);
+                traffic
+                    .appending
+                    .record(*id, now, led.written, 2 * times.round);
                 (traffic.copied, traffic.reported) = (led.copied, now);
             }
         }

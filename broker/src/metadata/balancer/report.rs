@@ -160,7 +160,7 @@ impl ClusterSurvey<'_> {
         let traffic = self.seen.traffic.get(&group).copied().unwrap_or_default();
         let bytes = input.bytes.saturating_mul(input.arriving.len() as u64);
         let bytes_left = bytes.saturating_sub(traffic.copied);
-        let gain = traffic.copying.per_second - input.written;
+        let gain = traffic.copying.per_second - traffic.appending.per_second;
         let brokers = [input.leaving.as_slice(), &input.arriving];
         MoveProgress {
             step: self.step(
