@@ -7,7 +7,8 @@ use quorate::{
     Start,
 };
 use quorate_tests::{
-    Brokers, ClusterPlan, Follower, History, Load, Plan, eventually, read_all, within,
+    Brokers, ClusterPlan, Follower, History, Load, Plan, SyncFault, could_not_run, eventually,
+    read_all, within,
 };
 use tokio::task::JoinSet;
 
@@ -217,4 +218,56 @@ async fn follower_has_what_was_acknowledged_before_a_read() {
         within(latest.next()).await.unwrap().unwrap().offset.get(),
         21
     );
+}
+
+/// The followers' disks suffice for a commit, so a follower can deliver a record that the leader's disk lacks.
+#[tokio::test]
+async fn leader_takes_an_ack_for_what_only_followers_have_flushed() {
+    let name = "leader_takes_an_ack_for_what_only_followers_have_flushed";
+    let mut plan = ClusterPlan::of(3);
+    (1..)
+        .zip(ZONES)
+        .for_each(|(id, zone)| plan.set(id, "node.zone", zone));
+    let fault = match SyncFault::prepare(plan.dir()) {
+        Ok(fault) => fault,
+        Err(why) => return could_not_run(name, &why),
+    };
+    let brokers = fault.install_on(plan, 1).start().await;
+    let client = client_in_zone_of(&brokers, 2).await;
+    topic::create(&client, 1).await;
+    wait_until_safe(&client).await;
+    within(
+        client
+            .admin()
+            .transfer("orders", PartitionId::new(0), BrokerId::new(1)),
+    )
+    .await
+    .unwrap();
+    eventually("broker 1 leads", async || {
+        (brokers.leader(&client, "orders", 0).await == 1).then_some(())
+    })
+    .await;
+    wait_until_safe(&client).await;
+    let mut group = within(client.group("workers").topics(["orders"]))
+        .await
+        .unwrap();
+    let mut exchange = async || {
+        within(client.publish("orders", "job")).await.unwrap();
+        within(group.next()).await.unwrap().unwrap()
+    };
+    within(exchange().await.ack_wait()).await.unwrap();
+    fault.hold();
+    let acked = exchange().await.ack_wait();
+    // The ack reaches the leader while further records go round.
+    let held = async {
+        for offset in 2..7 {
+            let record = exchange().await;
+            assert_eq!(record.offset.get(), offset, "no record comes again");
+            record.ack();
+        }
+        fault.deactivate();
+    };
+    let (acked, ()) = tokio::join!(within(acked), held);
+    acked.unwrap();
+    assert!(!brokers.stderr(1).contains("refused an answer"));
 }

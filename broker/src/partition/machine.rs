@@ -346,6 +346,11 @@ impl StateMachine for PartitionMachine {
     /// Only leaders answer clients.
     const FOLLOWERS_APPLY_AT_ONCE: bool = false;
 
+    fn committed_elsewhere(&mut self, end: Offset) {
+        let known = &self.progress.committed_elsewhere;
+        known.store(end.get(), Ordering::Relaxed);
+    }
+
     fn followers_have_readers(&self) -> bool {
         self.progress.followers_have_readers.load(Ordering::Relaxed)
     }

@@ -93,6 +93,8 @@ pub(crate) struct Progress {
     pub(crate) ids: Arc<SharedIds>,
     /// Whether other replicas serve subscribers.
     pub(crate) followers_have_readers: AtomicBool,
+    /// The end of the committed records when they were last ahead of the local disk.
+    pub(crate) committed_elsewhere: AtomicU64,
     /// Bytes of the batches that were applied, and of those that were read, since the replica was opened.
     written: AtomicU64,
     delivered: AtomicU64,
@@ -123,6 +125,7 @@ impl Progress {
             damage: OnceLock::new(),
             ids: Arc::default(),
             followers_have_readers: AtomicBool::new(false),
+            committed_elsewhere: AtomicU64::new(0),
             written: AtomicU64::new(0),
             delivered: AtomicU64::new(0),
             high_watermark: watch::Sender::new(Offset::ZERO),

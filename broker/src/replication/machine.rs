@@ -60,6 +60,9 @@ pub trait StateMachine: Send + 'static {
     /// Reports the commit index, the end of what readers may see, and the start of the log.
     fn committed(&mut self, commit: LogIndex, high_watermark: Offset, log_start: Offset);
 
+    /// Reports the end of the committed records while that is beyond the local disk. Other replicas may serve them already.
+    fn committed_elsewhere(&mut self, _end: Offset) {}
+
     /// Reports the replica's role. `ready`: it leads and has applied the first entry of its term.
     fn role_changed(&mut self, role: RaftRole, term: Term, ready: bool, leader: Option<ReplicaId>);
 

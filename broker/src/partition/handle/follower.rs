@@ -57,6 +57,17 @@ impl Partition {
         resolved.await.map_err(|error| self.report_damage(error))
     }
 
+    /// On the leader: the end of what any replica may have delivered. Two followers can commit records that its own disk lacks.
+    pub(crate) fn deliverable_end(&self) -> Offset {
+        let progress = &self.shared.progress;
+        let (_, high_watermark) = progress.range();
+        let elsewhere = Offset::new(progress.committed_elsewhere.load(Ordering::Relaxed));
+        match self.followers_may_serve() {
+            true => high_watermark.max(elsewhere),
+            false => high_watermark,
+        }
+    }
+
     /// Whether this replica, while it leads, tells its followers of each commit without waiting for the next heartbeat.
     pub(crate) fn send_commits_at_once(&self, at_once: bool) {
         self.shared

@@ -59,6 +59,11 @@ impl<M: StateMachine> Replica<M> {
         if progress != self.published {
             self.published = progress;
             self.machine.committed(progress.0, progress.1, progress.2);
+            if committed > self.persisted_index()
+                && let Some(end) = self.raw.store().tail().end_offset_of(committed)
+            {
+                self.machine.committed_elsewhere(end);
+            }
         }
         self.tickets.settle_committed(committed);
         self.applying.send_replies();

@@ -362,10 +362,13 @@ impl Dispatcher {
             Input::Count(answer) => self.counting.push((now + COUNT_TIME_MAX, answer)),
             Input::Settle(stream, settle) => {
                 let partitions = &self.groups.shared.parts.partitions;
+                // The owner of a partition may read it from a follower; a work queue is served by the leader.
+                let is_queue = self.group.settings.order != GroupOrder::Partition;
                 let high_watermark = |(topic, partition): PartitionKey| {
                     let partition = partitions.get(topic, partition);
-                    partition.map_or(Offset::ZERO, |partition| {
-                        *partition.high_watermark().borrow()
+                    partition.map_or(Offset::ZERO, |partition| match is_queue {
+                        true => *partition.high_watermark().borrow(),
+                        false => partition.deliverable_end(),
                     })
                 };
                 self.strategy.settle(now, stream, &settle, &high_watermark);
