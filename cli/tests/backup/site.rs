@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate::{Client, End, Headers, HybridTime, Message, MessageId, Start};
 use quorate_tests::{Brokers, ClusterPlan, within};
 use serde_json::Value;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, Lines};
+use tokio::io::{AsyncBufRead, Lines};
 use tokio::process::Command;
 
 /// The size of a test: short for CI, or in full.

@@ -14,7 +14,7 @@ use quorate_protocol::{
     PeerStatus, Text,
 };
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -100,9 +100,10 @@ impl ReportHistory {
 impl StatusReporter {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut leaderships = self.leaders.registry().leadership_changes();
-        let mut due = Instant::now() + INTERVAL;
+        let mut due = self.clock.monotonic() + INTERVAL;
         loop {
-            let next = timeout_at(due, leaderships.changed());
+            let left = due.saturating_sub(self.clock.monotonic());
+            let next = timeout(left, leaderships.changed());
             let Some(woken) = stop.run_until_cancelled(next).await else {
                 return;
             };
@@ -116,9 +117,9 @@ impl StatusReporter {
                 changed.append(&mut self.take_changes());
                 self.report_changes(changed).await;
             }
-            if Instant::now() >= due {
+            if woken.is_err() || self.clock.monotonic() >= due {
                 self.report(true).await;
-                due = Instant::now() + INTERVAL;
+                due = self.clock.monotonic() + INTERVAL;
             }
         }
     }

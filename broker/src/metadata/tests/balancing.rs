@@ -25,7 +25,9 @@ const fn id(raw: u16) -> BrokerId {
 impl Balanced {
     pub(super) fn new(upgraded: bool) -> Self {
         let mut state = State::default();
-        let mut apply = |command| drop(state.apply(command).unwrap());
+        let mut apply = |command| {
+            state.apply(command).unwrap();
+        };
         let seed = |raw| PeerSeed {
             id: id(raw),
             name: format!("broker-{raw}"),

@@ -3,7 +3,7 @@
 //! Applied state depends only on the applied entries, so that all replicas give the same answers. A leader
 //! keeps the entries that are appended but not applied separately, and may drop them at any time.
 
-mod filed;
+pub(crate) mod filed;
 mod fingerprint;
 mod id_map;
 mod limits;
@@ -17,8 +17,6 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use quorate_protocol::{HybridTime, LogIndex, MessageId, ProducerId, SpoolPosition};
 
-#[cfg(test)]
-pub(crate) use filed::FULL_DISK_IDS_MAX;
 pub(crate) use filed::{FiledIds, SharedIds, TABLE_IDS_DEFAULT};
 pub(crate) use fingerprint::BatchFingerprint;
 pub use limits::DEDUP_IDS_MAX;

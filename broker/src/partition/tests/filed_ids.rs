@@ -13,7 +13,7 @@ use quorate_storage::{
     Checkpoint, LogConfig, LogIdentity, OpenedLog, SimulatedStorage, Storage, create_log, open_log,
 };
 
-use crate::partition::dedup::FULL_DISK_IDS_MAX;
+use crate::partition::dedup::filed::FULL_DISK_IDS_MAX;
 use crate::partition::tests::pair::{Answer, Batch, Pair, machine, receipt, refusal, with_ids};
 use crate::partition::{Proposal, Reply};
 use crate::replication::StateMachine;

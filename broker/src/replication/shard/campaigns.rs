@@ -123,7 +123,7 @@ mod tests {
             admitted(0, &[(0, 0); CAMPAIGNS_MAX + 1]).len(),
             CAMPAIGNS_MAX
         );
-        assert_eq!(admitted(CAMPAIGNS_MAX, &[(0, 9)]), []);
+        assert!(admitted(CAMPAIGNS_MAX, &[(0, 9)]).is_empty());
     }
 
     #[test]
