@@ -56,7 +56,7 @@ impl Error {
                 "check that the store is reachable, permits the access and has space; the same command continues",
             ),
             Self::Damaged { .. } => Some(
-                "`quorate backup verify` names the last good point, and `quorate backup restore --point` restores it",
+                "`quorate backup verify` names the last good point, and `quorate backup restore --point` restores it; of several sources, leave the damaged one out",
             ),
             Self::Refused { help, .. } => Some(help),
         }

@@ -53,7 +53,7 @@ pub struct ListCopies {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyList {
     /// The copies, ordered by name.
-    pub copies: Bounded<ListedCopy, 4000>,
+    pub copies: Bounded<ListedCopy, 1000>,
     /// Whether there are more.
     pub more: bool,
 }

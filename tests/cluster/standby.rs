@@ -230,6 +230,8 @@ async fn planned_switch_and_failback_lose_nothing() {
             .contains(&topic::text(0))
     );
     assert!(client("pub orders early").await.contains("QRT-0411"));
+    let waiting = "sub orders --group billing --timeout 2s --context standby";
+    operator.expect(waiting, 0, &["is a read-only copy"]).await;
 
     operator
         .expect(
@@ -410,6 +412,11 @@ async fn mirror_names_what_it_cannot_copy_and_deletes_no_topic() {
     ])
     .await;
     pair.assert_equal("orders").await;
+    let wider = "topic set fine --partitions 2 --yes --context standby";
+    operator.expect(wider, 1, &["read-only copy"]).await;
+    let admin = pair.target.admin();
+    admin.alter_topic("fine").partitions(2).await.unwrap();
+    operator.expect(ONCE, 3, &["more partitions than"]).await;
 }
 
 #[tokio::test]

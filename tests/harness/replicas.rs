@@ -189,8 +189,10 @@ fn read(storage: &Arc<dyn Storage>, dir: PathBuf) -> Result<ReplicaLog, String> 
 
 /// A partition's state without the part that says which message ids this replica has in memory and which in files.
 fn common_part(state: &[u8]) -> &[u8] {
+    // The state of a promoted copy begins with version 7 and an offset.
+    let version_at = if state.starts_with(&[7, 0]) { 10 } else { 0 };
     match state.split_last_chunk() {
-        Some((rest, length)) if state.starts_with(&[6, 0]) => {
+        Some((rest, length)) if state.get(version_at..version_at + 2) == Some(&[6, 0]) => {
             let own = usize::try_from(u32::from_le_bytes(*length)).unwrap();
             rest.split_at(rest.len() - own).0
         }

@@ -50,7 +50,10 @@ pub(crate) fn inflict(
     let files = files(volume, dir);
     let named = |path: &&PathBuf| path.to_str().unwrap().contains(of);
     let candidates: Vec<_> = files.iter().filter(named).collect();
-    for _ in 0..ATTEMPTS.min(candidates.len()) {
+    if candidates.is_empty() {
+        return None;
+    }
+    for _ in 0..ATTEMPTS {
         let path = candidates[below(random, candidates.len())];
         let before = volume.contents(path)?;
         let durable = durable(path, &before, &files);

@@ -115,14 +115,19 @@ fn check_settings(change: &ChangeBalancing, topology: &Topology) -> Result<(), S
         ("settle", change.settle_ms),
     ];
     for (name, ms) in times {
-        if let Some(ms) = ms.filter(|ms| !TIMES_MS.contains(ms)) {
-            return Err(format!("{name} is {ms} ms: choose a time from 1s to 30d"));
+        if ms.is_some_and(|ms| !TIMES_MS.contains(&ms)) {
+            return Err(format!(
+                "{name} is out of range: choose a time from 1s to 30d"
+            ));
         }
     }
-    if let Some(rate) = change.rate.filter(|rate| (1..RATE_MIN).contains(rate)) {
-        return Err(format!(
-            "{rate} B/s is below the lowest rate, 1MiB: name a unit, as in rate=50MiB"
-        ));
+    if change
+        .rate
+        .is_some_and(|rate| (1..RATE_MIN).contains(&rate))
+    {
+        return Err(
+            "the lowest rate is 1MiB: name a unit, as in rate=50MiB, or use rate=none".to_owned(),
+        );
     }
     let is_known = |zone: &str| {
         !zone.is_empty()

@@ -13,6 +13,7 @@ use crate::failure::{Exit, Failure};
 use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
+use crate::output::copy_notes::noting_copies;
 use crate::output::quota_notes::noting_quotas;
 use crate::output::record_line::Details;
 use crate::output::{Output, encoding, record_line};
@@ -148,10 +149,10 @@ async fn subscribe(
                 Some(name) => {
                     let mut group = client.group(name).topics(&arguments.topics).await?;
                     output.note_inherited(&group);
+                    let printing = Box::pin(printer.print_group(&mut group));
+                    let printing = noting_copies(&client, output, &arguments.topics, printing);
                     let result = tokio::select! {
-                        result = noting_quotas(&client, output, printer.print_group(&mut group)) => {
-                            result.map(|()| false)
-                        }
+                        result = noting_quotas(&client, output, printing) => result.map(|()| false),
                         timed_out = &mut ending => Ok(timed_out),
                     };
                     group.close().await;

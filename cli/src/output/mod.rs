@@ -1,6 +1,7 @@
 //! All output of commands: results on standard output, everything else on standard error.
 
 pub(crate) mod check;
+pub(crate) mod copy_notes;
 pub(crate) mod encoding;
 pub(crate) mod quota_notes;
 pub(crate) mod record_line;

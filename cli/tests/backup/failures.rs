@@ -265,6 +265,7 @@ async fn wrong_arguments_are_refused_with_the_reason() {
         (2, "create DEST --every 1s", "--follow"),
         (2, "create DEST --keep 30", "with its unit"),
         (2, "create ftp://DEST", "s3://BUCKET/PREFIX"),
+        (2, "create s3:/bucket/prod", "s3://BUCKET/PREFIX"),
         (2, "restore DEST DEST --point 1", "one backup"),
         (1, "create DEST --topics oders", "no topic matches oders"),
         (1, "list DEST", "there is no backup"),

@@ -5,13 +5,14 @@ use serde_json::json;
 use crate::process::{Home, JsonProcess};
 
 /// Commands, and a part of their errors.
-const REFUSED: [(&str, &str); 8] = [
+const REFUSED: [(&str, &str); 9] = [
     ("balance set speed=1", "the settings are replicas"),
     ("balance set leaders=maybe", "on or off"),
     ("balance set rate=50", "lowest rate"),
     ("balance set settle=0", "from 1s to 30d"),
     ("balance set leader_zones=mars", "no broker is in the zone"),
     ("cordon 9", "not a member"),
+    ("move orders 0 1,2,9", "not a member"),
     ("move nothing 0 --cancel", "no topic nothing"),
     ("move orders 0 1 --unpin", "cannot be used with"),
 ];

@@ -27,6 +27,7 @@ fn faults_cause_no_loss() {
         "rounds",
         "duration_ms",
         "faults",
+        "balancer_rounds",
         "sent",
         "acked",
         "not_applied",

@@ -86,3 +86,11 @@ fn commands_show_and_respect_the_zones() {
     );
     assert_eq!(dev.end(Signal::INT), Some(0));
 }
+
+#[test]
+fn dev_refuses_zones_together_with_one_zone_for_all() {
+    let line = "dev --base-port 0 --zones 3 --set node.zone=x -- true";
+    let ran = Home::new().run(&line.split(' ').collect::<Vec<_>>());
+    assert_eq!(ran.code, 2, "{}", ran.stderr);
+    assert!(ran.stderr.contains("either --zones or"), "{}", ran.stderr);
+}

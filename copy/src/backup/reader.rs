@@ -146,3 +146,20 @@ pub(super) async fn read_file(
     };
     blocking(move || DataFile::decode(topic, number, bytes).map(Some)).await
 }
+
+#[cfg(test)]
+impl Backup {
+    /// A backup without points, whose directory need not exist.
+    pub(crate) fn empty(location: &str) -> Self {
+        Self {
+            store: Store::directory(location),
+            head: Head {
+                cluster: String::new(),
+                cluster_id: ClusterId::default(),
+                oldest_point: 1,
+                newest_point: 0,
+            },
+            head_damage: None,
+        }
+    }
+}

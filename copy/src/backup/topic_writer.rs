@@ -68,6 +68,16 @@ impl<'a> TopicWriter<'a> {
         }
         // Whether the files so far lack nothing, so that the next one can follow them.
         let mut whole = true;
+        if let Some(topic) = earlier.filter(|_| writer.inherited) {
+            let needed = topic.files.first..topic.files.next;
+            let mut listed = store.list(&topic_directory(id)).await?;
+            listed.retain(|number| needed.contains(number));
+            if (listed.len() as u64) < needed.end.saturating_sub(needed.start) {
+                tracing::warn!("copying the topic {} anew: a file is missing", topic.name);
+                this.begin_chain(needed.end);
+                whole = false;
+            }
+        }
         loop {
             let number = this.files.next;
             let file = match read_file(store, id, number).await {

@@ -18,6 +18,8 @@ pub struct BackupWriter {
     pub(super) oldest_stored: u64,
     pub(super) first_files: FirstFiles,
     previous: Option<Point>,
+    /// Whether `previous` was found in the store, where its files may have been lost since.
+    pub(super) inherited: bool,
     lock: WriteLock,
 }
 
@@ -34,6 +36,7 @@ impl BackupWriter {
                 oldest_stored,
                 first_files: FirstFiles::default(),
                 previous,
+                inherited: true,
                 lock,
             }),
             Err(error) => lock.release().await.and(Err(error)),
@@ -68,6 +71,7 @@ impl BackupWriter {
         self.first_files
             .lock()
             .retain(|id, _| point.topic(*id).is_some());
+        self.inherited = false;
         let point = self.previous.insert(point);
         write_head(&self.backup).await?;
         Ok(point)
@@ -109,6 +113,7 @@ async fn load(
     cluster_id: ClusterId,
 ) -> Result<(Backup, Option<Point>, u64)> {
     let Some(backup) = Backup::find(store.clone()).await? else {
+        store.check_unused().await?;
         let head = Head {
             cluster: cluster.to_owned(),
             cluster_id,

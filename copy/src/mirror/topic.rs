@@ -43,8 +43,14 @@ impl MirroredTopic {
         if let Some((_, reason)) = &self.stopped {
             return Err(cannot_continue(reason));
         }
-        if let Some(present) = present {
-            follow_settings(target, topic, &present.settings).await?;
+        match present {
+            Some(present) if present.partitions as usize > topic.partitions.len() => {
+                return Err(cannot_continue(
+                    "the copy has more partitions than its source, so keys would belong to other partitions",
+                ));
+            }
+            Some(present) => follow_settings(target, topic, &present.settings).await?,
+            None => target.check_replicas([&*topic]).await?,
         }
         // The copy of a weak topic may have lost records since the last round.
         let is_weak =

@@ -62,19 +62,8 @@ impl RestorePlan {
         }
         let is_planned = |name: &str| self.topics.iter().any(|topic| topic.name == name);
         self.has_other_topics = !existing.iter().all(|topic| is_planned(&topic.name));
-        let brokers = target.client().admin().cluster().await?.brokers.len();
-        let too_wide = |topic: &&PlannedTopic| target.replicas_of(&topic.point) as usize > brokers;
-        match self.topics.iter().find(too_wide) {
-            None => Ok(()),
-            Some(topic) => Err(Error::refused(
-                format!(
-                    "the topic {} is to have {} replicas, more than the cluster has brokers",
-                    topic.name,
-                    target.replicas_of(&topic.point)
-                ),
-                format!("add brokers, or restore with --replicas {brokers}"),
-            )),
-        }
+        let topics = self.topics.iter().map(|topic| &topic.point);
+        target.check_replicas(topics).await
     }
 
     /// Whether [`Self::write`] replaces the access rules and quotas of the target.

@@ -98,6 +98,9 @@ impl RestorePlan {
                 &mut lacks,
             )?);
         }
+        if let [newest, _, ..] = sources.as_slice() {
+            warn_of_deleted(&topics, newest);
+        }
         check_choice(&mut topics, options)?;
         let points = || {
             sources
@@ -171,8 +174,11 @@ impl PlannedTopic {
             let best = held.min_by_key(|(_, partition)| Reverse((partition.term, partition.end)));
             let place = format!("{}/{number}", point.name);
             match best {
-                Some((_, partition)) => {
-                    lacks.extend(partition.lack().map(|lack| format!("{place} is {lack}")))
+                Some((index, partition)) => {
+                    let lack = partition
+                        .lack()
+                        .or_else(|| lack_of_newer(&offers, index, number));
+                    lacks.extend(lack.map(|lack| format!("{place} is {lack}")));
                 }
                 None if allow_empty => {
                     lacks.push(format!("{place} is in no backup, and is restored empty"))
@@ -206,6 +212,23 @@ impl PlannedTopic {
     }
 }
 
+/// What a source that is newer than the `chosen` one lacks of a partition. Its later records may then be in no source.
+fn lack_of_newer(offers: &[Offer], chosen: usize, number: usize) -> Option<String> {
+    let time_us = offers.get(chosen)?.time_us;
+    let mut newer = offers.iter().filter(|offer| offer.time_us > time_us);
+    newer.find_map(|offer| {
+        let partition = offer.base.partitions.get(number)?;
+        let why = partition
+            .incomplete
+            .as_ref()
+            .filter(|_| !partition.absent)?;
+        let location = offer.backup.location();
+        Some(format!(
+            "from an older source, and incomplete in {location}: {why}"
+        ))
+    })
+}
+
 fn check_same_cluster(backups: &[Backup]) -> Result<()> {
     let mut known = backups
         .iter()
@@ -222,6 +245,21 @@ fn check_same_cluster(backups: &[Backup]) -> Result<()> {
     }
 }
 
+/// A source may hold only some topics, so one that the newest source lacks is restored nevertheless.
+fn warn_of_deleted(topics: &[PlannedTopic], newest: &ChosenPoints) {
+    let location = newest.backup.location();
+    let is_there = |offer: &Offer| offer.backup.location() == location;
+    for topic in topics
+        .iter()
+        .filter(|topic| !topic.offers.iter().any(is_there))
+    {
+        tracing::warn!(
+            "the newest source, {location}, has no topic {}: it may have been deleted, and comes from an older source",
+            topic.name
+        );
+    }
+}
+
 /// Refuses a pattern without a topic, and applies the new name.
 fn check_choice(topics: &mut [PlannedTopic], options: &RestoreOptions) -> Result<()> {
     let help = "`quorate backup list --topics NAME` shows the points that have a topic; choose one with --point or --until";
@@ -230,10 +268,13 @@ fn check_choice(topics: &mut [PlannedTopic], options: &RestoreOptions) -> Result
             .iter()
             .any(|topic| matches_pattern(pattern, &topic.name))
         {
-            return Err(Error::refused(
-                format!("the chosen point has no topic {pattern}"),
-                help,
-            ));
+            let message = match options.time {
+                RestoreTime::Until(_) => {
+                    format!("the backup has no topic {pattern} from before that time")
+                }
+                _ => format!("the chosen point has no topic {pattern}"),
+            };
+            return Err(Error::refused(message, help));
         }
     }
     if topics.is_empty() && matches!(options.time, RestoreTime::Until(_)) {
@@ -256,5 +297,47 @@ fn check_choice(topics: &mut [PlannedTopic], options: &RestoreOptions) -> Result
             format!("--as renames one topic, and {} are chosen", all.len()),
             "name one topic with --topics",
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::{Offset, TopicSettings};
+
+    use super::*;
+    use crate::point::Files;
+
+    fn offer(location: &str, time_us: u64, end: u64, incomplete: Option<&str>) -> Offer {
+        let partition = PartitionPoint {
+            end: Offset::new(end),
+            incomplete: incomplete.map(str::to_owned),
+            ..PartitionPoint::default()
+        };
+        Offer {
+            backup: Backup::empty(location),
+            base: TopicPoint {
+                name: "orders".to_owned(),
+                id: TopicId::new(1),
+                replicas: 1,
+                settings: TopicSettings::default(),
+                partitions: vec![partition],
+                files: Files::default(),
+            },
+            time_us,
+            extension: None,
+            lacks: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn damage_of_a_newer_source_is_named_although_an_older_one_is_taken() {
+        for (damaged_us, named) in [(3, 1), (1, 0)] {
+            let damaged = offer("rescue", damaged_us, 42, Some("damaged"));
+            let offers = vec![damaged, offer("backup", 2, 47, None)];
+            let mut lacks = Vec::new();
+            let topic = PlannedTopic::merge(offers, false, &mut lacks).unwrap();
+            assert_eq!(topic.unwrap().origin(0), Some(("backup", 2)));
+            assert_eq!(lacks.len(), named, "{lacks:?}");
+        }
     }
 }

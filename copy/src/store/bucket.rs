@@ -12,7 +12,7 @@ use object_store::{
 };
 
 use crate::error::{Error, Result};
-use crate::store::{S3Options, check_size, include};
+use crate::store::{S3Options, check_size, number_of};
 
 /// How long one request may take: a file of 8 MiB at 70 KiB/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -124,14 +124,14 @@ impl Bucket {
         }
     }
 
-    pub(super) async fn numbers(&self, directory: &str) -> Result<Option<(u64, u64)>> {
-        let mut range = None;
+    pub(super) async fn list(&self, directory: &str) -> Result<Vec<u64>> {
+        let mut numbers = Vec::new();
         let mut files = self.client.list(Some(&self.path(directory)));
         while let Some(file) = files.next().await {
             let file = file.map_err(|error| self.failed("list", directory, &error))?;
-            include(&mut range, file.location.filename().unwrap_or_default());
+            numbers.extend(file.location.filename().and_then(number_of));
         }
-        Ok(range)
+        Ok(numbers)
     }
 
     fn path(&self, name: &str) -> Path {

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::error::{Error, Result};
-use crate::store::{check_size, include};
+use crate::store::lock::LEASE;
+use crate::store::{check_size, number_of};
 use crate::task::blocking;
 
 #[derive(Clone, Debug)]
@@ -62,16 +63,33 @@ impl Directory {
         .await
     }
 
-    pub(super) async fn numbers(&self, directory: &str) -> Result<Option<(u64, u64)>> {
+    pub(super) async fn list(&self, directory: &str) -> Result<Vec<u64>> {
         let path = self.0.join(directory);
         blocking(move || {
-            let mut range = None;
+            let mut numbers = Vec::new();
             let entries = if_exists(fs::read_dir(&path)).map_err(failed("list", &path))?;
             for entry in entries.into_iter().flatten() {
                 let name = entry.map_err(failed("list", &path))?.file_name();
-                include(&mut range, &name.to_string_lossy());
+                numbers.extend(number_of(&name.to_string_lossy()));
             }
-            Ok(range)
+            Ok(numbers)
+        })
+        .await
+    }
+
+    /// An entry that neither the file system nor a writer without a first file has created.
+    pub(super) async fn foreign_entry(&self) -> Result<Option<String>> {
+        let path = self.0.clone();
+        blocking(move || {
+            for entry in fs::read_dir(&path).map_err(failed("list", &path))? {
+                let name = entry.map_err(failed("list", &path))?.file_name();
+                let name = name.to_string_lossy().into_owned();
+                let is_own = name == LEASE || name.ends_with(".partial");
+                if !is_own && name != "lost+found" && !name.starts_with('.') {
+                    return Ok(Some(name));
+                }
+            }
+            Ok(None)
         })
         .await
     }

@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::store::{Backend, Store};
 use crate::task::Task;
 
-const LEASE: &str = "writer";
+pub(super) const LEASE: &str = "writer";
 const RENEWAL: Duration = Duration::from_secs(4);
 const EXPIRY: Duration = Duration::from_secs(12);
 const POLL: Duration = Duration::from_millis(500);

@@ -72,6 +72,10 @@ impl Store {
         let help = "name a directory, or s3://BUCKET/PREFIX";
         match location.split_once("://") {
             None if location.is_empty() => Err(Error::refused("the location is empty", help)),
+            None if location.starts_with("s3:") => Err(Error::refused(
+                format!("{location} lacks the two slashes after s3:"),
+                help,
+            )),
             None => Ok(Self::directory(location)),
             Some(("s3", path)) => Ok(Self {
                 backend: Self::bucket(path, s3)?,
@@ -144,17 +148,38 @@ impl Store {
 
     /// The lowest and the highest number among the files of a directory.
     pub(crate) async fn numbers(&self, directory: &str) -> Result<Option<(u64, u64)>> {
-        on_backend!(self.numbers(directory))
+        let numbers = self.list(directory).await?;
+        Ok((numbers.iter().copied().min()).zip(numbers.iter().copied().max()))
+    }
+
+    /// The numbers of the files of a directory, in any order.
+    pub(crate) async fn list(&self, directory: &str) -> Result<Vec<u64>> {
+        on_backend!(self.list(directory))
+    }
+
+    /// Refuses a directory that is used for something else.
+    pub(crate) async fn check_unused(&self) -> Result<()> {
+        let found = match &self.backend {
+            Backend::Directory(directory) => directory.foreign_entry().await?,
+            #[cfg(feature = "s3")]
+            Backend::Bucket(_) => None,
+        };
+        found.map_or(Ok(()), |name| {
+            Err(Error::refused(
+                format!(
+                    "{} is no backup, and already contains {name}",
+                    self.location
+                ),
+                "name a new or empty directory",
+            ))
+        })
     }
 }
 
-/// Widens `range` to include the number in `file_name`, if it has one.
-fn include(range: &mut Option<(u64, u64)>, file_name: &str) {
+/// The number in the name of a data file or of a point.
+fn number_of(file_name: &str) -> Option<u64> {
     let digits = file_name.strip_suffix(".json").unwrap_or(file_name);
-    if let (12, Ok(number)) = (digits.len(), digits.parse::<u64>()) {
-        let (low, high) = range.unwrap_or((number, number));
-        *range = Some((low.min(number), high.max(number)));
-    }
+    digits.parse().ok().filter(|_| digits.len() == 12)
 }
 
 fn check_size(name: &str, bytes: u64) -> Result<()> {

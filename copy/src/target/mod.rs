@@ -9,7 +9,7 @@ use quorate::copy::{GroupDefinition, TopicDefinition};
 use quorate_protocol::{Offset, TopicId};
 
 use crate::clock;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::point::{AccessPoint, GroupPoint, RulePoint, TopicPoint};
 pub use topic::TargetTopic;
 
@@ -41,6 +41,26 @@ impl TargetCluster {
     #[must_use]
     pub fn replicas_of(&self, topic: &TopicPoint) -> u32 {
         self.replicas.map_or(topic.replicas, NonZeroU32::get)
+    }
+
+    /// Refuses topics whose copies would have more replicas than the cluster has brokers.
+    pub(crate) async fn check_replicas(
+        &self,
+        topics: impl IntoIterator<Item = &TopicPoint>,
+    ) -> Result<()> {
+        let brokers = self.client.admin().cluster().await?.brokers.len();
+        let too_wide = |topic: &&TopicPoint| self.replicas_of(topic) as usize > brokers;
+        match topics.into_iter().find(too_wide) {
+            None => Ok(()),
+            Some(topic) => Err(Error::refused(
+                format!(
+                    "the topic {} is to have {} replicas, more than the cluster has brokers",
+                    topic.name,
+                    self.replicas_of(topic)
+                ),
+                format!("add brokers, or use --replicas {brokers}"),
+            )),
+        }
     }
 
     /// The client that writes.

@@ -35,6 +35,31 @@ async fn damaged_file_of_an_interrupted_round_is_not_used() {
 }
 
 #[tokio::test]
+async fn topic_with_a_missing_file_is_copied_anew_by_the_next_writer() {
+    for missing in 0..3 {
+        let dir = tempfile::tempdir().unwrap();
+        add(&mut writer(dir.path()).await, &[(0, 1), (0, 2), (0, 3)]).await;
+        std::fs::remove_file(data_file(dir.path(), missing)).unwrap();
+        let mut writer = writer(dir.path()).await;
+        add(&mut writer, &[(0, 4), (0, 5)]).await;
+        assert_eq!(writer.previous().unwrap().topics[0].files.first, 3);
+        writer.expire(5).await.unwrap();
+        assert_eq!(verify(dir.path()).await.unwrap().damaged, 0);
+    }
+}
+
+#[tokio::test]
+async fn directory_with_other_files_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("lost+found")).unwrap();
+    std::fs::write(dir.path().join("ca.key"), "secret").unwrap();
+    let opened = BackupWriter::open(Store::directory(dir.path()), "prod", CLUSTER).await;
+    assert!(opened.unwrap_err().to_string().contains("contains ca.key"));
+    std::fs::remove_file(dir.path().join("ca.key")).unwrap();
+    add(&mut writer(dir.path()).await, &[(0, 1)]).await;
+}
+
+#[tokio::test]
 async fn batches_beyond_the_size_of_a_file_go_to_the_next() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = writer(dir.path()).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_protocol as wire;
 use quorate_protocol::{Bounded, BrokerId, ChangeBalancing, PartitionId, ShowBalance, Text, rpc};
 
-use crate::admin::{Admin, LostAnswer, Repeat};
+use crate::admin::{Admin, LostAnswer, Repeat, if_unknown};
 use crate::error::{Error, Result};
 
 /// The settings of the balancer.
@@ -37,7 +37,7 @@ pub struct BalanceSettings {
 pub struct BalanceReport {
     /// The settings.
     pub settings: BalanceSettings,
-    /// Nothing moves, every replica is in sync, and the settings allow no further step.
+    /// Nothing moves, every replica is in sync, and the settings and pins allow no further step, not even a blocked one.
     pub balanced: bool,
     /// The load of each broker.
     pub brokers: Vec<BrokerBalance>,
@@ -162,7 +162,8 @@ impl Admin {
     pub async fn balance(&self) -> Result<BalanceReport> {
         let report = self
             .ask(rpc::SHOW_BALANCE, &ShowBalance { dry_run: false })
-            .await?;
+            .await
+            .map_err(if_too_old)?;
         Ok(BalanceReport::from(&report))
     }
 
@@ -175,7 +176,8 @@ impl Admin {
     pub async fn balance_dry_run(&self) -> Result<BalanceReport> {
         let report = self
             .ask(rpc::SHOW_BALANCE, &ShowBalance { dry_run: true })
-            .await?;
+            .await
+            .map_err(if_too_old)?;
         Ok(BalanceReport::from(&report))
     }
 
@@ -269,8 +271,12 @@ impl SetBalancing {
             Repeat::Allowed,
             &lost_answer,
         );
-        Ok(BalanceSettings::from(&changing.await?))
+        Ok(BalanceSettings::from(&changing.await.map_err(if_too_old)?))
     }
+}
+
+fn if_too_old(error: Error) -> Error {
+    if_unknown(error, "balancer")
 }
 
 impl IntoFuture for SetBalancing {

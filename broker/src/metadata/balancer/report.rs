@@ -52,7 +52,7 @@ impl ClusterSurvey<'_> {
             .filter(|(one, _)| self.queued.contains(&one.group));
         BalanceReport {
             settings: self.settings().clone(),
-            balanced: moves_total == 0 && next.steps.is_empty() && self.held_back() == 0,
+            balanced: moves_total == 0 && self.is_at_rest(&next),
             brokers: Bounded::clipped(self.broker_loads()),
             moves: Bounded::clipped(
                 running
@@ -69,6 +69,15 @@ impl ClusterSurvey<'_> {
             pinned_total: count(self.topology.balancing.pinned.len()),
             blocked: Bounded::clipped(self.blocked(&next).iter().map(|text| Text::clipped(text))),
         }
+    }
+
+    /// Whether no step is due, not even one that is blocked. A pin is a decision of the operator, like a setting.
+    fn is_at_rest(&self, next: &RoundPlan) -> bool {
+        let mut obstructions = next.obstructions.keys();
+        next.steps.is_empty()
+            && obstructions.all(|one| *one == Obstruction::PinnedInZone)
+            && !(self.input.zones_incomplete && self.enabled().replicas)
+            && self.held_back() == 0
     }
 
     /// The partitions that do not move, and have a replica that is not in sync.
@@ -330,6 +339,9 @@ impl ClusterSurvey<'_> {
             ),
             Obstruction::NoZone => format!(
                 "{partitions} with too many replicas in one zone: the brokers of the other zones are down, cordoned or full"
+            ),
+            Obstruction::PinnedInZone => format!(
+                "{partitions} with too many replicas in one zone, and pinned: run `quorate cluster move TOPIC PARTITION --unpin`"
             ),
             Obstruction::DiskFull(at) => format!(
                 "the disk of broker {} is nearly full, and no other broker can take its replicas: add a broker, enlarge \

@@ -196,9 +196,13 @@ fn check_move(
     to: &[BrokerId],
     up: &BTreeSet<BrokerId>,
 ) -> Result<(), MetadataError> {
-    if let Some(down) = to.iter().find(|broker| !up.contains(broker)) {
+    if let Some(absent) = to.iter().find(|broker| !up.contains(broker)) {
+        let state = match topology.brokers.contains_key(absent) {
+            true => "down",
+            false => "not a member of the cluster",
+        };
         return Err(refused(format!(
-            "broker {down} is down, so it cannot take a replica"
+            "broker {absent} is {state}, so it cannot take a replica"
         )));
     }
     let Some(assignment) = topology.assignment(partition) else {

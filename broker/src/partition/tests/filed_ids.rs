@@ -164,7 +164,7 @@ fn replica_waits_for_the_disk_with_four_tables_in_memory() {
 
 #[test]
 fn full_disk_costs_no_id_until_the_memory_is_full_too() {
-    const BATCH_IDS: usize = 8_192;
+    const BATCH_IDS: usize = 2_048;
     let mut leader = FilingLeader::new(TopicSettings::default());
     leader.publish(&[0, 1, 2, 3]);
     leader.volume.limit_space(Some(0));
@@ -175,7 +175,7 @@ fn full_disk_costs_no_id_until_the_memory_is_full_too() {
         while !leader.is_ready_for(&batch) {
             assert!(leader.volume.run_one());
         }
-        leader.pair.publish(&batch);
+        assert!(!receipt(&leader.pair.publish(&batch)).duplicate);
         leader.pair.commit_all();
     };
     add(&mut leader, BATCH_IDS - 1);

@@ -66,10 +66,10 @@ pub(super) fn batch(producer: u64, epoch: u32, base: u64, count: u8) -> Batch {
 }
 
 pub(super) fn with_ids(base: u64, ids: &[u128]) -> Batch {
-    let count = u8::try_from(ids.len()).unwrap();
     Batch {
+        values: (0..=u8::MAX).cycle().take(ids.len()).collect(),
         ids: Some(ids.to_vec()),
-        ..batch(1, 0, base, count)
+        ..batch(1, 0, base, 0)
     }
 }
 

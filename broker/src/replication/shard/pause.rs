@@ -45,9 +45,11 @@ impl<M: StateMachine> Replica<M> {
             return None;
         }
         self.pace_followers();
-        // No follower waits for these entries, so the shard need not count the memory of idle replicas.
+        // The shard does not count the entries of idle replicas. It does count a page that was read for an absent follower.
         self.evict(0);
-        self.drop_pages();
+        if idle.absent.is_empty() {
+            self.drop_pages();
+        }
         Some(idle)
     }
 

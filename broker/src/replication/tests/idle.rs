@@ -48,7 +48,7 @@ fn leader_pauses_while_a_follower_is_down() {
     let (mut sim, leader) = idle_group();
     let down = VOTERS.into_iter().find(|id| *id != leader).unwrap();
     let term = sim.view(leader).term;
-    sim.crash(down);
+    sim.silent = Some(down);
     sim.propose(leader, 2, 50);
     let lost = || Input::Peer(PeerEvent::Lost(vec![(GROUP, replica(down))]));
     for round in 0..80 {
@@ -56,7 +56,7 @@ fn leader_pauses_while_a_follower_is_down() {
         sim.feed(leader, vec![lost()]);
         assert!(round < 50 || is_idle(&sim, leader), "round {round}");
     }
-    sim.restart(down);
+    sim.silent = None;
     for _ in 0..10 {
         sim.round();
     }

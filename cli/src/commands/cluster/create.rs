@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_certs::{Authority, InitRequest, IssueRequest, Role};
+use quorate_certs::{Authority, InitRequest, IssueRequest, LoadError, Role};
 use serde::Serialize;
 
 use crate::client::contexts::Contexts;
@@ -65,7 +65,10 @@ fn copy_authority(name: &str, from: &Path, to: &Path) -> Result<(), Failure> {
             "name a directory with peer-ca.pem, client-ca.pem and their keys; without --ca, every client needs a new certificate",
         )
     };
-    let old = Authority::load(from).map_err(|error| unusable(&error))?;
+    let old = Authority::load(from).map_err(|error| match error {
+        LoadError::Missing(file) => unusable(&format_args!("{} does not exist", file.display())),
+        other => unusable(&other),
+    })?;
     if old.cluster() != name {
         let cluster = old.cluster();
         let message = format!(

@@ -68,6 +68,12 @@ pub(crate) fn run(arguments: Arguments, invocation: &Invocation) -> Result<Exit,
         .or_else(|| invocation.target.context.clone());
     let context = named.unwrap_or_else(|| CONTEXT_DEFAULT.to_owned());
     contexts::check_name(&context)?;
+    let sets_zone = |(name, _): &(String, String)| name == "node.zone";
+    if arguments.zones.is_some_and(|zones| zones > 0) && invocation.overrides.iter().any(sets_zone)
+    {
+        let failure = Failure::usage("--set node.zone would put all brokers into one zone");
+        return Err(failure.with_help("use either --zones or --set node.zone"));
+    }
     runtime::run(develop(&arguments, &context, start, invocation))
 }
 

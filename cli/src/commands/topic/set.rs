@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::{AlteredTopic, Client};
+use quorate::{AlteredTopic, Client, ErrorCode};
 use quorate_json::AlteredView;
 
 use crate::client::settings::{PrivateKey, Settings, Target};
@@ -125,6 +125,9 @@ async fn alter(
     settings: &Settings,
 ) -> Result<AlteredTopic, Failure> {
     let work = async |client: &Client| {
+        if changes.iter().any(|(option, _)| *option == "partitions") {
+            refuse_read_only(client, name).await?;
+        }
         let mut request = client.admin().alter_topic(name);
         for (option, value) in changes {
             request = request.set(option, value);
@@ -135,6 +138,19 @@ async fn alter(
         Ok(request.await?)
     };
     settings.with_client(work).await
+}
+
+/// With more partitions than its source, a copy would have the records of a key in another partition than the key's own.
+async fn refuse_read_only(client: &Client, name: &str) -> Result<(), Failure> {
+    let copy = client.admin().copy_of(name).await?;
+    if copy.is_some_and(|copy| copy.read_only) {
+        let message = format!("{name} is a read-only copy, and has the partitions of its source");
+        let failure = Failure::new(ErrorCode::READ_ONLY_TOPIC, Exit::Failed, message);
+        return Err(
+            failure.with_help("add the partitions in the source, or promote the copy first")
+        );
+    }
+    Ok(())
 }
 
 fn show(altered: &AlteredTopic, what: &str, output: &Output) -> Result<Exit, Failure> {

@@ -23,6 +23,7 @@ use crate::input::values;
 use crate::invocation::Invocation;
 use crate::logging;
 use crate::output::Output;
+use crate::output::copy_notes::noting_copies;
 use crate::output::quota_notes::noting_quotas;
 use crate::process::runtime;
 use crate::process::signals::Stop;
@@ -135,6 +136,7 @@ async fn work(
     };
     let parallel = usize::from(arguments.parallel);
     let working = progress.follow(&mut group, parallel, &runner, &mut stop);
+    let working = noting_copies(&client, output, &arguments.topics, Box::pin(working));
     let exit = noting_quotas(&client, output, working).await;
     group.close().await;
     settings::disconnect(&client).await;

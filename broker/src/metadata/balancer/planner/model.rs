@@ -115,6 +115,8 @@ pub enum Obstruction {
     NoReplacement(usize),
     /// No broker in another zone can take a replica.
     NoZone,
+    /// A partition with too many replicas in one zone is pinned.
+    PinnedInZone,
     /// The disk of this broker is nearly full, and no other can take its replicas.
     DiskFull(usize),
 }

@@ -50,14 +50,19 @@ impl PlanningRound<'_> {
     /// Takes one replica out of each zone that has too many of a partition.
     pub(super) fn correct_zones(&mut self) {
         for number in 0..self.cluster.partitions.len() {
-            let Some(partition) = self.unchanged(number).filter(|one| one.is_free()) else {
+            let Some(partition) = self.unchanged(number).filter(|one| !one.moving) else {
                 continue;
             };
             let crowded = partition.replicas.iter().copied();
             let crowded = crowded.filter(|at| self.in_zone_of(partition, *at) > partition.per_zone);
             let count = |at: &usize| self.loads.get(*at).map_or(0.0, |[count, ..]| *count);
             let from = crowded.max_by(|one, other| count(one).total_cmp(&count(other)));
-            if let Some(from) = from
+            let Some(from) = from else {
+                continue;
+            };
+            if partition.pinned {
+                self.obstructed(Obstruction::PinnedInZone);
+            } else if partition.is_free()
                 && self.move_off(number, from, MoveReason::ZONES) == Search::NoTarget
             {
                 self.obstructed(Obstruction::NoZone);

@@ -258,6 +258,10 @@ fn zones_are_corrected_once_every_broker_has_one() {
     cluster.zones_incomplete = true;
     assert_eq!(moves(&plan(&cluster, ALL).steps), 0);
     cluster.zones_incomplete = false;
+    cluster.partitions[0].pinned = true;
+    let obstructions = plan(&cluster, ALL).obstructions;
+    assert_eq!(obstructions, [(Obstruction::PinnedInZone, 1)].into());
+    cluster.partitions[0].pinned = false;
     settle(&mut cluster);
     assert!(
         cluster
