@@ -10,7 +10,8 @@ use quorate_protocol::{
     TopicSettings,
 };
 use quorate_storage::{
-    Checkpoint, LogConfig, LogIdentity, OpenedLog, SimulatedStorage, Storage, create_log, open_log,
+    Checkpoint, LogConfig, LogIdentity, OpenedLog, ReservedStorage, SimulatedStorage, Storage,
+    create_log, open_log,
 };
 
 use crate::partition::dedup::filed::FULL_DISK_IDS_MAX;
@@ -56,7 +57,11 @@ struct FilingLeader {
 impl FilingLeader {
     fn new(settings: TopicSettings) -> Self {
         let volume = Arc::new(SimulatedStorage::queued());
-        let log = empty_log(&(Arc::clone(&volume) as _));
+        // As in a broker, small files can be written on a full disk.
+        let reserved =
+            ReservedStorage::new(Arc::clone(&volume) as _, "reserve".into(), Box::new(|| ()));
+        reserved.refill();
+        let log = empty_log(&(Arc::new(reserved) as _));
         let mut pair = Pair::new(settings);
         pair.machine = pair.machine.with_table_ids(TABLE_IDS);
         pair.machine.attach(&log.reader).unwrap();
@@ -189,7 +194,6 @@ fn full_disk_costs_no_id_until_the_memory_is_full_too() {
 
     add(&mut leader, 1);
     assert!(!leader.pair.machine.can_apply());
-    leader.volume.limit_space(Some(100));
     while leader.volume.run_one() {}
     let tables = leader.log.reader.ids().tables();
     assert_eq!(tables.count(), 0);
