@@ -46,26 +46,38 @@ impl Backup {
             None if listed.is_none() => return Ok(None),
             None => Err(Error::damaged(HEAD, "is missing")),
         };
-        let (oldest_point, newest_point) = listed.unwrap_or((1, 0));
-        let (mut head, head_damage) = match head {
-            Ok(head) => (head, None),
-            Err(damage @ Error::Damaged { .. }) => {
-                let head = Head {
-                    cluster: String::new(),
-                    cluster_id: ClusterId::default(),
-                    oldest_point,
-                    newest_point,
-                };
-                (head, Some(damage.to_string()))
+        let (oldest, newest) = listed.unwrap_or((1, 0));
+        match head {
+            Ok(mut head) => {
+                head.newest_point = head.newest_point.max(newest);
+                Ok(Some(Self {
+                    store,
+                    head,
+                    head_damage: None,
+                }))
             }
-            Err(error) => return Err(error),
+            Err(damage @ Error::Damaged { .. }) => Ok(Some(Self::without_head(
+                store,
+                oldest..=newest,
+                damage.to_string(),
+            ))),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// A backup of which only the numbers of its points are known.
+    pub(crate) fn without_head(store: Store, points: RangeInclusive<u64>, damage: String) -> Self {
+        let head = Head {
+            cluster: String::new(),
+            cluster_id: ClusterId::default(),
+            oldest_point: *points.start(),
+            newest_point: *points.end(),
         };
-        head.newest_point = head.newest_point.max(newest_point);
-        Ok(Some(Self {
+        Self {
             store,
             head,
-            head_damage,
-        }))
+            head_damage: Some(damage),
+        }
     }
 
     /// The path or URL, for messages.
@@ -145,21 +157,4 @@ pub(super) async fn read_file(
         return Ok(None);
     };
     blocking(move || DataFile::decode(topic, number, bytes).map(Some)).await
-}
-
-#[cfg(test)]
-impl Backup {
-    /// A backup without points, whose directory need not exist.
-    pub(crate) fn empty(location: &str) -> Self {
-        Self {
-            store: Store::directory(location),
-            head: Head {
-                cluster: String::new(),
-                cluster_id: ClusterId::default(),
-                oldest_point: 1,
-                newest_point: 0,
-            },
-            head_damage: None,
-        }
-    }
 }

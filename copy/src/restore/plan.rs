@@ -306,6 +306,7 @@ mod tests {
 
     use super::*;
     use crate::point::Files;
+    use crate::store::Store;
 
     fn offer(location: &str, time_us: u64, end: u64, incomplete: Option<&str>) -> Offer {
         let partition = PartitionPoint {
@@ -314,7 +315,7 @@ mod tests {
             ..PartitionPoint::default()
         };
         Offer {
-            backup: Backup::empty(location),
+            backup: Backup::without_head(Store::directory(location), 1..=1, String::new()),
             base: TopicPoint {
                 name: "orders".to_owned(),
                 id: TopicId::new(1),
@@ -330,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_of_a_newer_source_is_named_although_an_older_one_is_taken() {
+    fn damage_of_a_newer_source_is_named_if_an_older_is_taken() {
         for (damaged_us, named) in [(3, 1), (1, 0)] {
             let damaged = offer("rescue", damaged_us, 42, Some("damaged"));
             let offers = vec![damaged, offer("backup", 2, 47, None)];

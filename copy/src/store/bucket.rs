@@ -12,7 +12,8 @@ use object_store::{
 };
 
 use crate::error::{Error, Result};
-use crate::store::{S3Options, check_size, number_of};
+use crate::store::files::{check_size, number_of};
+use crate::store::s3_options::S3Options;
 
 /// How long one request may take: a file of 8 MiB at 70 KiB/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);

@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::error::{Error, Result};
-use crate::store::lock::LEASE;
-use crate::store::{check_size, number_of};
+use crate::store::files::{LEASE, check_size, number_of};
 use crate::task::blocking;
 
 #[derive(Clone, Debug)]

@@ -11,10 +11,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::clock;
 use crate::error::{Error, Result};
+use crate::store::files::LEASE;
 use crate::store::{Backend, Store};
 use crate::task::Task;
 
-pub(super) const LEASE: &str = "writer";
 const RENEWAL: Duration = Duration::from_secs(4);
 const EXPIRY: Duration = Duration::from_secs(12);
 const POLL: Duration = Duration::from_millis(500);

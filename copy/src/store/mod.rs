@@ -3,7 +3,9 @@
 #[cfg(feature = "s3")]
 mod bucket;
 mod directory;
+mod files;
 mod lock;
+mod s3_options;
 
 use std::path::PathBuf;
 
@@ -11,32 +13,9 @@ use bytes::Bytes;
 
 use crate::error::{Error, Result};
 use directory::Directory;
+use files::check_size;
 pub(crate) use lock::WriteLock;
-
-/// No file of a backup is larger, so a larger one is not read into memory.
-const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
-
-/// How to reach an S3-compatible store.
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct S3Options {
-    /// The URL of the server; `None` for Amazon S3.
-    pub endpoint: Option<String>,
-    /// The region of the bucket; `None` for `us-east-1`.
-    pub region: Option<String>,
-    /// The id of the access key, and its secret.
-    pub keys: Option<(String, String)>,
-    /// The token of temporary keys.
-    pub session_token: Option<String>,
-    /// Without keys, ask the instance metadata service for those of the machine's role.
-    pub instance_role: bool,
-}
-
-impl std::fmt::Debug for S3Options {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("S3Options").finish_non_exhaustive()
-    }
-}
+pub use s3_options::S3Options;
 
 /// The files of one backup.
 #[derive(Clone, Debug)]
@@ -173,21 +152,5 @@ impl Store {
                 "name a new or empty directory",
             ))
         })
-    }
-}
-
-/// The number in the name of a data file or of a point.
-fn number_of(file_name: &str) -> Option<u64> {
-    let digits = file_name.strip_suffix(".json").unwrap_or(file_name);
-    digits.parse().ok().filter(|_| digits.len() == 12)
-}
-
-fn check_size(name: &str, bytes: u64) -> Result<()> {
-    match bytes > FILE_BYTES_MAX {
-        true => Err(Error::damaged(
-            name,
-            format!("has {bytes} bytes, more than a file of a backup may have"),
-        )),
-        false => Ok(()),
     }
 }

@@ -1,0 +1,37 @@
+//! Names and sizes of files, which are the same in a directory and in a bucket.
+
+use crate::error::{Error, Result};
+
+/// The file with the lease of the writer.
+pub(super) const LEASE: &str = "writer";
+
+/// No file of a backup is larger, so a larger one is not read into memory.
+const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
+
+/// The number in the name of a data file or of a point.
+pub(super) fn number_of(file_name: &str) -> Option<u64> {
+    let digits = file_name.strip_suffix(".json").unwrap_or(file_name);
+    digits.parse().ok().filter(|_| digits.len() == 12)
+}
+
+pub(super) fn check_size(name: &str, bytes: u64) -> Result<()> {
+    match bytes > FILE_BYTES_MAX {
+        true => Err(Error::damaged(
+            name,
+            format!("has {bytes} bytes, more than a file of a backup may have"),
+        )),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_beyond_the_largest_size_is_damaged() {
+        assert!(check_size("file", FILE_BYTES_MAX).is_ok());
+        let beyond = check_size("file", FILE_BYTES_MAX + 1);
+        assert!(matches!(beyond, Err(Error::Damaged { .. })));
+    }
+}
