@@ -5,14 +5,13 @@ use serde_json::json;
 use crate::process::{Home, JsonProcess};
 
 /// Commands, and a part of their errors.
-const REFUSED: [(&str, &str); 9] = [
+const REFUSED: [(&str, &str); 8] = [
     ("balance set speed=1", "the settings are replicas"),
     ("balance set leaders=maybe", "on or off"),
     ("balance set rate=50", "lowest rate"),
     ("balance set settle=0", "from 1s to 30d"),
     ("balance set leader_zones=mars", "no broker is in the zone"),
     ("cordon 9", "not a member"),
-    ("move orders 0 1,2,9", "not a member"),
     ("move nothing 0 --cancel", "no topic nothing"),
     ("move orders 0 1 --unpin", "cannot be used with"),
 ];
@@ -62,6 +61,7 @@ fn balancer_is_shown_configured_and_steered() {
         "1",
     ]);
     assert_eq!(json("balance")["brokers"][2]["replicas"], 0);
+    assert!(run("move orders 0 9").stderr.contains("not a member"));
     assert!(run("move orders 0 3").stderr.contains("is cordoned"));
     assert_eq!(json("uncordon 3")["changed"], true);
     let planned = run("balance --dry-run").stdout;
