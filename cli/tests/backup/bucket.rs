@@ -144,7 +144,7 @@ async fn follower_outlasts_a_lost_store_and_each_point_restores() {
     server
         .run(&site, "create s3://no-such-bucket")
         .await
-        .says(1, "NoSuchBucket");
+        .says(1, "does not exist (NoSuchBucket)");
     let mut without_keys = server.command(&site, &format!("list {DEST}"));
     without_keys.env_remove("AWS_SECRET_ACCESS_KEY");
     Ran::of(&mut without_keys)

@@ -143,6 +143,7 @@ impl Bucket {
     fn failed(&self, verb: &str, name: &str, error: &object_store::Error) -> Error {
         let hide = |text: String, secret: &String| text.replace(secret, "(secret)");
         let cause = self.secrets.iter().fold(causes(error), hide);
+        let cause = error_response(&cause).unwrap_or(cause);
         let cause: String = cause.replace('\n', " ").chars().take(600).collect();
         let path = self.path(name);
         Error::store(format!("{verb} s3://{}/{path}", self.name), cause)
@@ -157,6 +158,15 @@ fn causes(error: &(dyn std::error::Error + 'static)) -> String {
         Some(cause) if !text.contains(&cause) => format!("{text}: {cause}"),
         _ => text,
     }
+}
+
+/// The code and the message of an error response in XML.
+fn error_response(text: &str) -> Option<String> {
+    let element = |name: &str| {
+        let (_, rest) = text.split_once(&format!("<{name}>"))?;
+        Some(rest.split_once(&format!("</{name}>"))?.0)
+    };
+    Some(format!("{} ({})", element("Message")?, element("Code")?))
 }
 
 fn is_word(text: &str, punctuation: &str) -> bool {
