@@ -267,6 +267,15 @@ mod tests {
     }
 
     #[test]
+    fn promotion_keeps_its_stored_bytes() {
+        let (stored, state) = ([7, 0, 2, 1, 0, 0, 0, 0, 0, 0, 1, 0], [1, 0]);
+        let end = Some(Offset::new(258));
+        assert_eq!(with_promotion(state.to_vec().into(), end), stored[..]);
+        assert_eq!(split_promoted(&stored), (end, &state[..]));
+        assert_eq!(split_promoted(&state), (None, &state[..]));
+    }
+
+    #[test]
     fn state_has_the_first_version_that_can_hold_it() {
         let window = WindowLimits::new(10, 10);
         let dedup = Dedup::new(window);
