@@ -13,7 +13,7 @@ use quorate_protocol::{
 };
 
 use crate::admin::zones::{ZONES_LEVEL, ZoneStatus};
-use crate::admin::{Admin, LostAnswer, Repeat, valid};
+use crate::admin::{Admin, LostAnswer, Repeat, if_unknown, valid};
 use crate::error::{Error, Result};
 
 /// The status of the cluster, as one of its brokers sees it.
@@ -427,13 +427,15 @@ impl ChangeCluster {
         };
         let op = rpc::CLUSTER_CHANGE;
         let admin = &self.admin;
-        let changed: ChangedBody = match self.body.dry_run {
-            true => admin.ask(op, &self.body).await?,
+        let changed = match self.body.dry_run {
+            true => admin.ask(op, &self.body).await,
             false => {
                 let lost_answer = lost_answer(&self.body);
-                admin.change(op, &self.body, repeat, &lost_answer).await?
+                admin.change(op, &self.body, repeat, &lost_answer).await
             }
         };
+        let changed: ChangedBody =
+            changed.map_err(|error| if_unknown(error, "cordons, pins or cancelled moves"))?;
         Ok(ClusterChanged {
             changed: changed.changed,
             detail: changed.detail.into_string(),

@@ -386,7 +386,10 @@ const fn answer_limit(op: OpSpec) -> Duration {
 
 /// Says that a broker is too old for a feature of version 0.3, if it has refused the request as unknown.
 pub(crate) fn if_unknown(error: Error, feature: &str) -> Error {
-    if error.code() != ErrorCode::INVALID_ARGUMENT || !error.to_string().contains("unknown request")
+    let text = error.to_string();
+    let refusals = ["unknown request", "does not support cluster changes"];
+    if error.code() != ErrorCode::INVALID_ARGUMENT
+        || !refusals.iter().any(|refusal| text.contains(refusal))
     {
         return error;
     }
