@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -64,6 +64,8 @@ pub(crate) struct Core {
     pub(crate) probing: Arc<Mutex<BTreeSet<String>>>,
     /// Brokers that have failed this client as followers, and until when it reads from leaders instead.
     pub(crate) failed_followers: Arc<Mutex<BTreeMap<BrokerId, Duration>>>,
+    /// Warns that `client.zone` has no replica.
+    pub(crate) zone_warning: Arc<Once>,
 }
 
 impl Core {
@@ -119,6 +121,7 @@ impl Core {
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
             probing: Arc::default(),
             failed_followers: Arc::default(),
+            zone_warning: Arc::new(Once::new()),
         })
     }
 

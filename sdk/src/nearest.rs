@@ -95,7 +95,15 @@ impl Core {
                 broker,
                 barrier: found.barrier,
             }),
-            _ => Nearest::Missing,
+            Some(_) => Nearest::Missing,
+            None => {
+                self.zone_warning.call_once(|| {
+                    tracing::warn!(
+                        "client.zone is {zone}, but a partition has no replica there that can serve it, so its leader does; `quorate cluster status` shows the zones"
+                    );
+                });
+                Nearest::Missing
+            }
         }
     }
 

@@ -84,6 +84,10 @@ fn commands_show_and_respect_the_zones() {
             .stderr
             .contains("1 to 63")
     );
+    run("pub pair hello");
+    let misspelt = run("sub pair -v --from earliest --count 1 --set client.zone=A");
+    assert_eq!(misspelt.stdout, "hello\n");
+    assert!(misspelt.stderr.contains("client.zone is A"), "{misspelt:?}");
     assert_eq!(dev.end(Signal::INT), Some(0));
 }
 
