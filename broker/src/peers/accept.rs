@@ -94,6 +94,9 @@ async fn greet(hub: &Hub, connection: &PeerConnection) -> Result<GreetedConnecti
     if let Some(start) = identity.known_start() {
         starts::remember(&hub.environment.known, peer.id, start).await;
     }
+    // The member record may have changed during that write, and a change closes only admitted connections.
+    identify(hub, connection, &hello, &identity)
+        .map_err(|Rejection { code, text }| Fault::Wrong { code, text })?;
     let token = admit(hub, &peer, connection, (hello.purpose, &identity));
     connection.raise_limits();
     receiver.set_limits(PeerConnection::LIMITS);

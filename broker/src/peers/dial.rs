@@ -98,6 +98,8 @@ pub(crate) async fn connect(
     let identity = greeting::identity_in_ack(&ack, starts);
     let levels = hub.feature_levels();
     let fits = greeting::check_ack(&hub.config, &levels, peer.id, &ack).and_then(|()| {
+        // The member record may have changed during the handshake.
+        let member = peer.member.lock().clone();
         let mut history = peer.history.lock();
         history.check(&member, &identity, hub.environment.known.get(peer.id))?;
         history.set_storage(identity.storage);

@@ -1,12 +1,17 @@
 //! Authentication of peers, and the reasons of refusals.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_broker::peers::Timings;
-use quorate_protocol::{ErrorCode, HelloReject, PeerHello, PeerHelloAck, StorageId, Text};
+use quorate_protocol::{
+    Bounded, ErrorCode, HelloReject, Message, PeerHello, PeerHelloAck, PeerStarts, STARTS_FEATURE,
+    StorageId, Text,
+};
+use quorate_storage::SimulatedStorage;
 
 use crate::authority::{Authority, Identity};
-use crate::peers::world::{Cluster, Setup, broker_identity, hello};
+use crate::peers::world::{Cluster, Setup, ack, broker_identity, hello};
 use crate::world::{Refusal, dial_from, within};
 
 /// Connects to broker 1 with a certificate that must be refused, and returns the refusal.
@@ -257,6 +262,49 @@ async fn refusal_of_an_unknown_directory_names_the_remedy() {
     node.peers.set_members(cluster.members(&[1, 2]));
     emptied.wait_until_up(1).await;
     node.wait_until_up(2).await;
+}
+
+#[tokio::test]
+async fn accepted_peer_is_checked_against_the_newest_record() {
+    let cluster = Cluster::of(2);
+    let volume = Arc::new(SimulatedStorage::queued());
+    let mut setup = Setup::of(1);
+    setup.volume = volume.clone();
+    let node = cluster.start_as(1, setup);
+    let mut raw = cluster.raw(2, 1).await;
+    let mut hello = hello(2, 1);
+    hello.features = STARTS_FEATURE;
+    raw.send(&hello).await;
+    let ids = Bounded::clipped([hello.incarnation]);
+    raw.send(&PeerStarts { last: 1, ids }).await;
+    // The record changes after the broker has stored the peer's start, and before its task continues.
+    within(async {
+        while !volume.run_one() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    let mut members = cluster.members(&[1, 2]);
+    members[1].storage = Some(StorageId::new(77));
+    node.peers.set_members(members);
+    let (code, text) = raw.closed().await;
+    assert_eq!(code, ErrorCode::NOT_MEMBER);
+    assert!(text.contains("quorate cluster replace 2"), "{text}");
+}
+
+#[tokio::test]
+async fn dialled_peer_is_checked_against_the_newest_record() {
+    let cluster = Cluster::of(2);
+    let server = cluster.server(2, &cluster.identity("spiffe://prod/broker/b2"));
+    let node = cluster.start(1);
+    let connection = within(async { server.accept().await.unwrap().await.unwrap() }).await;
+    let (mut send, _receive) = within(connection.accept_bi()).await.unwrap();
+    let mut members = cluster.members(&[1, 2]);
+    members[1].storage = Some(StorageId::new(77));
+    node.peers.set_members(members);
+    send.write_all(&ack(2).to_frame()).await.unwrap();
+    let refusal = node.refusal(2).await;
+    assert!(refusal.contains("quorate cluster replace 2"), "{refusal}");
 }
 
 #[tokio::test]
