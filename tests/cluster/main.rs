@@ -12,6 +12,7 @@ mod balancer;
 mod cluster_gone;
 mod compaction;
 mod conditions;
+mod copy_lists;
 mod counts;
 mod damage;
 mod data_dir;

@@ -17,12 +17,17 @@ use crate::topic;
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
 /// Brokers with neighboring ids share a zone, so the first voters of the metadata are badly spread.
-async fn start(per_zone: u16) -> Brokers {
-    let mut plan = ClusterPlan::of(3 * per_zone);
+fn plan(per_zone: u16) -> ClusterPlan {
+    // The alarm for this machine's disk would keep the health from `ok`.
+    let mut plan = ClusterPlan::of(3 * per_zone).with("storage.disk_warn_percent", "5");
     for id in 1..=3 * per_zone {
         plan.set(id, "node.zone", ZONES[usize::from((id - 1) / per_zone)]);
     }
-    plan.start().await
+    plan
+}
+
+async fn start(per_zone: u16) -> Brokers {
+    plan(per_zone).start().await
 }
 
 async fn wait_until_safe(client: &Client) -> ClusterStatus {
@@ -224,10 +229,7 @@ async fn follower_has_what_was_acknowledged_before_a_read() {
 #[tokio::test]
 async fn leader_takes_an_ack_for_what_only_followers_have_flushed() {
     let name = "leader_takes_an_ack_for_what_only_followers_have_flushed";
-    let mut plan = ClusterPlan::of(3);
-    (1..)
-        .zip(ZONES)
-        .for_each(|(id, zone)| plan.set(id, "node.zone", zone));
+    let plan = plan(1);
     let fault = match SyncFault::prepare(plan.dir()) {
         Ok(fault) => fault,
         Err(why) => return could_not_run(name, &why),

@@ -28,15 +28,7 @@ fn commands_show_and_respect_the_zones() {
     let zones = json!(["a", "b", "a", "b"]);
     assert_eq!(of_brokers(&dev.event("ready"), "zone"), zones);
     let run = |line: &str| home.run(&line.split(' ').collect::<Vec<_>>());
-    home.json(&[
-        "topic",
-        "create",
-        "pair",
-        "--partitions",
-        "1",
-        "--replicas",
-        "2",
-    ]);
+    assert_eq!(run("topic create pair --partitions 1 --replicas 2").code, 0);
 
     let status = run("cluster status --json").objects().remove(0);
     assert_eq!(of_brokers(&status, "zone"), zones);

@@ -76,6 +76,8 @@ class Container:
 
     def _command(self, arguments: list[str]) -> list[str]:
         variables = [f"{name}={value}" for name, value in self.environment.items()]
+        # The volumes share this machine's disk, whose alarm would keep the health from `ok`.
+        variables.append("QUORATE_STORAGE__DISK_WARN_PERCENT=5")
         limited = [
             tool("setpriv"),
             "--no-new-privs",

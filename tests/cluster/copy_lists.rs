@@ -1,0 +1,37 @@
+//! The lists that backups and mirrors read are complete beyond one page.
+
+use quorate::copy::GroupDefinition;
+use quorate_tests::{ClusterPlan, within};
+
+use crate::topic;
+
+/// `count` names in ascending order.
+fn names(count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("n{number:04}")).collect()
+}
+
+#[tokio::test]
+async fn copies_and_groups_are_listed_beyond_one_page() {
+    let brokers = ClusterPlan::of(1).start().await;
+    let client = brokers.client().await;
+    topic::create(&client, 1).await;
+    let copies = client.copies();
+    let source = within(copies.topics()).await.unwrap().remove(0);
+    for name in names(1_001) {
+        within(copies.create(&name, &source)).await.unwrap();
+    }
+    let listed = within(copies.list()).await.unwrap().into_iter();
+    let listed: Vec<_> = listed.map(|copy| copy.name).collect();
+    assert_eq!(listed, names(1_001));
+
+    for name in names(201) {
+        let group = GroupDefinition {
+            name,
+            ..GroupDefinition::default()
+        };
+        within(copies.restore_group(&group, false)).await.unwrap();
+    }
+    let listed = within(copies.groups()).await.unwrap().into_iter();
+    let listed: Vec<_> = listed.map(|group| group.name).collect();
+    assert_eq!(listed, names(201));
+}
