@@ -215,7 +215,9 @@ class Scenarios:
         self.add(5)
         self.type(ROLLOUT)
         self.issue_admin()
-        self.type("kubectl exec prod-1 -- quorate cluster move orders 0 3,4,5")
+        assert "prod-5" in self.type("kubectl exec prod-1 -- quorate cluster balance")
+        # The balancer has no reason to move the only partition, and removal needs replicas to move.
+        self.terminal.run("kubectl exec prod-1 -- quorate cluster move orders 0 3,4,5")
         wait_until("the move", lambda: self.status()["partition_list"][0]["in_sync"] == [3, 4, 5])
 
     def remove(self, name: str) -> None:
