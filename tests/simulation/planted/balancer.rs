@@ -6,8 +6,8 @@ pub(super) const ALL: &[Planted] = &[
     Planted {
         name: "balancer-margin-below-zero",
         file: "broker/src/metadata/balancer/planner/even.rs",
-        right: "gain <= MARGIN * squared.sqrt()",
-        wrong: "gain <= (if PLANTED { -MARGIN } else { MARGIN }) * squared.sqrt()",
+        right: "gain <= margin * squared.sqrt()",
+        wrong: "gain <= (if PLANTED { -START_MARGIN } else { margin }) * squared.sqrt()",
     },
     Planted {
         name: "balancer-fills-dead-broker",

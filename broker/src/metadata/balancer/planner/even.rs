@@ -2,7 +2,7 @@
 //!
 //! A step takes a weight `w` from one broker to another whose load is lower by `gap`. It is taken only if the length of `gap` in
 //! the direction of `w` exceeds that of `w` by a margin. Each step then lowers the sum of the squared loads, so at constant load
-//! the steps end, and a step is undone only after the gap has changed by twice the margin.
+//! the steps end, and a step is undone only after the gap has changed by more than the margin.
 
 use quorate_protocol::MoveReason;
 
@@ -12,8 +12,10 @@ use crate::metadata::balancer::planner::round::{
 };
 use crate::metadata::state::origin::mix;
 
-/// As a fraction of the mean load of a broker.
-const MARGIN: f64 = 0.05;
+/// The margin of the first step, as a fraction of the mean load of a broker.
+const START_MARGIN: f64 = 0.05;
+/// The margin of the following steps. If they ended at the first one, the smallest change of the load would start them again.
+const END_MARGIN: f64 = 0.025;
 /// Preferred leaders that change in one round. Each transfer makes the partition's producers wait for a moment.
 const LEADERS_PER_ROUND_MAX: usize = 256;
 
@@ -78,12 +80,22 @@ impl PlanningRound<'_> {
 
     /// Takes steps between the pair with the largest gap, as long as there is one. The first `holders` replicas carry the weight.
     fn even_out(&mut self, reason: MoveReason, mut pairs: Vec<(usize, usize)>, holders: usize) {
-        pairs.retain(|pair| self.excess(*pair) > MARGIN);
+        pairs.retain(|pair| self.excess(*pair) > END_MARGIN);
         if pairs.is_empty() {
             return;
         }
         let held = self.free_partitions(holders);
-        let mut smallest = MARGIN;
+        let held_by = |at: usize| held.get(at).map(Vec::as_slice).unwrap_or_default();
+        let starts = |pair: &(usize, usize)| {
+            self.excess(*pair) > START_MARGIN
+                && (self.best(held_by(pair.0), *pair, reason, START_MARGIN)).is_some()
+        };
+        // A move by hand pins its partition.
+        let continues = reason == MoveReason::REPLICAS && self.running().any(|one| !one.pinned);
+        if !continues && !pairs.iter().any(starts) {
+            return;
+        }
+        let mut smallest = END_MARGIN;
         while reason != MoveReason::LEADERS || !self.has_enough_transfers() {
             let excesses = pairs.iter().map(|pair| self.excess(*pair)).enumerate();
             let widest = excesses.max_by(|one, other| one.1.total_cmp(&other.1));
@@ -91,8 +103,8 @@ impl PlanningRound<'_> {
                 return;
             };
             let (from, to) = pairs.swap_remove(position);
-            let candidates = held.get(from).map(Vec::as_slice).unwrap_or_default();
-            let Some((number, bytes)) = self.best(candidates, (from, to), reason) else {
+            let Some((number, bytes)) = self.best(held_by(from), (from, to), reason, END_MARGIN)
+            else {
                 continue;
             };
             if reason != MoveReason::LEADERS && !self.can_receive(to, bytes) {
@@ -144,6 +156,7 @@ impl PlanningRound<'_> {
         candidates: &[usize],
         (from, to): (usize, usize),
         reason: MoveReason,
+        margin: f64,
     ) -> Option<(usize, u64)> {
         let gap = self.gap((from, to));
         let mut best = None;
@@ -157,7 +170,7 @@ impl PlanningRound<'_> {
             let gain = dot(&gap, weight) - squared;
             // Among equal partitions a hash chooses, so that a topic does not move as a whole.
             let rank = (gain, mix((*number as u64) << 16 | to as u64));
-            if gain <= MARGIN * squared.sqrt() || best.is_some_and(|(other, _)| rank <= other) {
+            if gain <= margin * squared.sqrt() || best.is_some_and(|(other, _)| rank <= other) {
                 continue;
             }
             let is_possible = match reason {

@@ -56,11 +56,16 @@ impl<'a> PlanningRound<'a> {
         }
     }
 
-    /// Whether no move is planned or running. One that waits for a broker that is down does not count.
-    pub(super) fn is_quiet(&self) -> bool {
+    /// The partitions that move, except those that wait for a broker that is down.
+    pub(super) fn running(&self) -> impl Iterator<Item = &'a PartitionInput> {
         let is_up = |at: &usize| self.broker(*at).is_some_and(|broker| broker.up);
-        let runs = |one: &PartitionInput| one.moving && one.replicas.iter().all(is_up);
-        self.plan.steps.is_empty() && !self.cluster.partitions.iter().any(runs)
+        let partitions = self.cluster.partitions.iter();
+        partitions.filter(move |one| one.moving && one.replicas.iter().all(is_up))
+    }
+
+    /// Whether no move is planned or running.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.plan.steps.is_empty() && self.running().next().is_none()
     }
 
     pub(super) fn broker(&self, at: usize) -> Option<&'a BrokerInput> {

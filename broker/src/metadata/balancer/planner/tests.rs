@@ -170,6 +170,21 @@ fn growth_is_even_with_nearly_the_fewest_moves() {
 }
 
 #[test]
+fn steps_begin_above_one_margin_and_end_at_a_lower_one() {
+    // Brokers 0 to 2 get this many more replicas than the other three, which have 102.
+    let moves_with = |more: usize, moving: bool, pinned: bool| {
+        let mut uneven = cluster(6, 1, 204);
+        uneven.partitions.extend(cluster(3, 1, more).partitions);
+        (uneven.partitions[0].moving, uneven.partitions[0].pinned) = (moving, pinned);
+        moves(&plan(&uneven, ALL).steps)
+    };
+    assert_eq!(moves_with(6, false, false), 0);
+    assert_eq!(moves_with(7, false, false), 6);
+    assert_eq!(moves_with(6, true, false), 6);
+    assert_eq!(moves_with(6, true, true), 0);
+}
+
+#[test]
 fn steps_end_and_keep_safety_in_any_cluster() {
     for seed in 0..200 {
         let mut dice = Dice(seed);
