@@ -90,6 +90,10 @@ impl JournalPolicy {
         self.disk_low = low;
     }
 
+    pub(super) const fn is_disk_low(&self) -> bool {
+        self.disk_low
+    }
+
     pub(super) const fn needs_ticks(&self) -> bool {
         self.age.is_some()
     }

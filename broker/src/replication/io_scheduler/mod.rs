@@ -126,7 +126,10 @@ impl<M: StateMachine> IoScheduler<M> {
 
     pub(super) fn set_disk_low(&self, low: bool) {
         self.disk_low.store(low, Ordering::Relaxed);
-        self.check_journal_space();
+        // Otherwise only a rotation checks, on a thread that may block.
+        if low || self.journal_policy.lock().is_disk_low() {
+            self.check_journal_space();
+        }
     }
 
     pub(super) const fn journal(&self) -> &Journal {

@@ -21,7 +21,7 @@ use crate::replication::shard::input::{Completion, Input};
 
 /// Bytes that one flush of the journal covers, unless one write exceeds them.
 const FLUSH_BYTES_MAX: usize = 4 << 20;
-/// On a disk that is low, the journal needs so many free bytes: several times its largest size.
+/// The journal needs so many free bytes: several times its largest size.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
 /// The groups that use the journal.
@@ -151,15 +151,13 @@ impl<M: StateMachine> IoScheduler<M> {
         Some(job)
     }
 
-    /// A large disk that is low by its percentage still has space for the journal.
-    pub(super) fn check_journal_space(&self) {
-        let has_space = || {
-            let volume = self.journal_dir.parent().unwrap_or(&self.journal_dir);
-            let space = self.storage.space(volume);
-            space.is_ok_and(|space| space.free >= FREE_BYTES_MIN)
-        };
-        let low = self.disk_low.load(Ordering::Relaxed) && !has_space();
-        self.journal_policy.lock().set_disk_low(low);
+    /// Checks whether the disk has space for the journal. A large disk that is low by its percentage still has.
+    pub(super) fn check_journal_space(&self) -> bool {
+        let volume = self.journal_dir.parent().unwrap_or(&self.journal_dir);
+        let space = self.storage.space(volume);
+        let has_space = space.is_ok_and(|space| space.free >= FREE_BYTES_MIN);
+        self.journal_policy.lock().set_disk_low(!has_space);
+        has_space
     }
 
     /// Counts a tick of the journal's age.
@@ -184,8 +182,9 @@ impl<M: StateMachine> IoScheduler<M> {
 
     fn rotate(&self, rotation: Rotation) {
         let _alone = self.rotating.lock();
-        self.check_journal_space();
-        let begin = rotation == Rotation::Begin && !self.journal_policy.lock().is_closed();
+        let begin = self.check_journal_space()
+            && rotation == Rotation::Begin
+            && !self.journal_policy.lock().is_closed();
         let mut done = false;
         self.guarded(|| {
             if self.is_poisoned() {

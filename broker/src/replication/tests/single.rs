@@ -279,6 +279,36 @@ fn checkpoint_is_retried_after_the_disk_was_full() {
     });
 }
 
+#[test]
+fn journal_is_not_used_with_less_than_a_gibibyte_free() {
+    for (free, generations) in [(1 << 30) - 1, 2 << 30].into_iter().zip([0, 1]) {
+        run(async {
+            let storage = Arc::new(SimulatedStorage::inline());
+            let replication = start(&storage);
+            replication.permit_journal();
+            let other = GroupSpec {
+                group: GroupId::new(77),
+                replica: ReplicaId::new(12),
+                voters: vec![ReplicaId::new(12)],
+                ..spec("/h", 1 << 20)
+            };
+            let mut groups = Vec::new();
+            for spec in [spec("/g", 1 << 20), other] {
+                let group = replication.open(spec, TestMachine::default());
+                groups.push(group.await.unwrap());
+                ready(groups.last().unwrap()).await;
+                // Before two groups have written, which would begin a generation.
+                storage.limit_space(Some(free));
+            }
+            for (number, group) in (0..8).zip(groups.iter().cycle()) {
+                write(group, number).await.unwrap();
+            }
+            let found = storage.list("/state.log-journal".as_ref());
+            assert_eq!(found.map_or(0, |found| found.len()), generations);
+        });
+    }
+}
+
 /// Does the flushes of the simulated disk until `work` is done.
 async fn flushed<T>(storage: &SimulatedStorage, work: impl Future<Output = T>) -> T {
     let flushing = async {
