@@ -137,6 +137,10 @@ impl Watched {
         let earlier: BTreeMap<GroupId, _> =
             partitions(&before).map(|one| (one.group, one)).collect();
         let mut reasons = BTreeSet::new();
+        let long_dead = match self.undisturbed {
+            true => REPLACE_AFTER,
+            false => LONG_DEAD,
+        };
         for partition in partitions(&now) {
             let old = earlier.get(&partition.group).map(|old| old.planned());
             let is_new = |held: &&AssignedReplica| {
@@ -170,7 +174,7 @@ impl Watched {
                 if self
                     .stopped
                     .get(&target)
-                    .is_some_and(|since| clock::now() - *since > LONG_DEAD)
+                    .is_some_and(|since| clock::now() - *since > long_dead)
                 {
                     self.violated(format!(
                         "B2 {reason:?} moves a replica to the dead broker {target}"
