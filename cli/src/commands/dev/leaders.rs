@@ -11,6 +11,8 @@ use crate::local::Layout;
 
 /// Time between two requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// With many partitions the requests are rarer, so that they take at most a few percent of a broker's time.
+const POLL_INTERVAL_PER_PARTITION: Duration = Duration::from_millis(1);
 
 /// A partition has a new leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +66,7 @@ impl<'a> LeaderWatcher<'a> {
                 let leadership: Vec<LeaderEntry> =
                     partitions.iter().filter_map(leadership).collect();
                 self.pending = self.known.compare(&leadership);
+                self.polls.reset_after(poll_interval(partitions.len()));
             }
         }
     }
@@ -75,6 +78,11 @@ impl<'a> LeaderWatcher<'a> {
         };
         Ok(client.admin().cluster_partitions().await?)
     }
+}
+
+fn poll_interval(partitions: usize) -> Duration {
+    let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
+    POLL_INTERVAL.max(POLL_INTERVAL_PER_PARTITION * partitions)
 }
 
 fn leadership(one: &PartitionHealth) -> Option<LeaderEntry> {
@@ -120,6 +128,12 @@ mod tests {
         let found: Vec<_> = found.collect();
         let changes = known.compare(&found);
         changes.into_iter().map(|c| (c.topic, c.leader)).collect()
+    }
+
+    #[test]
+    fn more_than_500_partitions_are_polled_less_often() {
+        let intervals = [0, 500, 501, 5_000].map(|count| poll_interval(count).as_millis());
+        assert_eq!(intervals, [500, 500, 501, 5_000]);
     }
 
     #[test]
