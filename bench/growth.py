@@ -201,6 +201,11 @@ def check_latency(publisher: Publisher, reports: list[tuple[float, Json]]) -> li
     ]
 
 
+def check_rest(cluster: Cluster, taken: list[Json], when: str) -> bool:
+    further = [one["detail"] for one in cluster.rounds() if one not in taken]
+    return check(not further, "\n  ".join([f"no step {when}", *further]))
+
+
 def measure(cluster: Cluster, topics: int, settle: int) -> list[bool]:
     prepare(cluster, topics, settle)
     publisher = Publisher(cluster)
@@ -210,14 +215,13 @@ def measure(cluster: Cluster, topics: int, settle: int) -> list[bool]:
     results = check_growth(cluster, reports)
     taken = cluster.rounds()
     time.sleep(settle)
-    results.append(check(cluster.rounds() == taken, f"no step in the next {settle} s"))
+    results.append(check_rest(cluster, taken, f"in the next {settle} s"))
     for number in ALL:
         cluster.stop(number)
         cluster.start(number)
         cluster.wait_until_ok()
     time.sleep(settle + 10)
-    text = f"no step in a rolling restart and the {settle + 10} s after it"
-    results.append(check(cluster.rounds() == taken, text))
+    results.append(check_rest(cluster, taken, f"in a rolling restart and {settle + 10} s after it"))
     publisher.ends.set()
     publisher.join()
     return results + check_latency(publisher, reports)

@@ -27,11 +27,11 @@ IDLE_S = 5
 class Cluster:
     """A development cluster that is stopped at the end of a `with` block."""
 
-    def __init__(self, program: str, brokers: int, home: str) -> None:
+    def __init__(self, program: str, options: str, home: str) -> None:
         self.program = program
         self.env = {key: value for key, value in os.environ.items() if "QUORATE_" not in key}
         self.env |= {f"XDG_{kind}_HOME": home for kind in ("CONFIG", "DATA", "STATE")}
-        command = f"dev --json --base-port 0 --respawn 0 --nodes {brokers}".split()
+        command = f"dev --json --base-port 0 --respawn 0 {options}".split()
         self.dev = subprocess.Popen([program, *command], env=self.env, stdout=subprocess.PIPE)
         ready = json.loads(self.dev.stdout.readline() if self.dev.stdout else "")
         self.pids: dict[int, int] = {broker["id"]: broker["pid"] for broker in ready["brokers"]}
@@ -48,8 +48,12 @@ class Cluster:
         return subprocess.run(command, env=self.env, stdout=subprocess.PIPE, check=False)
 
     def status(self) -> Json:
-        """The command exits with an error while the cluster is not healthy."""
-        status: Json = json.loads(self.run("cluster status").stdout)
+        """The command fails while the cluster is unhealthy, and prints nothing on a timeout."""
+        deadline = time.monotonic() + WAIT_S_MAX
+        while not (printed := self.run("cluster status").stdout):
+            if time.monotonic() > deadline:
+                sys.exit(f"no status within {WAIT_S_MAX} s")
+        status: Json = json.loads(printed)
         return status
 
     def wait(self, holds: Callable[[Json], bool]) -> Json:
@@ -111,7 +115,8 @@ def main() -> None:
     if not 2 <= len(sys.argv) <= 4:
         sys.exit(__doc__)
     brokers, partitions = [*map(int, sys.argv[2:]), *[3, 5000][len(sys.argv) - 2 :]]
-    with tempfile.TemporaryDirectory() as home, Cluster(sys.argv[1], brokers, home) as cluster:
+    options = f"--nodes {brokers}"
+    with tempfile.TemporaryDirectory() as home, Cluster(sys.argv[1], options, home) as cluster:
         measure(cluster, partitions)
 
 
