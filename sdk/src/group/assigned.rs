@@ -158,6 +158,8 @@ impl Assigned {
         let mut state = self.state.lock();
         let session = state.brokers.entry(broker).or_default();
         (session.knows_failing_jobs, session.rtt) = (knows_failing_jobs, rtt);
+        // The broker assigns again on this stream whatever the member has given up.
+        session.expired = false;
     }
 
     /// A broker has answered a heartbeat that was sent at `sent`.

@@ -157,7 +157,13 @@ impl MemberStream {
         };
         match self.serve(&mut stream).await {
             Ok(()) => StreamEnd::Left,
-            Err(error) => error.into(),
+            Err(error) => {
+                // A dropped stream is finished, which gives the partitions back. But the member keeps them while it reconnects.
+                if !is_final(&error) {
+                    stream.sender.reset();
+                }
+                error.into()
+            }
         }
     }
 

@@ -23,13 +23,14 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::{oneshot, watch};
 use tokio_util::task::TaskTracker;
 
+use crate::members::assign_out_of_order;
 use crate::setup::{BrokerFiles, within};
 
 const LIMITS: Limits = Limits {
     batch_bytes_max: 8 << 20,
     established: true,
 };
-const TOPIC: TopicId = TopicId::new(7);
+pub(crate) const TOPIC: TopicId = TopicId::new(7);
 
 /// What a leader does with batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -80,6 +81,8 @@ struct State {
     /// Received batches: the broker, and the first sequence.
     received: Vec<(u16, u64)>,
     connections: Vec<u16>,
+    /// For each stream of a member that has ended: whether the member has finished it.
+    members_left: Vec<bool>,
 }
 
 impl State {
@@ -348,6 +351,11 @@ impl FakeCluster {
         let state = self.shared.state.lock();
         let own = state.received.iter().filter(|(by, _)| *by == broker);
         own.map(|(_, base)| *base).collect()
+    }
+
+    /// For each stream of a member that has ended: whether that gave its partitions back.
+    pub(crate) fn members_left(&self) -> Vec<bool> {
+        self.shared.state.lock().members_left.clone()
     }
 
     /// The number of records in the log.
@@ -628,6 +636,11 @@ impl FakeStream {
             StreamType::PRODUCE => self.produce().await,
             StreamType::SUBSCRIBE => self.feed(start).await,
             StreamType::READ => self.page().await,
+            StreamType::GROUP => {
+                let left = assign_out_of_order(self.send, self.receive).await?;
+                self.shared.change(|state| state.members_left.push(left));
+                Some(())
+            }
             other => panic!("the fake brokers do not implement {other:?}"),
         }
     }

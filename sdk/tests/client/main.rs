@@ -15,6 +15,7 @@ mod fake;
 mod faults;
 mod filter;
 mod identity;
+mod members;
 mod publish;
 mod reading;
 mod recovery;
