@@ -1,6 +1,7 @@
 //! One generation of the journal: a log in a directory of its own, which is removed as a whole.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -147,14 +148,22 @@ pub(super) fn read(
     Ok(())
 }
 
-/// Removes the generations whose numbers are below `first`. Needs no flush: none of them is read again.
-pub(super) fn remove_below(storage: &dyn Storage, root: &Path, first: u64) -> Result<(), Fault> {
+/// Removes the generations that have ended, and one that was begun but never named. Needs no flush: none of them is read.
+pub(super) fn remove_except(
+    storage: &dyn Storage,
+    root: &Path,
+    kept: RangeInclusive<u64>,
+) -> Result<(), Fault> {
     let failed = |error| Fault::of(root, error);
     if !storage.exists(root).map_err(failed)? {
         return Ok(());
     }
     for entry in storage.list(root).map_err(failed)? {
-        if entry.name.parse().is_ok_and(|number: u64| number < first) {
+        if entry
+            .name
+            .parse()
+            .is_ok_and(|number| !kept.contains(&number))
+        {
             remove(storage, &root.join(entry.name))?;
         }
     }

@@ -9,6 +9,7 @@ mod generation;
 mod record;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -61,17 +62,27 @@ impl Generations {
         }
     }
 
+    const fn numbers(self) -> RangeInclusive<u64> {
+        self.first..=self.last
+    }
+
     const fn id(self, number: u64) -> GenerationId {
         let journal = self.journal;
         GenerationId { journal, number }
     }
 }
 
-/// Adds the next copy to those of its log. The log was truncated if it got an index again.
-pub(crate) fn add_copy(copies: &mut Vec<ChainedEntry>, copy: ChainedEntry) {
+/// Adds the next copy to those of its log, and returns whether it is new. Another entry at a known index shows that the log was
+/// truncated there. The same entry shows nothing: it was carried over from an older generation, and version 0.3 may have
+/// crashed before it had carried over the entries after it.
+pub(crate) fn add_copy(copies: &mut Vec<ChainedEntry>, copy: ChainedEntry) -> bool {
     let kept = copies.partition_point(|older| older.entry.index < copy.entry.index);
+    if copies.get(kept).is_some_and(|older| older.is_same(&copy)) {
+        return false;
+    }
     copies.truncate(kept);
     copies.push(copy);
+    true
 }
 
 impl Journal {
@@ -96,12 +107,12 @@ impl Journal {
             last: saved.map_or(0, |saved| saved.term.get()),
         };
         let mut unrestored = BTreeMap::<_, Vec<ChainedEntry>>::new();
-        for number in generations.first..=generations.last {
+        for number in generations.numbers() {
             generation::read(storage, root, generations.id(number), |replica, copy| {
                 add_copy(unrestored.entry(replica).or_default(), copy);
             })?;
         }
-        generation::remove_below(&**storage, root, generations.first)?;
+        generation::remove_except(&**storage, root, generations.numbers())?;
         Ok(Self {
             storage: Arc::clone(storage),
             root: root.into(),
@@ -143,6 +154,11 @@ impl Journal {
     /// Drops the entries of a replica that was deleted without being opened.
     pub fn forget(&self, replica: ReplicaId) {
         self.unrestored.lock().remove(&replica);
+    }
+
+    /// Drops the entries of all replicas that `exists` denies. The next rotation removes them from the disk.
+    pub fn retain(&self, exists: impl Fn(ReplicaId) -> bool) {
+        self.unrestored.lock().retain(|replica, _| exists(*replica));
     }
 
     /// Appends entries to a log without a flush, and adds their copies to `write`. They are durable once that is
@@ -209,9 +225,11 @@ impl Journal {
             save(newer.record())?;
             *generations = newer;
         }
-        Ok(generation::remove_below(&*self.storage, &self.root, first)?)
+        generation::remove_except(&*self.storage, &self.root, generations.numbers())?;
+        Ok(())
     }
 
+    /// The record names a generation only when its copies are durable, so no start reads a part of them.
     fn begin_generation(
         &self,
         generations: &mut Generations,
@@ -222,9 +240,6 @@ impl Journal {
             ..*generations
         };
         let mut next = Generation::create(&self.storage, &self.root, newer.id(newer.last))?;
-        // A record that found no space may still be saved with a later one, so its generation must stay.
-        *generations = newer;
-        save(newer.record())?;
         // Locked until the new generation is the current one. Otherwise a log could be opened and append to the old one, and
         // the copies made here would count as its newer entries.
         let unrestored = self.unrestored.lock();
@@ -232,12 +247,17 @@ impl Journal {
         for (replica, copies) in unrestored.iter() {
             for copy in copies {
                 let fits = write.push(*replica, copy.chain, &copy.entry);
-                debug_assert!(fits, "the entry was in the journal before");
+                assert!(fits, "an entry of the journal fits into it again");
             }
         }
         next.append(write)?;
-        let ended = self.current.lock().replace(next);
+        // A record that found no space may still be saved with a later one. So its generation must stay, and neither
+        // generation may take appends: this one may never be read, and the old one may be read before these copies.
+        *generations = newer;
+        let saved = save(newer.record());
+        let successor = saved.is_ok().then_some(next);
+        let ended = std::mem::replace(&mut *self.current.lock(), successor);
         drop((unrestored, ended));
-        Ok(())
+        saved
     }
 }

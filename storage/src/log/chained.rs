@@ -11,6 +11,15 @@ pub(crate) struct ChainedEntry {
     pub(crate) entry: Entry,
 }
 
+impl ChainedEntry {
+    /// Whether both are the same entry of the same log.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        let (own, others) = (&self.entry, &other.entry);
+        (self.chain, own.index, own.kind) == (other.chain, others.index, others.kind)
+            && own.batch.bytes() == others.batch.bytes()
+    }
+}
+
 /// The copies that continue a log after `end`. The others are in the log already, or were replaced.
 pub(super) fn continuation(mut end: LogCursor, copies: &[ChainedEntry]) -> Vec<Entry> {
     let mut entries = Vec::new();

@@ -164,8 +164,9 @@ impl LogWriter {
     pub fn close(mut self) -> Result<(), WriteError> {
         self.check_not_failed()?;
         self.active_file.preallocation.stop();
-        self.spares.discard(&*self.shared.storage)?;
+        // First, because the journal drops its copies of a closed log, also if a later step finds no space.
         self.flush()?;
+        self.spares.discard(&*self.shared.storage)?;
         self.active_file.write_mark(self.active_file.durable)?;
         self.active_file.set_len(self.active_file.end.position)?;
         self.active_file.sync_all()?;

@@ -18,6 +18,7 @@ pub use self::entries::{Salvaged, SalvagedEntries};
 pub use self::log::SalvagedLog;
 use crate::data_dir::{DataDirError, LOCK_FILE, STORAGE_FILE};
 use crate::file::Storage;
+use crate::identity::LogIdentity;
 use crate::journal::{JOURNAL_GROUP, Journal, add_copy, decode_copies};
 use crate::json_file::{fields, read_small};
 use crate::log::{ChainedEntry, log_identity};
@@ -152,6 +153,13 @@ impl SalvagedDir {
             let dir = root.join(number.to_string());
             let identity = log_identity(&storage, &dir).ok().flatten();
             let tag = tag.or_else(|| identity.map(|identity| identity.tag));
+            let is_own =
+                |found: LogIdentity| (Some(found.tag), found.replica.get()) == (tag, number);
+            if !identity.is_none_or(is_own) {
+                let why = format!("{} belongs to another data directory", dir.display());
+                self.note_journal(why);
+                continue;
+            }
             match SalvagedLog::open(&*storage, &dir, JOURNAL_GROUP, tag.unwrap_or_default()) {
                 Ok(log) => self.read_generation(&log, &dir),
                 Err(error) => self.note_journal(format!("cannot read {}: {error}", dir.display())),
@@ -173,8 +181,8 @@ impl SalvagedDir {
                 continue;
             };
             for (replica, copy) in copies {
-                add_copy(self.copies.entry(replica).or_default(), copy);
-                if let Some((_, later)) = &mut self.journal_damage {
+                let is_new = add_copy(self.copies.entry(replica).or_default(), copy);
+                if is_new && let Some((_, later)) = &mut self.journal_damage {
                     later.insert(replica);
                 }
             }

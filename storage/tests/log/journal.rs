@@ -12,8 +12,11 @@ use quorate_storage::{
 
 use crate::fixture::*;
 use crate::salvage::salvaged;
+use crate::twice::crash_twice;
 
 const SEGMENT: u64 = 8_000;
+/// The length at which a batch of the journal is full.
+const BATCH: usize = 1 << 20;
 const ROOT: &str = "state/partitions-journal";
 const LOGS: usize = 2;
 
@@ -54,6 +57,10 @@ impl Shard {
 
     /// Opens the journal and the first `logs` logs.
     fn open(storage: &Arc<dyn Storage>, logs: usize) -> Result<Self, String> {
+        Self::open_sized(storage, logs, SEGMENT)
+    }
+
+    fn open_sized(storage: &Arc<dyn Storage>, logs: usize, segment: u64) -> Result<Self, String> {
         let (states, saved) =
             StateLog::open(storage, Path::new("state/partitions")).map_err(failed)?;
         let saved = saved.get(&Journal::RECORD).copied();
@@ -62,7 +69,7 @@ impl Shard {
             journal.open_log(
                 &log_dir(log),
                 identity(log),
-                config(SEGMENT),
+                config(segment),
                 LogIndex::ZERO,
             )
         };
@@ -201,28 +208,102 @@ fn log_alone_lacks_what_only_the_journal_has_flushed() {
     Shard::open(&storage, LOGS).unwrap().assert_has(&acked, "");
 }
 
-#[test]
-fn crash_during_recovery_keeps_entries_of_unopened_logs() {
-    for stop in 0.. {
-        let mut whole = false;
-        for crash in crashes(stop) {
-            let (memory, storage, acked) = after_power_cut();
-            memory.stop_after(stop);
-            whole = Shard::open(&storage, 1).is_ok_and(|mut shard| {
-                shard
-                    .rotate(true)
-                    .and_then(|()| shard.rotate(false))
-                    .is_ok()
-            });
-            memory.crash(crash);
-            let what = format!("stopped after {stop} changes, {crash:?}");
-            let reopened = Shard::open(&storage, LOGS).expect(&what);
-            reopened.assert_has(&acked, &what);
-        }
-        if whole {
-            return;
-        }
+const LARGE_SEGMENT: u64 = 64 << 20;
+
+/// A power cut has taken more than one batch of the journal from each log.
+fn after_large_power_cut() -> (Arc<SimulatedStorage>, Vec<Vec<Entry>>) {
+    let (memory, storage) = memory();
+    drop(Shard::create(&storage));
+    let mut shard = Shard::open_sized(&storage, LOGS, LARGE_SEGMENT).unwrap();
+    shard.rotate(true).unwrap();
+    shard.write(&entries(14, BATCH / 10)).unwrap();
+    memory.crash(Crash::Synced);
+    (memory, shard.acked)
+}
+
+fn assert_restored(storage: &Arc<dyn Storage>, acked: &[Vec<Entry>], what: &str) {
+    for (log, acked) in acked.iter().enumerate() {
+        let (found, damage) = salvaged(storage, &log_dir(log));
+        assert!(
+            same(&found, acked) && damage.is_empty(),
+            "{what}: {damage:?}"
+        );
     }
+    let reopened = Shard::open_sized(storage, LOGS, LARGE_SEGMENT).expect(what);
+    reopened.assert_has(acked, what);
+}
+
+/// One log gets its entries back, and those of the other are carried over to the next generation.
+#[test]
+fn two_crashes_in_the_recovery_of_the_journal_lose_nothing() {
+    crash_twice(
+        4,
+        after_large_power_cut,
+        |storage| {
+            let opened = Shard::open_sized(storage, 1, LARGE_SEGMENT);
+            opened.is_ok_and(|mut shard| shard.rotate(false).is_ok())
+        },
+        |storage, acked, what| assert_restored(storage, acked, what),
+    );
+}
+
+/// Version 0.3 named a generation before it wrote the copies, so a crash could leave any part of them.
+#[test]
+fn partly_written_generation_does_not_replace_the_older_one() {
+    for length in [0, BATCH / 2, BATCH * 3 / 2, BATCH * 5 / 2] {
+        let (memory, acked) = after_large_power_cut();
+        let storage: Arc<dyn Storage> = memory.clone();
+        let shard = Shard::open(&storage, 0).unwrap();
+        let save = |record| (shard.states.borrow_mut()).write(&[(Journal::RECORD, record)], true);
+        let stop = || {
+            memory.stop_after(0);
+            Ok(())
+        };
+        shard.journal.rotate(false, &save, stop).unwrap_err();
+        memory.crash(Crash::Synced);
+        let whole = memory.contents(&segment_of(3)).unwrap();
+        memory.plant(&segment_of(3), &whole[..4096 + length]);
+        assert_restored(&storage, &acked, &format!("{length} bytes"));
+    }
+}
+
+/// Version 0.3 can then read the journal too, after a return to it.
+#[test]
+fn generation_is_named_only_when_its_copies_are_durable() {
+    let (memory, storage, _) = after_power_cut();
+    let shard = Shard::open(&storage, 0).unwrap();
+    let save = |_| {
+        let durable = storage.read_from_device(&segment_of(2), 0, BATCH).unwrap();
+        assert!(durable.windows(200).any(|value| value == [4; 200]));
+        memory.stop_after(0);
+        Ok(())
+    };
+    shard.journal.rotate(false, &save, || Ok(())).unwrap_err();
+    memory.crash(Crash::Synced);
+    drop(Shard::open(&storage, 0).unwrap());
+    assert!(!storage.exists(&segment_of(2)).unwrap());
+}
+
+/// The record may be saved later, and the copies of its generation would then replace newer entries of the older one.
+#[test]
+fn journal_takes_no_append_after_its_record_found_no_space() {
+    let (_, storage, _) = after_power_cut();
+    let mut shard = Shard::open(&storage, 1).unwrap();
+    shard.rotate(true).unwrap();
+    let full = |_| {
+        let (path, source) = (ROOT.into(), std::io::ErrorKind::StorageFull.into());
+        Err(WriteError::Temporary { path, source })
+    };
+    shard.journal.rotate(true, &full, || Ok(())).unwrap_err();
+    assert_eq!(shard.journal.append(JournalWrite::default()).unwrap(), None);
+    shard.rotate(true).unwrap();
+    assert!(
+        shard
+            .journal
+            .append(JournalWrite::default())
+            .unwrap()
+            .is_some()
+    );
 }
 
 #[test]
@@ -358,18 +439,16 @@ fn last_rotation_leaves_no_file_unless_a_log_is_unopened() {
 }
 
 #[test]
-fn write_of_several_batches_is_restored() {
-    let (memory, storage) = memory();
-    let mut shard = Shard::create(&storage);
-    let open = |journal: &Journal| {
-        let opened = journal.open_log(&log_dir(0), identity(0), config(64 << 20), LogIndex::ZERO);
-        opened.unwrap()
-    };
-    shard.logs = vec![open(&shard.journal)];
-    shard.write(&entries(30, 100_000)).unwrap();
-    memory.crash(Crash::Synced);
-    let restored = open(&Shard::open(&storage, 0).unwrap().journal);
-    assert!(same(&all_entries(&restored.reader), &shard.acked[0]));
+fn only_entries_of_existing_replicas_are_carried_over() {
+    let (_, storage, acked) = after_power_cut();
+    let mut shard = Shard::open(&storage, 0).unwrap();
+    shard
+        .journal
+        .retain(|replica| replica == identity(0).replica);
+    shard.rotate(false).unwrap();
+    let reopened = Shard::open(&storage, LOGS).unwrap();
+    reopened.assert_has(&acked[..1], "the replica that exists");
+    assert!(all_entries(&reopened.logs[1].reader).is_empty());
 }
 
 #[test]
@@ -447,4 +526,16 @@ fn salvage_names_a_damaged_journal_and_reads_the_rest() {
     let (found, damage) = salvaged(&storage, &log_dir(0));
     assert!(found.is_empty());
     assert!(damage[0].contains("partitions-journal/1"), "{damage:?}");
+}
+
+#[test]
+fn salvage_names_the_journal_of_another_directory() {
+    let (_, storage, _) = after_power_cut();
+    let (root, aside) = (Path::new(ROOT), Path::new("state/aside"));
+    storage.rename(root, aside).unwrap();
+    let other = Journal::open(&storage, root, None, 78).unwrap();
+    other.rotate(true, &|_| Ok(()), || Ok(())).unwrap();
+    let (found, damage) = salvaged(&storage, &log_dir(0));
+    assert!(found.is_empty());
+    assert!(damage[0].contains("another data directory"), "{damage:?}");
 }

@@ -25,3 +25,4 @@ mod salvage;
 mod skips;
 mod tear;
 mod transfer;
+mod twice;

@@ -43,7 +43,7 @@ pub(crate) const TESTED: &[TestedBug] = &[
         },
     },
     TestedBug {
-        test: "crash_during_recovery_keeps_entries_of_unopened_logs",
+        test: "two_crashes_in_the_recovery_of_the_journal_lose_nothing",
         bug: Planted {
             name: "journal-drops-unopened-log",
             file: "storage/src/journal/mod.rs",

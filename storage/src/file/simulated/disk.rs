@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use crate::file::DirEntry;
+use crate::layout::in_memory;
 
 /// After a crash, each block of this size of an unsynced write is either written or not.
 const BLOCK: usize = 512;
@@ -114,7 +115,8 @@ impl FileChange {
     }
 
     /// Applies the part of the change that survives a crash: any subset of the blocks of a write, or all or
-    /// nothing of a change of length.
+    /// nothing of a change of length. Independent coins would never leave a long run of blocks, so half of the
+    /// writes keep all blocks up to one, and lose either that block or all from there on.
     fn survive_in(&self, bytes: &mut Vec<u8>, draw: &mut CoinFlips) {
         let Self::Write(position, new) = self else {
             if draw.coin() {
@@ -124,12 +126,20 @@ impl FileChange {
         };
         let mut at = *position;
         let mut rest = new.as_slice();
+        let first_lost = draw.coin().then(|| draw.below(new.len() / BLOCK + 2));
+        let keeps_later = draw.coin();
+        let mut block = 0;
         while !rest.is_empty() {
             let in_block = usize::try_from(at % BLOCK as u64).unwrap_or_default();
             let (part, later) = rest.split_at((BLOCK - in_block).min(rest.len()));
-            if draw.coin() {
+            let survives = match first_lost {
+                Some(lost) => block < lost || (block > lost && keeps_later),
+                None => draw.coin(),
+            };
+            if survives {
                 put(bytes, at, part);
             }
+            block += 1;
             at = at.saturating_add(part.len() as u64);
             rest = later;
         }
@@ -152,6 +162,10 @@ fn put(bytes: &mut Vec<u8>, position: u64, new: &[u8]) {
 struct CoinFlips(u64);
 
 impl CoinFlips {
+    fn below(&mut self, bound: usize) -> usize {
+        in_memory(self.next() % bound as u64)
+    }
+
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
