@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate::Client;
-use quorate_tests::{History, Load, Plan, TestBroker, TestCluster, eventually};
+use quorate_tests::{History, Load, Plan, TestBroker, TestCluster, eventually, within};
 
 use crate::topic;
 
@@ -66,4 +66,23 @@ async fn clean_stop_leaves_complete_logs_and_no_journal() {
     fs::remove_dir(journal(&broker)).unwrap();
     broker.restart().await;
     topic::check_history(&client, &history, "clean stop").await;
+}
+
+#[tokio::test]
+async fn records_of_a_deleted_topic_leave_the_journal() {
+    let (mut broker, client, _) = loaded(TestCluster::new()).await;
+    within(client.admin().delete_topic("orders")).await.unwrap();
+    let logs = broker.data_dir().join("g");
+    let is_removed = async || (fs::read_dir(&logs).ok()?.count() == 1).then_some(());
+    eventually("the removal of the replicas", is_removed).await;
+    // The broker reports the removal before it opens the next topic, so no later start learns of it.
+    within(client.admin().create_topic("next")).await.unwrap();
+    broker.kill().await;
+    assert_ne!(generations(&broker), 0);
+    broker.restart().await;
+    let producer = within(client.producer("next")).await.unwrap();
+    let delivery = within(producer.send("caught up")).await.unwrap();
+    within(delivery).await.unwrap();
+    assert_eq!(broker.terminate().await, Some(0));
+    assert_eq!(generations(&broker), 0);
 }

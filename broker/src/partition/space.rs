@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use quorate_protocol::{Alarm, BrokerId};
+use quorate_protocol::{Alarm, BrokerId, ReplicaId};
 use quorate_storage::Space;
 
 use crate::partition::handle::Partition;
@@ -54,6 +54,11 @@ impl SpaceReports {
     /// The limit on what this broker copies to new replicas.
     pub(crate) fn copy_throttle(&self) -> &CopyThrottle {
         self.replication.copy_throttle()
+    }
+
+    /// Lets the journal free the records of all other replicas than these.
+    pub(crate) fn retain_journaled(&self, replicas: &BTreeSet<ReplicaId>) {
+        self.replication.retain_journaled(replicas);
     }
 
     /// Replaces the alarms about replicas that cannot be moved. Only the leader of the metadata has any.

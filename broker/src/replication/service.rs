@@ -1,7 +1,7 @@
 //! The replication service, as other modules see it: opens, closes and deletes Raft groups.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -266,6 +266,12 @@ impl<M: StateMachine> Replication<M> {
         removed
             .await
             .unwrap_or_else(|_| Err(std::io::ErrorKind::Interrupted.into()))
+    }
+
+    /// Drops the journal's entries of all other replicas than these: they were deleted before this start.
+    pub(crate) fn retain_journaled(&self, replicas: &BTreeSet<ReplicaId>) {
+        let exists = |replica| replicas.contains(&replica);
+        self.0.io.journal().retain(exists);
     }
 
     /// Replaces the brokers that hold the replicas of a group, the preferred leader first.

@@ -91,6 +91,7 @@ impl LocalReplicas {
         let mut topology = self.applied.topology.subscribe();
         self.wait_until_caught_up().await;
         self.report_unknown_dirs();
+        self.clean_journal();
         loop {
             topology.mark_unchanged();
             self.reconcile().await;
@@ -284,6 +285,20 @@ impl LocalReplicas {
             tracing::error!(%group, %error, "partition not available");
             self.failed.insert(group, error);
         }
+    }
+
+    /// Lets the journal drop the records of replicas whose removal an earlier start has reported. Needs metadata that has
+    /// caught up, because an older state lacks the newest replicas too.
+    fn clean_journal(&self) {
+        let state = self.applied.state.read();
+        let topics = state.topology.topics.values();
+        let partitions = topics.flat_map(|topic| topic.partitions.iter());
+        // Also a replica that a planned one is to replace: the plan may be cancelled.
+        let members = partitions.flat_map(|group| group.planned().iter().chain(&group.replicas));
+        let own = members.filter(|member| member.broker == self.broker);
+        let replicas = own.map(|own| own.replica).collect();
+        drop(state);
+        self.registry.space().retain_journaled(&replicas);
     }
 
     fn report_unknown_dirs(&self) {
