@@ -73,3 +73,22 @@ async fn acked_records_survive_failed_flushes_under_load() {
     load.finish().await;
     topic::check_history(&client, &history, "failed flushes").await;
 }
+
+#[tokio::test]
+async fn failed_flush_during_a_stop_is_no_clean_exit() {
+    let cluster = TestCluster::new();
+    let Some(fault) = fault(&cluster, "failed_flush_during_a_stop_is_no_clean_exit") else {
+        return;
+    };
+    let mut broker = fault.install(cluster).start().await;
+    let client = broker.client().await;
+    topic::create(&client, 1).await;
+    let first = topic::publish(&client, 0, 0..10, 0).await;
+    fault.activate();
+    assert_eq!(broker.terminate().await, STORAGE_FAILED);
+    assert!(!broker.stderr().contains("broker has shut down"));
+    fault.deactivate();
+    broker.restart().await;
+    let again = topic::publish(&client, 0, 0..10, 0).await;
+    assert_eq!(topic::offsets(&first), topic::offsets(&again));
+}

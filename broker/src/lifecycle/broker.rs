@@ -16,7 +16,7 @@ use crate::environment::Environment;
 use crate::lifecycle::reload::Reloader;
 use crate::metadata::{LocalStatus, Metadata, Reload, Topology};
 use crate::monitor::Monitor;
-use crate::monitor::failures::Exit;
+use crate::monitor::failures::{Exit, storage_exit};
 use crate::monitor::raft_groups::RaftGroups;
 use crate::peers::Peers;
 use crate::session::{Diagnostics, Service};
@@ -136,6 +136,15 @@ impl Broker {
     /// then flushes the logs and marks them as complete. May be dropped at any time: the next start
     /// recovers the logs that are not closed.
     pub async fn drain(self, deadline: Duration) {
+        // The failure is logged.
+        let _failed = self.shut_down(deadline).await.is_err();
+    }
+
+    /// As [`drain`](Self::drain), but tells whether the logs are complete.
+    ///
+    /// # Errors
+    /// [`Exit::StoragePoisoned`] if a write or flush has failed, also the last one.
+    pub async fn shut_down(self, deadline: Duration) -> Result<(), Exit> {
         let began = self.environment.clock.monotonic();
         self.local_status
             .send_modify(|status| status.draining = true);
@@ -170,6 +179,7 @@ impl Broker {
         }
         self.groups.partitions.shutdown().await;
         self.groups.metadata.shutdown().await;
+        let poison = self.groups.poison();
         // The monitor holds components that must be dropped now.
         self.monitor.close();
         let Self {
@@ -197,12 +207,16 @@ impl Broker {
                 tasks = tracker.len(),
                 "tasks still running after the shutdown deadline"
             );
-        } else {
+        } else if poison.is_none() {
             end_start(data, Arc::clone(&environment.storage)).await;
         }
         end_transport(&transport, &cancel_transport).await;
+        if let Some(poison) = poison {
+            return Err(storage_exit(&poison));
+        }
         let took = environment.clock.monotonic().saturating_sub(began);
         tracing::info!(?took, "broker has shut down");
+        Ok(())
     }
 }
 

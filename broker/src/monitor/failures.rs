@@ -12,6 +12,7 @@ use crate::audit::AuditLog;
 use crate::metadata::{LocalStatus, Metadata};
 use crate::monitor::raft_groups::{RaftGroups, storage_failed};
 use crate::peers::Peers;
+use crate::replication::Poison;
 use crate::session::Service;
 use crate::transport::Listener;
 
@@ -91,14 +92,19 @@ impl FailureWatch {
                 return;
             }
         };
-        tracing::error!(
-            path = %poison.path.display(),
-            error = %poison.error,
-            "storage failed: the broker exits and acknowledges nothing more. Check the disk; \
-             acknowledged records are durable"
-        );
-        self.report.send_replace(Some(Exit::StoragePoisoned));
+        self.report.send_replace(Some(storage_exit(&poison)));
     }
+}
+
+/// Logs a failure of the volume as the reason to exit.
+pub(crate) fn storage_exit(poison: &Poison) -> Exit {
+    tracing::error!(
+        path = %poison.path.display(),
+        error = %poison.error,
+        "storage failed: the broker exits and acknowledges nothing more. Check the disk; \
+         acknowledged records are durable"
+    );
+    Exit::StoragePoisoned
 }
 
 /// Reports whether the audit log can be written.

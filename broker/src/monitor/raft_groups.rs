@@ -16,6 +16,14 @@ pub(crate) struct RaftGroups {
     pub(crate) partitions: Replication<PartitionMachine>,
 }
 
+impl RaftGroups {
+    /// The failure of the disk, if there has been one.
+    pub(crate) fn poison(&self) -> Option<Poison> {
+        let disks = [self.metadata.poisoned(), self.partitions.poisoned()];
+        disks.iter().find_map(|disk| disk.borrow().clone())
+    }
+}
+
 /// Resolves when a disk has failed. Never resolves after a clean shutdown.
 pub(crate) async fn storage_failed(groups: &RaftGroups) -> Poison {
     let mut disks = (groups.metadata.poisoned(), groups.partitions.poisoned());

@@ -136,18 +136,12 @@ impl GroupFiles {
     }
 
     /// Writes the final marks and closes the log.
-    pub(super) fn close(
-        &self,
-        writer: Option<LogWriter>,
-        done: oneshot::Sender<()>,
-    ) -> Result<(), IoFailure> {
+    pub(super) fn close(&self, writer: Option<LogWriter>) -> Result<(), IoFailure> {
         let closed = writer.map_or(Ok(()), LogWriter::close);
         let marked = match (&closed, self.durability) {
             (Ok(()), Durability::Interval(_)) => mark_flushed(self.reader.storage(), &self.dir),
             _ => Ok(()),
         };
-        // The caller may have stopped waiting.
-        done.send(()).unwrap_or_default();
         marked.map_err(|error| self.failed(&error))?;
         match closed {
             Ok(()) => Ok(()),

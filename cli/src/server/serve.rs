@@ -280,10 +280,10 @@ async fn stop_all(
             gateway.close(share).await;
         }
         let left = within.saturating_sub(clock::since(began));
-        broker.drain(left.saturating_sub(share)).await;
+        broker.shut_down(left.saturating_sub(share)).await
     };
     tokio::select! {
-        () = stopping => Ok(Exit::Done),
+        stopped = stopping => stopped.map(|()| Exit::Done).map_err(broker_failed),
         () = tokio::time::sleep(within) => {
             tracing::warn!(?within, "shutdown timed out; the next start recovers what was not closed");
             Ok(Exit::Done)

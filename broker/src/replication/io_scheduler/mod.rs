@@ -186,7 +186,7 @@ impl<M: StateMachine> IoScheduler<M> {
         self.groups.lock().get(&group).cloned()
     }
 
-    /// Finishes the queued writes, then closes the group's files.
+    /// Finishes the queued writes, then closes the group's files and drops the sender.
     pub(super) fn close(self: &Arc<Self>, group: GroupId) -> oneshot::Receiver<()> {
         let (done, closed) = oneshot::channel();
         if let Some(files) = self.groups.lock().remove(&group) {
@@ -341,12 +341,17 @@ impl<M: StateMachine> IoScheduler<M> {
             let Some(step) = self.next_step(files) else {
                 return;
             };
+            // Dropped after a failure is reported, so that the caller who waits for the close sees it.
+            let _closed;
             let done = match step {
                 IoStep::Trim(point) => self.trim_now(files, writer.as_mut(), point),
                 IoStep::ExpireSpares => self.expire_spares(files, writer.as_mut(), SPARE_INTERVAL),
                 IoStep::Write(job) => self.write_now(files, writer.as_mut(), job),
                 IoStep::Flush => flush(writer.as_mut()),
-                IoStep::Close(done) => files.close(writer.take(), done),
+                IoStep::Close(closed) => {
+                    _closed = closed;
+                    files.close(writer.take())
+                }
             };
             match done {
                 Ok(()) => {}
